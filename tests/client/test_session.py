@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tasksprint import limits
 from tasksprint.client.effects import Dial, SendCoordinator
 from tasksprint.client.session import BATCHES_IN_FLIGHT, Session
@@ -111,20 +113,38 @@ def test_when_nobody_answers_all_are_tried() -> None:
     assert tried == ["k2:1", "k3:1", "k1:1", "k2:1"]
 
 
-def test_coordinators_that_are_far_get_time_for_their_first_answer() -> None:
+def test_a_silent_coordinator_costs_no_more_time_after_many_rounds() -> None:
     session = make(registered=False)
-    now, needed_ms = 1_000, limits.CLIENT_SWITCH_MS + 300
-    while session.next_wake() - now < needed_ms:
+    for _ in range(10 * len(NAMES)):
         now = session.next_wake()
         session.advance(now)
-    (*earlier, dial) = dials(session)
-    assert len(earlier) == len(NAMES), "each has had its turn"
-    now += dial.delay_ms + needed_ms
-    session.connected(dial.number, now)
+        assert session.next_wake() == now + dials(session)[-1].delay_ms + limits.CLIENT_SWITCH_MS
+
+
+def test_a_far_coordinator_is_reached_though_the_next_one_was_dialled_meanwhile() -> None:
+    session = make(registered=False)
+    needed_ms = limits.CLIENT_SWITCH_MS + 300
+    session.advance(session.next_wake())
+    first, second = dials(session)
+    now = 1_000 + needed_ms
+    assert session.connected(first.number, now)
+    assert not session.connected(second.number, now)
+    assert session.next_wake() == now + needed_ms, "its first answer may take as long"
     session.fresh(now)
     assert session.next_wake() == now + limits.CLIENT_SWITCH_MS, "now it is heard as often as a near one"
-    session.disconnected(dial.number, now)
-    assert session.next_wake() >= now + needed_ms, "the next one gets as much time at once"
+
+
+@pytest.mark.parametrize("has_answered", [False, True])
+def test_a_late_link_takes_the_place_of_one_that_has_brought_no_answer(has_answered: bool) -> None:
+    session = make(registered=False)
+    now = session.next_wake()
+    session.advance(now)
+    far, near = dials(session)
+    assert session.connected(near.number, now)
+    if has_answered:
+        session.fresh(now)
+    assert session.connected(far.number, now + 1) is not has_answered
+    assert session.current == (near if has_answered else far).number
 
 
 def test_it_says_that_it_lives_whatever_polls_are_held() -> None:

@@ -246,7 +246,7 @@ def test_a_flood_of_empty_lines_is_cut_before_it_is_written(tmp_path: Path) -> N
 def test_a_client_that_the_cluster_does_not_take_ends_with_the_reason(tmp_path: Path) -> None:
     def story(agent: Agent, core: mock.Mock) -> None:
         agent.turns.begin(core)
-        agent._link = link = mock.Mock()
+        agent.dialling.link = link = mock.Mock()
         core.session.incarnation = 0
         agent._coordinator_messages(link, [encode(Answer(0, "101 labels, a client may have 100", b""))])
         assert "does not take this client: 101 labels" in agent.ended.result()

@@ -24,6 +24,7 @@ from tasksprint.client.checking import Checking
 from tasksprint.client.containing import contain
 from tasksprint.client.copying import Copying
 from tasksprint.client.core import Client
+from tasksprint.client.dialling import Dialling
 from tasksprint.client.fetching import Fetching
 from tasksprint.client.folder import Trace, client_id, keep_coordinators, set_aside, set_aside_checkpoints
 from tasksprint.client.given import Given
@@ -35,9 +36,7 @@ from tasksprint.client.old_logs import OldLogs
 from tasksprint.client.permits import Permits
 from tasksprint.client.programs_at_hand import PROGRAM, ProgramsAtHand
 from tasksprint.client.records import AttemptId, PieceId
-from tasksprint.client.refusals import Refusals
 from tasksprint.client.serving import Serving
-from tasksprint.client.waits import Waits
 from tasksprint.names import folder_name
 from tasksprint.programs import gpus
 from tasksprint.programs.node_process import NodeProcess, Run, threads
@@ -46,7 +45,7 @@ from tasksprint.programs.user_process import WANTED
 from tasksprint.storage import disk
 from tasksprint.storage.shelf import Shelf
 from tasksprint.transfer.fetch import Fetcher
-from tasksprint.transport import Handlers, Identity, Link, LinkError, LinkRefused, Server, Turns, connect_once
+from tasksprint.transport import Identity, Link, Server, Turns
 from tasksprint.wire import messages as wire
 from tasksprint.wire import node_talk
 from tasksprint.wire.results import Piece, Result, result_digest
@@ -91,7 +90,7 @@ class Agent:
         self.permits = Permits(lambda job_id: job_id in self.core.numbers or job_id in self.core.kept.owners)
         self.fetcher = Fetcher(self.identity, shares_files=True, permits=self.permits)
         self.given = Given(self.fetcher, self.job_folder, self.made, self.result_failed)
-        self.making = Making(self.shelf, self, self._spawn)
+        self.making = Making(self.shelf, self, self.spawn)
         self.checking, self.copying = Checking(self), Copying(self.fetcher, self.job_folder, self)
         self.programs = ProgramsAtHand(config.folder / "programs", self._ask_program)
         self.turns: Turns
@@ -105,9 +104,6 @@ class Agent:
         self.serving: Serving
         self.ready: asyncio.Future[None] = self.loop.create_future()  # registered for the first time
         self.ended: asyncio.Future[str] = self.loop.create_future()
-        self._link: Link | None = None  # to a coordinator
-        self._dial, self._asked = 0, ""  # number and address of the coordinator that was dialled last
-        self._refusals = Refusals(config.coordinators)
         self._nodes: dict[int, NodeProcess] = {}
         self._node_jobs: dict[int, int] = {}
         self._task_folders: dict[int, str] = {}  # job → where its tasks have their folders
@@ -115,7 +111,7 @@ class Agent:
         told = lambda *what: contain(self.core, *what)  # noqa: E731
         self.turns = Turns(self._performers(), self._say_alive, contain=told, clock=clock)
         self.now_ms, self.soon = self.turns.now_ms, self.turns.soon
-        self._waits = Waits(config.coordinators, self.now_ms())
+        self.dialling = Dialling(self, self._coordinator_messages)
 
     def _performers(self) -> dict[type, Callable[..., None]]:
         return {
@@ -189,7 +185,7 @@ class Agent:
         self._trace.close()
         os.close(self._lock)
 
-    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
+    def spawn(self, coroutine: Coroutine[Any, Any, None]) -> None:
         task = self.loop.create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._task_done)
@@ -207,65 +203,10 @@ class Agent:
     # --- the link to the coordinators -------------------------------------------------------------------
 
     def _do_dial(self, effect: effects.Dial) -> None:
-        self._dial = effect.number
-        if self._link is not None:
-            self._link.close("another coordinator is asked")
-            self._link = None
-            self._failed(self._asked, "answers, but does not lead")
-        self._asked = effect.address
-        self._spawn(self._dialling(effect))
-
-    async def _dialling(self, effect: effects.Dial) -> None:
-        await asyncio.sleep(effect.delay_ms / 1000)
-        if effect.number != self._dial:
-            return
-        handlers = Handlers(
-            on_messages=self._coordinator_messages,
-            on_closed=lambda link, reason: self._link_closed(effect.number),
-        )
-        try:
-            link = await connect_once(effect.address, "client", self.identity, handlers)
-        except LinkRefused as error:
-            self._refused(effect, str(error))
-            return
-        except LinkError as error:
-            self._refusals.failed(effect.address)
-            self._failed(effect.address, str(error))
-            self._link_closed(effect.number)
-            return
-        self._refusals.accepted()
-        if effect.number != self._dial:
-            link.close("another coordinator is asked")
-            return
-        self._link = link
-        self.core.connected(effect.number, self.now_ms())
-        self.programs.asked_again()
-        self.soon()
-
-    def _failed(self, address: str, reason: str) -> None:
-        self.logger.debug("%(address)s did not help: %(reason)s", {"address": address, "reason": reason})
-        self._waits.failed(address, reason)
-        if news := self._waits.news(self.now_ms()):
-            self.logger.warning("%(news)s", {"news": news})
-
-    def _refused(self, effect: effects.Dial, reason: str) -> None:
-        self._refusals.refused(effect.address, reason)
-        if verdict := self._refusals.verdict:
-            self.end(verdict)
-            return
-        if news := self._refusals.news(effect.address):
-            self.logger.warning("%(news)s", {"news": news})
-        self._failed(effect.address, reason)
-        self._link_closed(effect.number)
-
-    def _link_closed(self, number: int) -> None:
-        if number == self._dial:
-            self._link = None
-            self.core.disconnected(number, self.now_ms())
-            self.soon()
+        self.dialling.dial(effect)
 
     def _coordinator_messages(self, link: Link, payloads: list[bytes]) -> None:
-        for payload in payloads if link is self._link else ():
+        for payload in payloads if link is self.dialling.link else ():
             message = wire.decode_from_coordinator(payload)
             if isinstance(message, wire.ProgramPart):
                 self.programs.part(message)
@@ -278,29 +219,29 @@ class Agent:
             else:
                 self.core.message(message, self.now_ms())
                 if isinstance(message, wire.View | wire.Registered):
-                    self._waits.heard(self.now_ms())
+                    self.dialling.waits.heard(self.now_ms())
                 if isinstance(message, wire.Registered):
-                    self.logger.info("registered at %(address)s", {"address": self._asked})
+                    self.logger.info("registered at %(address)s", {"address": self.dialling.address})
                 elif isinstance(message, wire.Unregistered) and not self.core.leaving:
-                    self.logger.warning("counts as dead, says %(address)s", {"address": self._asked})
+                    self.logger.warning("counts as dead, says %(address)s", {"address": self.dialling.address})
                 elif isinstance(message, wire.Answer) and not self.ready.done():
-                    self.end(f"{self._asked} does not take this client: {message.error}")
+                    self.end(f"{self.dialling.address} does not take this client: {message.error}")
         if not self.ready.done() and self.core.session.incarnation:
             self.ready.set_result(None)
         self.turns.now()
 
     def _do_send(self, effect: effects.SendCoordinator) -> None:
-        if self._link is not None:
-            self.turns.send(self._link, wire.encode(effect.message))
+        if self.dialling.link is not None:
+            self.turns.send(self.dialling.link, wire.encode(effect.message))
 
     def _say_alive(self) -> None:
         """After each round of effects, which is short: a sign of life does not wait for those that are left."""
-        if self._link is not None and (sign := self.core.session.due_sign(self.now_ms())) is not None:
-            self._link.send(wire.encode(sign))
+        if self.dialling.link is not None and (sign := self.core.session.due_sign(self.now_ms())) is not None:
+            self.dialling.link.send(wire.encode(sign))
 
     def _ask_program(self, hash: str, offset: int) -> None:
-        if self._link is not None:
-            self._link.send(wire.encode(wire.GetProgram(hash, offset)))
+        if self.dialling.link is not None:
+            self.dialling.link.send(wire.encode(wire.GetProgram(hash, offset)))
 
     # --- nodes --------------------------------------------------------------------------------------------
 

@@ -139,10 +139,11 @@ class Client:
 
     # --- the link to the coordinators -----------------------------------------------------------------
 
-    def connected(self, number: int, now_ms: int) -> None:
+    def connected(self, number: int, now_ms: int) -> bool:
+        """Whether the link of this dial is used from now on."""
         self.now_ms = now_ms
         if not self.session.connected(number, now_ms):
-            return
+            return False
         self._coming.break_off()
         if self.session.incarnation:
             self.session.resume()
@@ -153,6 +154,7 @@ class Client:
             for attempt_id, attempt in job.attempts.items():
                 if attempt.progress >= 0 and attempt.state is State.SENT:
                     self.session.progress[attempt_id] = attempt.progress
+        return True
 
     def disconnected(self, number: int, now_ms: int) -> None:
         self.now_ms = now_ms

@@ -2,9 +2,9 @@
 
 One link at a time, to one coordinator; only the leader answers with anything but NotLeader.  A link that breaks, or
 from which nothing fresh came for CLIENT_SWITCH_MS, is given up for the next coordinator in the list (or for the
-leader that was named).  The first answer on a new link takes several round trips, so coordinators that are far away get
-more time for it: twice what the last first answer has taken.  Nothing is revoked by a switch: reports without an
-acknowledgement are sent again, in order, and the view takes each sequence once.
+leader that was named).  A dial that takes so long goes on beside the next one, since its coordinator may be far away.
+Nothing is revoked by a switch: reports without an acknowledgement are sent again, in order, and the view takes each
+sequence once.
 """
 
 from __future__ import annotations
@@ -42,13 +42,14 @@ class Session:
         self.link_up = False
         self.switches = 0
         self._target = 0
-        self._number = 0  # of the current dial
+        self.current = 0  # the number of the dial whose link is used, or awaited
+        self._dials = 0  # so far
+        self._open: dict[int, tuple[str, int]] = {}  # dials that may still bring a link: to where, and since when
         self._refusals = 0  # in a row, without anything fresh
         self._silent: dict[int, int] = {}  # coordinator → when we last gave up waiting for its answer
         self._answered_ms = now_ms  # when a coordinator was reached for the last time
         self._fresh_ms = now_ms
-        self._dialled_ms = now_ms  # -1: the link has brought an answer
-        self._first_ms = limits.CLIENT_SWITCH_MS  # how long a first answer may take
+        self._silence_ms = limits.CLIENT_SWITCH_MS  # after which the next coordinator is tried
         self._alive_ms = now_ms
         self.progress: dict[AttemptId, int] = {}  # in thousandths, not yet told
         self._outbox: deque[AnyReport] = deque()
@@ -65,10 +66,13 @@ class Session:
     # --- the link ---------------------------------------------------------------------------------
 
     def dial(self, now_ms: int, *, delay_ms: int = 0) -> None:
-        self._number += 1
+        self.current = self._dials = self._dials + 1
         self.link_up = False
-        self._fresh_ms = self._dialled_ms = now_ms + delay_ms
-        self.effects.append(Dial(self._number, self.coordinators[self._target], delay_ms))
+        self._fresh_ms, self._silence_ms = now_ms + delay_ms, limits.CLIENT_SWITCH_MS
+        address = self.coordinators[self._target]
+        self._open = {number: dial for number, dial in self._open.items() if now_ms - dial[1] <= limits.CONNECT_MS}
+        self._open[self.current] = (address, self._fresh_ms)
+        self.effects.append(Dial(self.current, address, delay_ms))
 
     def learn(self, coordinators: list[str]) -> list[str]:
         """They are there now.  The one that we talk to is kept: its address works."""
@@ -80,8 +84,13 @@ class Session:
 
     def connected(self, number: int, now_ms: int) -> bool:
         """Whether this is the link that we want: then `register` or `resume` comes next."""
-        if number != self._number:
+        address, dialled_ms = self._open.pop(number, ("", 0))
+        # Of two links without an answer the earlier dial wins.  Else near followers could keep us from a far leader.
+        if address not in self.coordinators or (self.link_up and number > self.current):
             return False
+        self.current, self._target = number, self.coordinators.index(address)
+        # The first answer takes fewer round trips than the link has taken.
+        self._silence_ms = min(max(now_ms - dialled_ms, limits.CLIENT_SWITCH_MS), limits.CONNECT_MS)
         if all(self._silent.get(each, -1) > self._answered_ms for each in range(len(self.coordinators))):
             self._silent.clear()  # nobody could be reached, so the leader is no worse than the others
         self._answered_ms = now_ms
@@ -109,7 +118,7 @@ class Session:
         self.poll()
 
     def disconnected(self, number: int, now_ms: int) -> None:
-        if number == self._number:
+        if number == self.current:
             self.next_coordinator(now_ms)
 
     def next_coordinator(self, now_ms: int, address: str = "") -> None:
@@ -117,9 +126,7 @@ class Session:
         self.switches += 1
         self._refusals += 1
         self._target = self._choose(now_ms, address)
-        rounds, rest = divmod(self._refusals, len(self.coordinators))
-        if not rest:  # perhaps all of them are far
-            self._first_ms = min(self._first_ms + limits.CLIENT_SWITCH_MS, limits.CONNECT_MS)
+        rounds = self._refusals // len(self.coordinators)
         delay = min(limits.RECONNECT_MIN_MS * rounds, limits.RECONNECT_MAX_MS // 5)
         self.dial(now_ms, delay_ms=delay)
 
@@ -138,16 +145,9 @@ class Session:
 
     def fresh(self, now_ms: int) -> None:
         """The leader spoke."""
-        if self._dialled_ms >= 0:
-            needed_ms = 2 * (now_ms - self._dialled_ms)
-            self._first_ms = min(max(needed_ms, limits.CLIENT_SWITCH_MS), limits.CONNECT_MS)
-        self._fresh_ms, self._dialled_ms = now_ms, -1
+        self._fresh_ms, self._silence_ms = now_ms, limits.CLIENT_SWITCH_MS
         self._refusals = 0
-
-    @property
-    def _silence_ms(self) -> int:
-        """After which the next coordinator is tried."""
-        return limits.CLIENT_SWITCH_MS if self._dialled_ms < 0 else self._first_ms
+        self._open.clear()
 
     def advance(self, now_ms: int) -> None:
         if now_ms - self._fresh_ms >= self._silence_ms:

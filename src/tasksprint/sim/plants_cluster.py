@@ -130,15 +130,15 @@ def folder_thought_there(patch: Patch) -> None:
 @plant("reports-not-repeated", "a client does not send again what was not acknowledged when its link broke")
 def reports_not_repeated(patch: Patch) -> None:
     def make(old: Old) -> Old:
-        def connected(self: Session, *arguments: Any) -> None:
+        def resume(self: Session) -> None:
             batches = list(self._batches)
             self._batches.clear()
-            old(self, *arguments)
+            old(self)
             self._batches.extend(batches)
 
-        return connected
+        return resume
 
-    patch.wrap(Session, "connected", make)
+    patch.wrap(Session, "resume", make)
 
 
 @plant("session-kept-after-death", "a client that was declared dead goes on numbering its reports")
