@@ -15,7 +15,7 @@ from tasksprint import limits
 from tasksprint.client.checking import Checking
 from tasksprint.client.effects import Serve
 from tasksprint.client.serving import Serving
-from tasksprint.storage.shelf import digest_file
+from tasksprint.storage.shelf import digest_file, is_whole
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Piece
 
@@ -86,11 +86,11 @@ def test_large_files_are_hashed_in_a_thread_and_once(client: Client, monkeypatch
     monkeypatch.setattr(limits, "INLINE_HASH_BYTES", 3)
     threads: list[str] = []
 
-    def hashed(path: Path) -> Piece:
+    def hashed(piece: Piece) -> bool:
         threads.append(threading.current_thread().name)
-        return digest_file(path)
+        return is_whole(piece)
 
-    monkeypatch.setattr("tasksprint.client.checking.digest_file", hashed)
+    monkeypatch.setattr("tasksprint.client.checking.is_whole", hashed)
     client.now += limits.FILE_FRESH_MS
 
     async def story() -> None:
@@ -121,6 +121,7 @@ def test_who_cannot_see_or_has_seen_the_damage_does_not_get_the_file(client: Cli
     client.now += limits.FILE_FRESH_MS
     serving.serve(asked)
     first, second = map(wire.decode_from_supplier, sent)
-    assert isinstance(first, wire.Piece) and first.data == b"made"
+    assert isinstance(first, wire.Piece)
+    assert (first.path, first.data) == ((str(client.piece.path), b"") if links else ("", b"made"))
     assert isinstance(second, wire.Gone) and second.kind == "lost"
     client.core.result_lost.assert_called_once_with(*READ, client.now)

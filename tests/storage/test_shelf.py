@@ -73,7 +73,7 @@ def test_a_file_that_is_removed_or_grows_is_not_read_to_its_end(
             change(path)
         return b""
 
-    monkeypatch.setattr(shelf_module, "hashes", hashes)
+    monkeypatch.setattr(shelf_module.Digest, "of_leaves", staticmethod(hashes))
     with pytest.raises(OSError, match=error):
         digest_file(path)
 

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+import random
+from collections.abc import AsyncIterator, Callable, Coroutine
 from pathlib import Path
+from typing import Any
+
+from tests.loops import Play
 
 from tasksprint.transfer.fetch import Fetcher, Wanted
 from tasksprint.transfer.serve import Outgoing
 from tasksprint.transport import Handlers, Identity, Link, Server
 from tasksprint.wire import messages as wire
+from tasksprint.wire.content import piece_checksum
 from tasksprint.wire.results import Piece, piece_digest
 
 RESULT = b"r" * 16
@@ -27,7 +32,7 @@ def value(data: bytes) -> Piece:
 
 def file(path: Path, data: bytes) -> Piece:
     path.write_bytes(data)
-    return Piece(len(data), piece_digest(data), True, path=path)
+    return Piece(len(data), piece_digest(data), True, path=path, checksum=piece_checksum(data))
 
 
 class Supplier:
@@ -135,3 +140,15 @@ async def two(*, shares_files: bool = False) -> AsyncIterator[tuple[Supplier, Fe
     finally:
         fetcher.close()
         await supplier.server.close()
+
+
+def noise(size: int, seed: int = 1) -> bytes:
+    return random.Random(seed).randbytes(size)
+
+
+def played(play: Play, story: Callable[[Supplier, Fetcher], Coroutine[Any, Any, None]]) -> None:
+    async def whole() -> None:
+        async with two() as (supplier, fetcher):
+            await story(supplier, fetcher)
+
+    play(whole())

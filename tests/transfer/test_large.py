@@ -7,16 +7,15 @@ import itertools
 import os
 import random
 import threading
-from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
 import pytest
 from tests.loops import Play
-from tests.transfer.supplier import RESULT, Fetch, Supplier, file, two, value
+from tests.transfer.supplier import RESULT, Fetch, Supplier, file, noise, played, value
 
 from tasksprint import limits
-from tasksprint.transfer import fetch as fetch_room
+from tasksprint.transfer import fetch as fetch_module
 from tasksprint.transfer import large as large_module
 from tasksprint.transfer import plan
 from tasksprint.transfer.fetch import Fetcher
@@ -24,18 +23,6 @@ from tasksprint.transfer.large import Block, LargeFile
 from tasksprint.transport import Link
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import piece_digest
-
-
-def noise(size: int, seed: int = 1) -> bytes:
-    return random.Random(seed).randbytes(size)
-
-
-def played(play: Play, story: Callable[[Supplier, Fetcher], Coroutine[Any, Any, None]]) -> None:
-    async def whole() -> None:
-        async with two() as (supplier, fetcher):
-            await story(supplier, fetcher)
-
-    play(whole())
 
 
 @pytest.fixture(autouse=True)
@@ -54,7 +41,7 @@ def test_a_large_file_comes_over_several_links(play: Play, tmp_path: Path, monke
         path = tmp_path / "to"
         piece = await Fetch(fetcher, supplier.server.address, "large", path).piece()
         assert (piece.size, piece.digest, path.read_bytes()) == (len(data), piece_digest(data), data)
-        assert len(supplier.links) == fetch_room.STREAMS
+        assert len(supplier.links) == fetch_module.STREAMS
         assert fetcher.bytes_received == len(data), "nothing came twice"
 
     played(play, story)
@@ -77,7 +64,7 @@ def test_further_links_that_break_are_done_without(
         piece = await Fetch(fetcher, supplier.server.address, "large", tmp_path / "to").piece()
         assert piece.path is not None
         assert piece.path.read_bytes() == data
-        assert len(supplier.links) <= fetch_room.STREAMS, "they were not tried again"
+        assert len(supplier.links) <= fetch_module.STREAMS, "they were not tried again"
 
     played(play, story)
 

@@ -33,7 +33,7 @@ class SlowLink:
         assert isinstance(message, wire.Piece | wire.Chunk)
         self.sent.append(message)
         self.now_s += len(message.data) / self.speed
-        self._left -= 1
+        self._left -= bool(message.data)
 
     def send_large(self, head: bytes, data: memoryview) -> None:
         self.send(head + data)
@@ -42,7 +42,7 @@ class SlowLink:
         self._left = 2
 
 
-TEXT = b"".join(b"%d and some words of a text\n" % number for number in range(100_000))
+TEXT = b"".join(b"%d and some words of a text\n" % number for number in range(200_000))
 
 
 @pytest.mark.parametrize(

@@ -1,16 +1,16 @@
-"""Large files between two clients of one machine: both have the same file, and nothing is copied."""
+"""Files between two clients of one machine: both have the same file, and nothing is copied."""
 
 from __future__ import annotations
 
 import sys
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from tests.loops import Play
 from tests.transfer.supplier import Fetch, Supplier, file, two
 
 from tasksprint import limits
-from tasksprint.transfer import fetch as fetching
 from tasksprint.transfer.fetch import Fetcher
 
 LARGE = b"0123456789abcdef" * (limits.CHUNK_BYTES // 4)
@@ -41,6 +41,7 @@ def test_what_cannot_be_linked_is_sent(
     play: Play, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trouble: str
 ) -> None:
     tried: list[str] = []
+    (tmp_path / "fetched").mkdir()
 
     def link(source: str, target: Path) -> None:
         tried.append(source)
@@ -48,7 +49,7 @@ def test_what_cannot_be_linked_is_sent(
             raise OSError(18, "Invalid cross-device link")
         target.write_bytes(LARGE)
 
-    monkeypatch.setattr(fetching.os, "link", link)
+    monkeypatch.setattr("os.link", link)
 
     async def story() -> None:
         async with two(shares_files=True) as (supplier, fetcher):
@@ -58,6 +59,21 @@ def test_what_cannot_be_linked_is_sent(
             assert fetcher.bytes_received == len(LARGE)
             await Fetch(fetcher, supplier.server.address, "a", tmp_path / "2").piece()
             assert tried == [str(tmp_path / "made")], "it is tried once a link"
+
+    play(story())
+
+
+def test_paths_that_were_on_their_way_cost_no_try(play: Play, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    link = mock.Mock(side_effect=OSError(18, "Invalid cross-device link"))
+    monkeypatch.setattr("os.link", link)
+
+    async def story() -> None:
+        async with two(shares_files=True) as (supplier, fetcher):
+            supplier.pieces["a"] = file(tmp_path / "made", b"small")
+            for each in [Fetch(fetcher, supplier.server.address, "a", tmp_path / name) for name in "xyz"]:
+                assert (await each.piece()).read() == b"small"
+                assert each.wanted.tries == 0
+            assert link.call_count == 3
 
     play(story())
 

@@ -1,11 +1,10 @@
 """The measuring of `tasksprint bench links`: files from one client to another, beside bare sockets.
 
 Ours: a process that serves files as a client does, and one that fetches them as a client does: sent, hashed, checked,
-written.  On one machine large files are linked and not sent.  So the way between machines is measured apart, over TCP
+written.  On one machine files are linked and not sent.  So the way between machines is measured apart, over TCP
 with TLS, and once more without: no link of a cluster is like that, but it shows what the cipher costs, and what our own
 code does.  The peers are two blocking sockets in two processes that copy the same files: with sendfile, with reads of
-1 MiB, with sendfile while the receiver hashes what comes, as ours does, and with TLS.  All ways take their turns in
-each round, and medians count.
+1 MiB, and with TLS.  They check nothing.  All ways take their turns in each round, and medians count.
 """
 
 from __future__ import annotations
@@ -35,7 +34,6 @@ from tasksprint.transfer.serve import Outgoing
 from tasksprint.transport import Handlers, Identity, Link, Server, link
 from tasksprint.transport.encryption import own_keys
 from tasksprint.wire import messages as wire
-from tasksprint.wire.content import Leaves
 from tasksprint.wire.results import Piece
 
 IDENTITY = Identity(b"s" * 32, "bench", "client")
@@ -43,7 +41,7 @@ ALONE = (KIB, 64 * KIB, 4 * MIB, 256 * MIB, 1_024 * MIB)
 TOGETHER = ((KIB, 10_000), (64 * KIB, 2_000), (4 * MIB, 64))
 BLOCK_BYTES = MIB
 NEAR, FAR, PLAIN = OURS = ("one machine", "two machines", "without TLS")
-HASHED, TLS = "sendfile, hashed", "blocking TLS"
+TLS = "blocking TLS"
 LIMIT_S = 300
 
 
@@ -56,6 +54,12 @@ def copies(folder: Path, size: int) -> Path:
             for _ in range(size // len(block)):
                 file.write(block)
     return path
+
+
+def remove_fetched(folder: Path) -> None:
+    """When the clock has stopped.  Until then every way keeps its files, as a task needs all its inputs at once."""
+    for path in folder.glob("fetched-*"):
+        path.unlink()
 
 
 # --- ours -----------------------------------------------------------------------------------------------------
@@ -152,8 +156,6 @@ class Consumer:
         )
 
     def _came(self, _: bytes, piece: Piece) -> None:
-        assert piece.path is not None
-        piece.path.unlink()
         self._left -= 1
         if not self._left:
             self._done.set_result(None)
@@ -168,11 +170,13 @@ async def fetched(address: str, size: int, count: int, folder: Path) -> float:
     consumer = Consumer(address, size, folder)
     try:
         await consumer.fetch(1)  # then the link is there, and the supplier knows the digest
+        remove_fetched(folder)
         began = time.monotonic()
         await consumer.fetch(count)
         return time.monotonic() - began
     finally:
         consumer.close()
+        remove_fetched(folder)
 
 
 # --- the peers: two blocking sockets ----------------------------------------------------------------------------
@@ -199,7 +203,6 @@ def send_reads(connection: socket.socket, path: Path) -> None:
 SENDERS: dict[str, Callable[[socket.socket, Path], None]] = {
     "sendfile": send_file,
     "reads of 1 MiB": send_reads,
-    HASHED: send_file,
     TLS: send_reads,
 }
 
@@ -220,20 +223,18 @@ def copied(port: int, way: str, size: int, count: int, folder: Path) -> float:
     with connected(socket.create_connection(("127.0.0.1", port), LIMIT_S), way, dials=True) as connection:
         began = time.monotonic()
         connection.sendall(f"{size} {count}".encode())
-        for _ in range(count):
+        for number in range(count):
             left = size
-            leaves = Leaves()
-            with open(folder / "copied", "wb", buffering=0) as file:
+            with open(folder / f"fetched-{number}", "wb", buffering=0) as file:
                 while left:
                     read = connection.recv_into(buffer[: min(left, BLOCK_BYTES)])
                     if not read:
                         raise Failure("the bare socket has broken")
                     file.write(buffer[:read])
-                    if way == HASHED:
-                        leaves.update(buffer[:read])
                     left -= read
-            (folder / "copied").unlink()
-        return time.monotonic() - began
+        seconds = time.monotonic() - began
+    remove_fetched(folder)
+    return seconds
 
 
 # --- putting it together ----------------------------------------------------------------------------------------
@@ -304,7 +305,7 @@ def around(way: str) -> Iterator[None]:
 def table(measured: dict[str, Any]) -> list[str]:
     """MB/s, and how they compare."""
     ways = [*OURS, *SENDERS]
-    compared = {"TLS": (FAR, TLS), "hashed": (PLAIN, HASHED), "bare": (PLAIN, "sendfile", "reads of 1 MiB")}
+    compared = {"TLS": (FAR, TLS), "bare": (PLAIN, "sendfile", "reads of 1 MiB")}
     lines = [
         f"{'files':>8}{'KiB each':>10}" + "".join(f"{way:>17}" for way in ways) + " | ours / peer:",
         " " * 18 + "".join(f"{'MB/s':>17}" for _ in ways) + " |" + "".join(f"{name:>7}" for name in compared),
@@ -315,6 +316,6 @@ def table(measured: dict[str, Any]) -> list[str]:
         ratios = (min(map(seconds.get, peers)) / seconds[ours] for ours, *peers in compared.values())
         shape = f"{row['count']:>8,}{row['size'] // KIB:>10,}"
         lines.append(f"{shape}{speeds} |" + "".join(f"{each:>7.2f}" for each in ratios))
-    lines.append("one machine: large files are linked and not copied; two machines: TCP with TLS, hashed and checked")
+    lines.append("one machine: files are linked and not copied; two machines: TCP with TLS, hashed and checked")
     lines.append("without TLS: the same code over TCP alone, which only this measurement does")
     return lines

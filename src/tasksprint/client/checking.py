@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Protocol
 from tasksprint import limits
 from tasksprint.client.job_logs import JobLogs
 from tasksprint.client.records import AttemptId
-from tasksprint.storage.shelf import digest_file
+from tasksprint.storage.shelf import is_whole
 from tasksprint.wire.results import Piece
 
 if TYPE_CHECKING:
@@ -100,11 +100,3 @@ class Checking:
 
     def close(self) -> None:
         self._thread.shutdown(wait=False, cancel_futures=True)
-
-
-def is_whole(piece: Piece) -> bool:
-    assert piece.path is not None
-    try:
-        return digest_file(piece.path).digest == piece.digest
-    except OSError:
-        return False

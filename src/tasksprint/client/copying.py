@@ -61,6 +61,7 @@ class Copying:
             on_piece=partial(self._arrived, attempt_id, coming, key),
             on_failed=lambda kind, reason: self._end(attempt_id, coming, f"{kind}: {reason}"),
             file=file,
+            proves_digest=True,  # this client will tell the log that it holds a result with that digest
         )
         self._fetcher.fetch(coming.wanted[key])
 

@@ -20,7 +20,7 @@ class Dialling:
         self._agent, self._on_messages = agent, on_messages
         self.link: Link | None = None
         self.address = ""  # of that link
-        self.waits = Waits(agent.config.coordinators, agent.now_ms())
+        self.waits = Waits(agent.config.coordinators, agent.turns.now_ms())
         self._refusals = Refusals(agent.config.coordinators)
 
     def dial(self, effect: Dial) -> None:

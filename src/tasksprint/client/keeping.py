@@ -144,7 +144,7 @@ class Keeping:
         if found is None:
             return None
         path, file = found
-        return Piece(file.size, file.digest, True, path=path)
+        return Piece(file.size, file.digest, True, path=path, checksum=file.checksum)
 
 
 class _NoSuchPiece(Exception):
@@ -155,7 +155,9 @@ def listed(outcome: Outcome) -> list[KeptFile]:
     """Each output once: a scheduler may name one twice."""
     rows = zip(outcome.update.outputs, outcome.files, outcome.pieces, strict=True)
     files = {
-        (output.task, output.key): KeptFile(output.task, output.key, path.name, piece.size, piece.digest)
+        (output.task, output.key): KeptFile(
+            output.task, output.key, path.name, piece.size, piece.digest, piece.checksum
+        )
         for output, (_, path), piece in rows
     }
     return list(files.values())

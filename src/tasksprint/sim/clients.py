@@ -13,7 +13,6 @@ from typing import Any, Protocol
 
 from tasksprint.client import effects
 from tasksprint.client.agent import Agent, Config
-from tasksprint.client.checking import is_whole
 from tasksprint.client.folder import make_private
 from tasksprint.limits import MIB
 from tasksprint.programs.processes import Processes
@@ -25,6 +24,7 @@ from tasksprint.sim.network import Network
 from tasksprint.sim.odd_scripts import FAST
 from tasksprint.sim.world import MS_US, World
 from tasksprint.storage.result_log import SUFFIX
+from tasksprint.storage.shelf import is_whole
 from tasksprint.view import gpus
 from tasksprint.view.part import Assign
 from tasksprint.wire.messages import OfferResults, RegisterClient

@@ -31,8 +31,8 @@ def _heard(event: str, arguments: tuple[Any, ...]) -> None:
         return
     if event == "open":
         path, _, flags = arguments
-        if isinstance(path, str) and flags & WRITES:
-            _listener(path)
+        if isinstance(path, str | os.PathLike) and flags & WRITES:
+            _listener(os.fspath(path))
     elif event in MAKES_NAMES:
         _listener(os.fspath(arguments[MAKES_NAMES[event]]))
 

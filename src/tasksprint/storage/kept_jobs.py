@@ -26,6 +26,7 @@ class KeptFile(Struct, array_like=True, frozen=True):
     name: str  # of the file, in the folder
     size: int
     digest: bytes
+    checksum: bytes = b""
 
 
 _encode = msgspec.msgpack.Encoder().encode

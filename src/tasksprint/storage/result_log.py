@@ -47,6 +47,7 @@ class LoggedPiece(msgspec.Struct, array_like=True, frozen=True, gc=False):
     value: bytes  # of a value
     path: str  # of a file
     changed_ns: int
+    checksum: bytes = b""
 
 
 class Large(msgspec.Struct, array_like=True, frozen=True, gc=False):

@@ -7,7 +7,7 @@ changed in place, because others hold it too.  Small results are kept by the cli
 Results outlive the process: a log for each job says what is held (`result_log`), so that a client that starts again
 can offer it.  The log is not synced, since a result that is lost can be made again.  But a result that is offered must
 be the one that was made.  So a file must have the size and time of change of then, and after a restart of the machine,
-when that proves nothing, its digest as well.
+when that proves nothing, its checksum as well.
 
 What is dropped is forgotten at once; its files go later (`remover`).
 """
@@ -26,12 +26,11 @@ from itertools import chain
 from pathlib import Path
 
 from tasksprint.limits import LEAF_BYTES, MIB
-from tasksprint.native.leaves import hashes
 from tasksprint.storage import result_log
 from tasksprint.storage.errors import StorageError
 from tasksprint.storage.remover import Remover
 from tasksprint.view.checkpoints import is_name as is_checkpoint
-from tasksprint.wire.content import Digest
+from tasksprint.wire.content import Checksum, Digest
 from tasksprint.wire.results import Kept, Piece, Result, name_of, result_digest, task_of
 
 SPILL_MIN_BYTES = 1_024  # a smaller value costs more as a file than it frees
@@ -47,24 +46,43 @@ class ShelfError(StorageError):
 
 
 def digest_file(path: Path) -> Piece:
-    """The file as a piece.  Reads all of it: to be called in a thread when it is large.  Raises OSError.
+    """The file as a piece.  Reads all of it: to be called in a thread when it is large.  Raises OSError."""
+    digest, checksum = Digest(), Checksum()
+    size, changed_ns = _hash_file(path, digest, checksum)
+    return Piece(size, digest.value(), True, path=path, changed_ns=changed_ns, checksum=checksum.value())
+
+
+def is_whole(piece: Piece) -> bool:
+    """Whether its file is there, and has the bytes that it had.  Reads all of it."""
+    assert piece.path is not None
+    check = Checksum() if piece.checksum else Digest()
+    try:
+        _hash_file(piece.path, check)
+    except OSError:
+        return False
+    return check.value() == (piece.checksum or piece.digest)
+
+
+def _hash_file(path: Path, *sums: Digest | Checksum) -> tuple[int, int]:
+    """Returns its size, and its time of change in nanoseconds.  Raises OSError.
 
     A file may have terabytes, or grow for ever, and threads are few: so it ends when the file was removed with its job.
     """
-    digest, size = Digest(), 0
+    size = 0
     with open(path, "rb") as file:
         status = os.fstat(file.fileno())
         buffer = memoryview(bytearray(min(status.st_size // LEAF_BYTES * LEAF_BYTES + LEAF_BYTES, READ_BYTES)))
         count = len(buffer)
         while count == len(buffer):  # less comes only at the end
             count = file.readinto(buffer)
-            digest.add(hashes(buffer[:count], LEAF_BYTES))
+            for each in sums:
+                each.add(each.of_leaves(buffer[:count], LEAF_BYTES))
             size += count
             if size > status.st_size:
                 raise OSError(f"somebody still writes into {path}")
             if not os.fstat(file.fileno()).st_nlink:
                 raise FileNotFoundError(errno.ENOENT, "it was removed", str(path))
-    return Piece(size, digest.value(), True, path=path, changed_ns=status.st_mtime_ns)
+    return size, status.st_mtime_ns
 
 
 def file_in(folder: Path, name: str) -> Path:
@@ -325,7 +343,8 @@ def _logged(result: Result) -> result_log.Large | None:
                 value = piece.read()
         except OSError:
             return None
-        pieces.append(result_log.LoggedPiece(key, piece.is_file, piece.size, piece.digest, value, path, changed_ns))
+        about = (key, piece.is_file, piece.size, piece.digest)
+        pieces.append(result_log.LoggedPiece(*about, value, path, changed_ns, piece.checksum))
     return result_log.Large(result.digest, pieces)
 
 
@@ -333,9 +352,11 @@ def _found_again(logged: result_log.Large, same_boot: bool) -> Result | None:
     pieces: dict[str, Piece] = {}
     for each in logged.pieces:
         if each.is_file:
-            if not _is_as_it_was(each, same_boot):
+            piece = pieces[each.key] = Piece(
+                each.size, each.digest, True, path=Path(each.path), changed_ns=each.changed_ns, checksum=each.checksum
+            )
+            if not _looks_as_it_did(each) or not (same_boot or is_whole(piece)):
                 return None
-            pieces[each.key] = Piece(each.size, each.digest, True, path=Path(each.path), changed_ns=each.changed_ns)
         else:
             pieces[each.key] = Piece(each.size, each.digest, False, value=each.value)
     if result_digest(pieces) != logged.digest:
@@ -343,12 +364,9 @@ def _found_again(logged: result_log.Large, same_boot: bool) -> Result | None:
     return Result(logged.digest, pieces, sum(piece.size for piece in pieces.values()))
 
 
-def _is_as_it_was(piece: result_log.LoggedPiece, same_boot: bool) -> bool:
-    path = Path(piece.path)
+def _looks_as_it_did(piece: result_log.LoggedPiece) -> bool:
     try:
-        status = path.lstat()
-        if not stat.S_ISREG(status.st_mode) or (status.st_size, status.st_mtime_ns) != (piece.size, piece.changed_ns):
-            return False
-        return same_boot or digest_file(path).digest == piece.digest
+        status = Path(piece.path).lstat()
     except OSError:
         return False
+    return stat.S_ISREG(status.st_mode) and (status.st_size, status.st_mtime_ns) == (piece.size, piece.changed_ns)

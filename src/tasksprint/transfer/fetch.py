@@ -5,14 +5,13 @@ pings in a row go unanswered that they make FETCH_STALL_MS is taken for gone, th
 asked for again: FETCH_TRIES times, then the fetch fails as `unreachable`.  Pings are counted, not seconds: that this
 process was stopped for a while, or that nothing was asked on the link for an hour, says nothing about the supplier.
 
-A client on the machine of its supplier does not copy large files: both have the same file under names of their own.
-From another machine they come in blocks (`large`).
+A client on the machine of its supplier does not copy files: both have the same file under names of their own.
+From another machine large ones come in blocks (`large`).
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -24,6 +23,7 @@ from msgspec.structs import replace
 
 from tasksprint import limits
 from tasksprint.storage.errors import is_of_the_disk
+from tasksprint.transfer import files
 from tasksprint.transfer.large import Block, Changed, LargeFetch, LargeFile, Writer
 from tasksprint.transfer.pace import Pace
 from tasksprint.transfer.plan import Damaged, Incoming, retry_delay_ms, unpack
@@ -50,6 +50,7 @@ class Wanted:
     on_failed: Callable[[str, str], None]  # (kind, reason)
     file: Path | None  # where a file piece is written
     place: Callable[[], Path] | None = None  # names that file when it comes, if `file` does not
+    proves_digest: bool = False  # a file is checked by its digest, and not by its checksum, which is quicker
     tries: int = 0
     damaged: bool = False  # what came in the last try was
     request: int = 0
@@ -87,9 +88,7 @@ class Supplier:
     connecting: bool = False
     wanted: dict[int, Wanted] = field(default_factory=dict)  # by request
     batches: deque[Callable[[], None]] = field(default_factory=deque)  # what to call when each Fetches is answered
-    shares_files: bool = False  # it may name files of this machine
     has_dialled: bool = False  # a caller, who has opened the link, and gives what is his own
-    heard: bool = False  # since it was looked at last
     unanswered: int = 0  # pings in a row
 
 
@@ -133,7 +132,7 @@ class Fetcher:
         if supplier is None:
             supplier = self._suppliers[name] = Supplier(name, wanted[0].address)
         if not supplier.wanted:
-            supplier.heard, supplier.unanswered = False, 0  # while it owed us nothing, it had nothing to say
+            supplier.unanswered = 0  # while it owed us nothing, it had nothing to say
         for each in wanted:
             self._next += 1
             each.request = self._next
@@ -165,7 +164,6 @@ class Fetcher:
 
     def heard(self, name: str, message: wire.FromSupplier) -> None:
         if name in self._suppliers:
-            self._suppliers[name].heard = True
             self._hear(self._suppliers[name], message)
 
     def lost(self, name: str, reason: str) -> None:
@@ -219,7 +217,7 @@ class Fetcher:
     def _ask_all(self, supplier: Supplier, link: Link) -> None:
         """What was wanted before the link was there."""
         if self._shares_files and link.near:
-            self._offer_to_share(supplier, wanted=True)
+            link.send(wire.encode(wire.ShareFiles(True)))
         batches, supplier.batches = supplier.batches, deque()
         for some in _slices(list(supplier.wanted.values()), limits.FETCHES_MAX):
             if self._send(supplier, link, some):
@@ -284,8 +282,9 @@ class Fetcher:
                 self._look_at(supplier, supplier.link)
 
     def _look_at(self, supplier: Supplier, link: Link) -> None:
-        if supplier.heard or link in self._writer.resting:
-            supplier.heard, supplier.unanswered = False, 0
+        # Bytes count, not messages: on a slow network one chunk may take longer than FETCH_STALL_MS.
+        if link.heard or link in self._writer.resting:
+            link.heard, supplier.unanswered = False, 0
         elif supplier.unanswered * PING_MS >= limits.FETCH_STALL_MS:
             link.abort(f"{supplier.unanswered} pings in {supplier.unanswered * PING_MS / 1_000:g} s were not answered")
         else:
@@ -296,7 +295,6 @@ class Fetcher:
 
     def _message(self, supplier: Supplier, payload: bytes) -> int:
         """Returns how many pieces came with it."""
-        supplier.heard = True
         message = wire.decode_from_supplier(payload)
         self._hear(supplier, message)
         return len(message.pieces) if isinstance(message, wire.Pieces) else 1
@@ -356,7 +354,8 @@ class Fetcher:
             if block.at == block.end:
                 del supplier.wanted[wanted.request]
                 wanted.on_piece(b"", NOTHING)
-            self._writer.put((block, output, at, message.data), supplier.link)
+            if message.data:
+                self._writer.put((block, output, at, message.data), supplier.link)
             return
         if isinstance(message, wire.Piece):
             if wanted.header is not None:
@@ -364,10 +363,10 @@ class Fetcher:
             if not message.is_file and message.size > limits.LINE_BYTES:
                 raise Damaged(f"a value of {message.size} bytes, the limit is {limits.LINE_BYTES}")
             wanted.header = message
-            wanted.incoming = Incoming(message.size, message.digest)
             if message.is_file:
-                self._take_file(supplier, wanted, message)
+                self._take_file(supplier, wanted, replace(message, checksum=b"") if wanted.proves_digest else message)
                 return
+            wanted.incoming = Incoming(message.size, message.digest)
         if wanted.header is None or wanted.incoming is None:
             raise Damaged("a chunk came before its header")
         value = wanted.incoming.take(message.data)
@@ -384,13 +383,12 @@ class Fetcher:
             wanted.file = wanted.place()
         if wanted.file is None:
             raise Damaged("a file came where a value was expected")
-        if message.path or len(message.data) < message.size:
-            wanted.file.parent.mkdir(parents=True, exist_ok=True)
-            (self._share if message.path else self._begin_large)(supplier, wanted, wanted.file, message)
-            return
-        Incoming(message.size, message.digest).take(message.data)
-        _write(wanted.file, message.data)
-        self._whole(supplier, wanted, message, Piece(message.size, message.digest, True, path=wanted.file))
+        if message.path:
+            self._share(supplier, wanted, wanted.file, message)
+        elif len(message.data) < message.size:
+            self._begin_large(supplier, wanted, wanted.file, message)
+        else:
+            self._whole(supplier, wanted, message, files.written(message, wanted.file))
 
     def _whole(self, supplier: Supplier, wanted: Wanted, header: wire.Piece, piece: Piece) -> None:
         wanted.incoming = None
@@ -399,28 +397,23 @@ class Fetcher:
 
     def _share(self, supplier: Supplier, wanted: Wanted, file: Path, message: wire.Piece) -> None:
         """The supplier has named its file.  Where it cannot be linked, it is asked for the bytes."""
-        if not supplier.shares_files:
+        # Paths may still come after the offer to share was taken back: they were on their way.
+        if not (self._shares_files and supplier.link is not None and supplier.link.near) or supplier.has_dialled:
             raise Damaged("a path came where bytes were expected")
         del supplier.wanted[wanted.request]
-        if _linked(message, file):
-            piece = Piece(path=file, size=message.size, digest=message.digest, is_file=True)
-            wanted.on_piece(message.result_digest, piece)
+        if files.linked(message, file):
+            wanted.on_piece(message.result_digest, files.piece_of(message, file))
             return
         file.unlink(missing_ok=True)
         _discard(wanted)
-        self._offer_to_share(supplier, wanted=False)
+        supplier.link.send(wire.encode(wire.ShareFiles(False)))
         self.fetch(wanted)
-
-    def _offer_to_share(self, supplier: Supplier, *, wanted: bool) -> None:
-        supplier.shares_files = wanted
-        if supplier.link is not None:
-            supplier.link.send(wire.encode(wire.ShareFiles(wanted)))
-
 
     # --- files of many blocks (`large`) --------------------------------------------------------------
 
     def _begin_large(self, supplier: Supplier, wanted: Wanted, file: Path, message: wire.Piece) -> None:
         """The answer to the request is the first block."""
+        file.parent.mkdir(parents=True, exist_ok=True)
         link = None if supplier.has_dialled else supplier.link  # whom we cannot dial has one link
         wanted.large = LargeFile(file, message, STREAMS if link is not None and link.is_distant else 1)
         self._go_on(wanted, first=supplier)
@@ -443,39 +436,13 @@ class Fetcher:
         whole, large = fetch.whole, fetch.large
         if not kind:
             whole.large = None
-            whole.on_piece(large.result_digest, Piece(large.size, large.digest, True, path=large.file))
+            whole.on_piece(large.header.result_digest, files.piece_of(large.header, large.file))
         elif kind == "changed":
             self._try_again([whole], "unreachable", f"{whole.address}: {reason}")
         else:
             if kind != "unreachable":
                 _discard(whole)
             whole.on_failed(kind, reason)
-
-
-def _write(file: Path, data: bytes) -> None:
-    """Raises OSError; nothing is left then."""
-    try:
-        with open(file, "wb") as output:
-            output.write(data)
-    except FileNotFoundError:  # it is the first one of its folder
-        file.parent.mkdir(parents=True)
-        _write(file, data)
-    except OSError:
-        file.unlink(missing_ok=True)
-        raise
-
-
-def _linked(message: wire.Piece, file: Path) -> bool:
-    """Whether `file` is now the file that the message names."""
-    try:
-        os.link(message.path, file)
-        found = file.stat()
-        if (found.st_ino, found.st_size) != (message.inode, message.size):
-            return False
-        file.chmod(found.st_mode & 0o555)  # a node that writes into its input would change it for the other client too
-    except OSError:  # another disk, or it is gone
-        return False
-    return True
 
 
 def _slices(wanted: list[Wanted], size: int) -> Iterator[list[Wanted]]:

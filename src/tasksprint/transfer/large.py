@@ -6,6 +6,7 @@ A `LargeFile` outlives the supplier that it was begun with: what is here stays, 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import time
 from collections import Counter
@@ -19,7 +20,7 @@ from tasksprint import limits
 from tasksprint.transfer.plan import Damaged
 from tasksprint.transport import Link
 from tasksprint.wire import messages as wire
-from tasksprint.wire.content import Digest, Leaves
+from tasksprint.wire.content import Checksum, Digest, Leaves
 
 if TYPE_CHECKING:
     from tasksprint.transfer.fetch import Fetcher, Wanted
@@ -39,6 +40,11 @@ class Output:
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
 
+    def reserve(self, at: int, size: int) -> None:
+        """A file system that finds room for a whole block at once writes it faster."""
+        with contextlib.suppress(OSError, AttributeError):  # not every system can; a full disk fails the write, too
+            os.posix_fallocate(self._descriptor, at, size)
+
     def write(self, at: int, data: bytes | memoryview) -> None:
         """Raises OSError."""
         left = memoryview(data)
@@ -53,12 +59,12 @@ class Output:
 class LargeFile:
     def __init__(self, file: Path, header: wire.Piece, streams: int) -> None:
         self.file, self.size, self.streams = file, header.size, streams
-        self.digest, self.result_digest = header.digest, header.result_digest
+        self.header = replace(header, data=b"")
         self._left = range(0, header.size, limits.BLOCK_BYTES)  # where blocks begin that nobody was asked for ...
         self._again: list[int] = []  # ... or that did not come, the first one last
         self.blocks: dict[int, Block] = {}  # by where they begin: those of which a part is here
-        self._known = 0  # what is before that is in the digest
-        self._digest = Digest()
+        self._known = 0  # what is before that is in `check`
+        self.check = Checksum() if header.checksum else Digest()
         self.output: Output | None = None
         self.error: OSError | None = None  # something could not be written
         self.on_written: Callable[[], None] = _nobody
@@ -84,12 +90,12 @@ class LargeFile:
         if self.error is not None:
             raise self.error
         while (block := self.blocks.get(self._known)) is not None and block.written == block.end:
-            self._digest.add(block.leaves.end())
+            self.check.add(block.leaves.end())
             self._known = block.end
             del self.blocks[block.start]
         if self._known < self.size:
             return False
-        if self._digest.value() != self.digest:
+        if self.check.value() != (self.header.checksum or self.header.digest):
             raise Damaged(f"the {self.size} bytes that came have another digest than was announced")
         return True
 
@@ -114,14 +120,14 @@ class Block:
         self.large, self.start, self.end = large, start, min(start + limits.BLOCK_BYTES, large.size)
         self.at = start  # what was before that is here ...
         self.written = start  # ... or written and hashed
-        self.leaves = Leaves()
+        self.leaves = Leaves(large.check.of_leaves)
         self.has_begun = False  # in this try
 
     def take(self, message: wire.Piece | wire.Chunk) -> int:
         """Where it belongs.  Raises Damaged."""
         large, at = self.large, self.at
         if isinstance(message, wire.Piece):
-            if (message.size, message.digest, message.path) != (large.size, large.digest, ""):
+            if (message.size, message.digest, message.path) != (large.size, large.header.digest, ""):
                 raise Changed("the supplier has another file, or offers to share it")
             if self.has_begun or message.offset != at:
                 raise Damaged(f"byte {message.offset} came where byte {at} was asked for")
@@ -201,6 +207,8 @@ def _write(some: list[Part]) -> float:
             continue
         began_s = clock()
         try:
+            if at == block.start:
+                output.reserve(at, block.end - at)
             output.write(at, data)
         except OSError as error:
             block.large.error = error

@@ -1,6 +1,6 @@
 """Sending pieces to whoever asked: in chunks, as fast as the link takes them, the requests of a link in turn.
 
-A large file for another client of this machine is not sent: its path is named, and the other client links it.  Where
+A file for another client of this machine is not sent: its path is named, and the other client links it.  Where
 the link is slow, chunks are compressed if the first one of a piece shows that it is quicker.
 
 A consumer may ask for thousands of pieces at once.  Nothing is read before the link has room for it, so that what waits
@@ -80,7 +80,7 @@ class Sending:
         return True
 
     def _is_named(self, shares: bool) -> bool:
-        return shares and self.large and not self._at and self._piece.is_file
+        return shares and not self._begun and not self._at and self._piece.is_file
 
     def next(self, way: Way, *, shares: bool = False) -> wire.Piece | wire.Chunk:
         """The next message, which is loaded.  Raises OSError as `load` does."""
@@ -88,7 +88,10 @@ class Sending:
         if self._is_named(shares):
             return self._named()
         assert self._data is not None
-        data, self._data = self._data, None
+        if self.large and not self._begun:
+            data = b""  # both sides would copy the bytes of a header, and they do not copy those of a chunk
+        else:
+            data, self._data = self._data, None
         self._at += len(data)
         self.left -= len(data)
         data, packed = self._packed(data, way)
@@ -96,7 +99,9 @@ class Sending:
             return wire.Chunk(self.request, memoryview(data), packed)
         self._begun = True
         about = (piece.digest, piece.is_file, piece.size)
-        return wire.Piece(self.request, self._result_digest, *about, data, offset=at, packed=packed)
+        return wire.Piece(
+            self.request, self._result_digest, *about, data, offset=at, packed=packed, checksum=piece.checksum
+        )
 
     def _packed(self, data: bytes, way: Way) -> tuple[bytes, bool]:
         """The first chunk shows whether it pays for this piece, whoever asks for it."""
@@ -112,8 +117,8 @@ class Sending:
         status = path.stat()
         self._check(status)
         self.left = 0
-        name = str(path.absolute())
-        return wire.Piece(self.request, self._result_digest, piece.digest, True, piece.size, b"", name, status.st_ino)
+        about = (piece.digest, True, piece.size, b"", str(path.absolute()), status.st_ino)
+        return wire.Piece(self.request, self._result_digest, *about, checksum=piece.checksum)
 
     def _check(self, status: os.stat_result) -> None:
         """What is sent must be what was hashed; a node may still write to what it has handed over."""

@@ -113,7 +113,7 @@ class Link(asyncio.Protocol):
     __slots__ = (
         "_closing", "_decoder", "_encryption", "_ended", "_flushing", "_full", "_gathered", "_gathered_bytes",
         "_handlers", "_handshake", "_kinds", "_loop", "_reading", "_reason", "_refused", "_socket", "_timer",
-        "_transport", "_up", "address", "bearer", "data", "kind", "near", "paused", "sender", "version",
+        "_transport", "_up", "address", "bearer", "data", "heard", "kind", "near", "paused", "sender", "version",
     )  # fmt: skip
 
     def __init__(
@@ -142,6 +142,7 @@ class Link(asyncio.Protocol):
         self._refused = False
         self._full = ""
         self._up = False
+        self.heard = False  # bytes have come since the user cleared this, be it only a part of a message
         self.near = False
         self.paused = False
         self.address = ""
@@ -295,6 +296,7 @@ class Link(asyncio.Protocol):
         """Something came, which holds these payloads: their end, or what is wrong with them, is dealt with here."""
         if self._closing:
             return
+        self.heard = True
         try:
             payloads = payloads_of(what)
             if payloads and self._handlers is not None:

@@ -35,6 +35,7 @@ class Piece(Struct, gc=False):
     changed_ns: int = 0  # when the file was changed last, as it was hashed; 0: not known
     packs: bool = True  # compressing it may pay
     hashed_ms: int = 0  # by its client's clock: when it was hashed last; 0: in an earlier life
+    checksum: bytes = b""  # of a file (`wire.content`); one that has none is checked by its digest
 
     def read(self) -> bytes:
         """Its bytes.  Raises OSError when the file is gone."""

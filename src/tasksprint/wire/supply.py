@@ -98,6 +98,7 @@ class Piece(WireMessage, tag="piece", frozen=True, gc=False):
     inode: int = 0  # ... and the number of that file: the same path may name another one in a container
     offset: int = 0  # as it was asked
     packed: bool = False  # `data` is compressed, with zlib
+    checksum: bytes = b""  # of a file, where the supplier knows it
 
 
 class Pieces(WireMessage, tag="pieces", frozen=True, gc=False):

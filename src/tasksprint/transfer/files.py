@@ -1,0 +1,56 @@
+"""Files that come in one message: with all their bytes, or as a path on this machine."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from tasksprint.transfer.large import Output
+from tasksprint.transfer.plan import Damaged
+from tasksprint.wire import messages as wire
+from tasksprint.wire.content import piece_checksum, piece_digest
+from tasksprint.wire.results import Piece
+
+
+def piece_of(message: wire.Piece, file: Path) -> Piece:
+    return Piece(message.size, message.digest, True, path=file, checksum=message.checksum)
+
+
+def written(message: wire.Piece, file: Path) -> Piece:
+    """Check the message's bytes, and write them.  Raises Damaged and OSError; no file is left then."""
+    data = message.data
+    if len(data) != message.size:
+        raise Damaged(f"{len(data)} bytes came, {message.size} were announced")
+    found = piece_checksum(data) if message.checksum else piece_digest(data)
+    if found != (message.checksum or message.digest):
+        raise Damaged(f"the {message.size} bytes that came have another digest than was announced")
+    _write(file, data)
+    return piece_of(message, file)
+
+
+def _write(file: Path, data: bytes) -> None:
+    try:
+        Output(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o666)).write(0, data)
+    except FileNotFoundError:  # it is the first one of its folder
+        file.parent.mkdir(parents=True)
+        _write(file, data)
+    except OSError:
+        file.unlink(missing_ok=True)
+        raise
+
+
+def linked(message: wire.Piece, file: Path) -> bool:
+    """Whether `file` is now the file that the message names."""
+    try:
+        try:
+            os.link(message.path, file)
+        except FileNotFoundError:  # it is the first one of its folder
+            file.parent.mkdir(parents=True)
+            os.link(message.path, file)
+        found = file.stat()
+        if (found.st_ino, found.st_size) != (message.inode, message.size):
+            return False
+        file.chmod(found.st_mode & 0o555)  # a node that writes into its input would change it for the other client too
+    except OSError:  # another disk, or it is gone
+        return False
+    return True
