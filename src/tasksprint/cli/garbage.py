@@ -26,7 +26,7 @@ TRIM_THRESHOLD, MMAP_THRESHOLD = -1, -3  # of mallopt(3)
 KEPT_BYTES = 16 << 20  # free memory at the end of the heap that is kept ...
 OWN_BYTES = 8 << 20  # ... and what is so large that it never is part of the heap
 LOOK_S = 10.0
-LONG_S = 0.03
+LONG_S = 0.02
 OBJECT_S = 3e-7  # to look at one, at most
 
 

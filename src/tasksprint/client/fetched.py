@@ -16,6 +16,7 @@ from tasksprint.client.records import PieceId
 from tasksprint.wire.results import Piece
 
 FETCHED_CACHE_BYTES = 256 * limits.MIB
+RECORD_BYTES = 4 * limits.KIB  # that a piece counts for beyond its size: else millions of tiny ones would stay
 
 
 @dataclass(slots=True, eq=False)
@@ -65,7 +66,7 @@ class Fetched:
         kept = _Kept(result_digest, piece)
         self._lay_down(piece_id, kept)
         self._jobs.setdefault(piece_id[0], {}).setdefault(piece_id[1], {})[piece_id] = kept
-        self.bytes += piece.size
+        self.bytes += piece.size + RECORD_BYTES
 
     def use(self, piece_id: PieceId) -> tuple[bytes, Piece] | None:
         """(digest of its result, the piece) for one attempt, which says `let_go` at its end."""
@@ -85,9 +86,13 @@ class Fetched:
         if not kept.users:
             self._lay_down(piece_id, kept)
 
-    def evict(self) -> None:
-        while self.bytes > FETCHED_CACHE_BYTES and self._idle:
+    def evict(self, most: int) -> bool:
+        """Drop up to so many pieces for which there is no room.  Whether more may have to go."""
+        for _ in range(most):
+            if self.bytes <= FETCHED_CACHE_BYTES or not self._idle:
+                return False
             self.drop(next(iter(next(iter(self._idle.values())))))
+        return True
 
     def drop(self, piece_id: PieceId) -> None:
         kept = self._take_up(piece_id) or self._find(piece_id)
@@ -99,11 +104,12 @@ class Fetched:
             if not of_task:
                 del of_job[piece_id[1]]
         self._forget(kept)
-        self._effects.append(effects.DropFetched(*piece_id, kept.piece))
+        if kept.piece.path is not None:
+            self._effects.append(effects.DropFetched(*piece_id, kept.piece))
 
     def _forget(self, kept: _Kept) -> None:
         kept.is_gone = True
-        self.bytes -= kept.piece.size
+        self.bytes -= kept.piece.size + RECORD_BYTES
 
     def end_job(self, job: int) -> Iterator[None]:
         """Forget its pieces, one a step.  Their files go with the folder of the job."""

@@ -34,7 +34,7 @@ from tasksprint.wire.results import Piece
 
 RETRY_FETCH_MS = 1_000
 REASON_CHARS = 200  # of why a supplier could not be reached
-GATHERED = 1_000  # inputs that one call of `go_on` looks for: some milliseconds
+GATHERED = 400  # inputs that one call of `go_on` looks for: some milliseconds
 
 
 class Attempts(Protocol):
@@ -158,7 +158,7 @@ class Supplies:
         asks, self._asks = self._asks, {}
         for (job, client, address), wanted in asks.items():
             self._effects.append(effects.FetchPieces(job, self._jobs[job].job_id, client, address, list(wanted)))
-        return bool(self._found or self._gathering or self._leaving)
+        return self.fetched.evict(GATHERED) or bool(self._found or self._gathering or self._leaving)
 
     def _find(self, attempt: Attempt, task: int, key: str) -> None:
         job = self._jobs[attempt.id[0]]
@@ -276,7 +276,6 @@ class Supplies:
             return
         self.fetched.put(piece_id, digest, piece)
         self._look(job, row, piece_id[3])
-        self.fetched.evict()
 
     def fetch_failed(self, piece_id: PieceId, kind: str, reason: str, now_ms: int) -> None:
         """`kind` as in Gone; or `unreachable`, after several tries; or `disk`: it cannot be written here."""

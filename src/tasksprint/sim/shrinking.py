@@ -170,7 +170,7 @@ def shrink_cluster(world: World, patch: Patch) -> None:
     if world.chance(300):
         shrink_steps(world.between(1, 5), patch)
     if world.chance(300):
-        patch.set(fetched, "FETCHED_CACHE_BYTES", world.between(0, 100))
+        patch.set(fetched, "FETCHED_CACHE_BYTES", world.between(0, 100) * fetched.RECORD_BYTES // 10)
     if world.has("results in parts", world.chance(500)):
         patch.set(offering, "PART_RESULTS", world.between(1, 4))
         patch.set(supplies, "GATHERED", world.between(1, 4))

@@ -109,7 +109,8 @@ class Fetcher:
         self._watch: asyncio.TimerHandle | None = None
         self._tasks: dict[asyncio.Task[None], None] = {}
         self.large: dict[LargeFetch, None] = {}  # under way
-        self._writer = Writer()
+        self._writer = writer = Writer()
+        self._pace = Pace(lambda link: link in writer.resting)
         self.bytes_received = 0
 
     def fetch(self, wanted: Wanted) -> None:
@@ -198,7 +199,7 @@ class Fetcher:
 
     async def _connecting(self, supplier: Supplier) -> None:
         handlers = Handlers(
-            on_messages=Pace(partial(self._message, supplier), lambda link: link in self._writer.resting).messages,
+            on_messages=partial(self._pace.messages, partial(self._message, supplier)),
             on_closed=lambda link, reason: self._closed(supplier, link, reason),
         )
         try:
@@ -283,7 +284,7 @@ class Fetcher:
 
     def _look_at(self, supplier: Supplier, link: Link) -> None:
         # Bytes count, not messages: on a slow network one chunk may take longer than FETCH_STALL_MS.
-        if link.heard or link in self._writer.resting:
+        if link.heard or link in self._writer.resting or self._pace.holds(link):
             link.heard, supplier.unanswered = False, 0
         elif supplier.unanswered * PING_MS >= limits.FETCH_STALL_MS:
             link.abort(f"{supplier.unanswered} pings in {supplier.unanswered * PING_MS / 1_000:g} s were not answered")
