@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.apps.miner_stage import ADDRESS, A, B, Stage, begun, work_on
+from tests.apps.miner_harness import ADDRESS, A, B, MinerHarness, begun, work_on
 
 from tasksprint.apps.miner import scheduler as module
 from tasksprint.apps.miner.block import displayed, meets, target_of
@@ -305,12 +305,12 @@ def test_tips_in_quick_succession_do_not_make_nodes_forgotten() -> None:
         assert len(stage.tasks("search")) == 2 * 8 + 2
 
 
-def keepers(stage: Stage) -> dict[str, int]:
+def keepers(stage: MinerHarness) -> dict[str, int]:
     return {stage.live[number]["labels"][0]: number for number in stage.tasks("keep")}
 
 
 def test_two_clients_keep_the_transactions_and_any_may_die() -> None:
-    stage = Stage()
+    stage = MinerHarness()
     stage.send("client_joined", client="two")
     stage.done("template", {"work": work_on(A)})
     assert set(keepers(stage)) == {"one", "two"}
@@ -335,7 +335,7 @@ def test_two_clients_keep_the_transactions_and_any_may_die() -> None:
 
 
 def test_a_submission_that_came_too_late_for_the_file_takes_a_copy() -> None:
-    stage = Stage()
+    stage = MinerHarness()
     stage.done("template", {"work": work_on(A)})
     stage.found(5, 4)
     assert stage.live[stage.tasks("submit")[0]]["prerequisites"] == [[1, "body"]]
@@ -347,7 +347,7 @@ def test_a_submission_that_came_too_late_for_the_file_takes_a_copy() -> None:
 
 
 def test_a_block_without_transactions_is_kept_by_nobody() -> None:
-    stage = Stage()
+    stage = MinerHarness()
     stage.done("template", {"work": work_on(A, transactions=0)})
     assert not stage.tasks("keep")
     stage.found(5, 4)
@@ -376,10 +376,10 @@ def test_more_nodes_get_more_units() -> None:
 
 
 def test_trouble_ends_the_job_only_where_nothing_was_ever_got() -> None:
-    stage = Stage()
+    stage = MinerHarness()
     stage.done("template", {"trouble": "wrong password", "wait": False})
     assert stage.ended["error"] == "wrong password"
-    stage = Stage()
+    stage = MinerHarness()
     stage.done("template", {"trouble": "warming up", "wait": True})
     assert not stage.ended
     stage.timer("retry")

@@ -10,7 +10,7 @@ import random
 from typing import Any
 
 import pytest
-from tests.apps.miner_stage import Stage, work_on
+from tests.apps.miner_harness import MinerHarness, work_on
 
 from tasksprint.apps.miner.block import displayed, double_sha256
 
@@ -36,7 +36,7 @@ class World:
         self.ours: set[str] = set()
         self.searched: dict[int, tuple[int, int]] = {}  # extranonce → (source, next nonce to give out)
         self.units: set[int] = set()
-        self.stage = Stage(max_age=30.0)
+        self.stage = MinerHarness(max_age=30.0)
 
     # --- the chain ----------------------------------------------------------------------------------------------
 

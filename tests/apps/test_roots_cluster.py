@@ -15,7 +15,7 @@ from tasksprint.apps.roots.node import RootNode
 from tasksprint.apps.roots.problem import Problem
 from tasksprint.apps.roots.scheduler import RootFinder
 from tasksprint.sdk import saving
-from tasksprint.sdk.desk import Desk
+from tasksprint.sdk.answers import Answers
 from tasksprint.sdk.scheduler import deliver
 
 DEMO = "sin(3*x)*cos(x/2)"
@@ -37,13 +37,13 @@ class Player:
     def made(self):
         scheduler = RootFinder.__new__(RootFinder)
         scheduler._sprint.seed = 77
-        scheduler._sprint.desk = Desk(self.lines.append)
+        scheduler._sprint.answers = Answers(self.lines.append)
         return scheduler
 
     def event(self, event):
         self.seq += 1
         deliver(self.scheduler, {**event, "seq": self.seq, "now": self.seq * 10})
-        self.scheduler._sprint.desk.answer(self.seq)
+        self.scheduler._sprint.answers.answer(self.seq)
         if self.save_every and self.seq % self.save_every == 0:  # as when a coordinator dies and another takes over
             state = json.loads(saving.save(self.scheduler))
             self.scheduler = self.made()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from msgspec.structs import replace
-from tests.client.desk import INFO, JOB, JOB_ID, ClientHarness, assign, piece
+from tests.client.harness import INFO, JOB, JOB_ID, ClientHarness, assign, piece
 
 from tasksprint import limits
 from tasksprint.client import effects
@@ -22,84 +22,84 @@ NAME = (JOB, 1, name_of(1, 5))
 
 
 def running() -> ClientHarness:
-    desk = ClientHarness()
-    desk.join(assign(1))
-    assert desk.run()
-    return desk
+    harness = ClientHarness()
+    harness.join(assign(1))
+    assert harness.run()
+    return harness
 
 
 def test_of_many_in_a_row_the_latest_is_told() -> None:
-    desk = running()
+    harness = running()
     for number in range(1, 5):
-        desk.client.checkpoint_made((JOB, 1, 1), number, piece(b"%d" % number), desk.now)
-        desk.did()
-    desk.later(limits.CHECKPOINT_MS)
-    desk.did()
-    assert [saved.data for saved in desk.told(Saved)] == [b"1", b"4"]  # type: ignore[attr-defined]
+        harness.client.checkpoint_made((JOB, 1, 1), number, piece(b"%d" % number), harness.now)
+        harness.did()
+    harness.later(limits.CHECKPOINT_MS)
+    harness.did()
+    assert [saved.data for saved in harness.told(Saved)] == [b"1", b"4"]  # type: ignore[attr-defined]
 
 
 def test_the_last_one_is_told_before_the_attempt_fails() -> None:
-    desk = running()
+    harness = running()
     for number in (1, 2):
-        desk.client.checkpoint_made((JOB, 1, 1), number, piece(b"%d" % number), desk.now)
-        desk.did()
-    desk.client.node_failed(1, (JOB, 1, 1), "crash", "it is gone", desk.now)
-    desk.told(Failed)
-    assert [type(report) for report in desk.reports] == [Saved, Saved, Failed]
+        harness.client.checkpoint_made((JOB, 1, 1), number, piece(b"%d" % number), harness.now)
+        harness.did()
+    harness.client.node_failed(1, (JOB, 1, 1), "crash", "it is gone", harness.now)
+    harness.told(Failed)
+    assert [type(report) for report in harness.reports] == [Saved, Saved, Failed]
 
 
 def test_a_large_one_is_served_until_the_view_says_that_it_is_not_needed() -> None:
-    desk = running()
-    desk.client.checkpoint_made((JOB, 1, 1), 5, LARGE, desk.now)
-    (saved,) = desk.told(Saved)
+    harness = running()
+    harness.client.checkpoint_made((JOB, 1, 1), 5, LARGE, harness.now)
+    (saved,) = harness.told(Saved)
     assert not saved.data  # type: ignore[attr-defined]
-    desk.client.fetches_requested(1, wire.Fetch(1, JOB_ID, *NAME[1:], "checkpoint"), desk.now)
-    assert desk.did(effects.Serve)
-    desk.view(Drop(*NAME))
-    assert desk.did(effects.DropResult) == [effects.DropResult(JOB, JOB_ID, *NAME[1:])]
+    harness.client.fetches_requested(1, wire.Fetch(1, JOB_ID, *NAME[1:], "checkpoint"), harness.now)
+    assert harness.did(effects.Serve)
+    harness.view(Drop(*NAME))
+    assert harness.did(effects.DropResult) == [effects.DropResult(JOB, JOB_ID, *NAME[1:])]
 
 
 def test_an_attempt_waits_for_its_checkpoint_and_asks_who_has_it_in_turn() -> None:
-    desk = ClientHarness()
+    harness = ClientHarness()
     last = Restore(NAME[2], True, b"", [("a", "a:1"), ("b", "b:1")])
-    desk.join(replace(assign(1, attempt=2), checkpoint=last))
-    assert [copy.address for copy in desk.did(effects.CopyResult)] == ["a:1"]  # type: ignore[attr-defined]
-    desk.client.copied(NAME, "it is gone", desk.now)
-    assert [copy.address for copy in desk.did(effects.CopyResult)] == ["b:1"]  # type: ignore[attr-defined]
-    desk.client.copied(NAME, Result(b"r" * 16, {"checkpoint": LARGE}, 1), desk.now)
-    (run,) = desk.run()
+    harness.join(replace(assign(1, attempt=2), checkpoint=last))
+    assert [copy.address for copy in harness.did(effects.CopyResult)] == ["a:1"]  # type: ignore[attr-defined]
+    harness.client.copied(NAME, "it is gone", harness.now)
+    assert [copy.address for copy in harness.did(effects.CopyResult)] == ["b:1"]  # type: ignore[attr-defined]
+    harness.client.copied(NAME, Result(b"r" * 16, {"checkpoint": LARGE}, 1), harness.now)
+    (run,) = harness.run()
     assert run.checkpoint is LARGE
-    assert desk.told(Copied)
+    assert harness.told(Copied)
 
 
 def test_without_its_checkpoint_it_begins_at_the_beginning() -> None:
-    desk = ClientHarness()
-    desk.join(replace(assign(1, attempt=2), checkpoint=Restore(NAME[2], True, b"", [("a", "a:1")])))
-    desk.did()
-    desk.client.copied(NAME, "it is gone", desk.now)
-    (run,) = desk.run()
+    harness = ClientHarness()
+    harness.join(replace(assign(1, attempt=2), checkpoint=Restore(NAME[2], True, b"", [("a", "a:1")])))
+    harness.did()
+    harness.client.copied(NAME, "it is gone", harness.now)
+    (run,) = harness.run()
     assert run.checkpoint is None
 
 
 def test_those_of_an_earlier_life_are_offered_and_stay_while_they_are_wanted() -> None:
     made = Result(b"r" * 16, {"checkpoint": LARGE}, LARGE.size)
     names = [name_of(1, number) for number in (4, 5)]
-    desk = ClientHarness(held={JOB_ID: {result_name(1, name): made for name in names}})
-    desk.connect()
-    (register,) = desk.sent(wire.RegisterClient)
+    harness = ClientHarness(held={JOB_ID: {result_name(1, name): made for name in names}})
+    harness.connect()
+    (register,) = harness.sent(wire.RegisterClient)
     assert register.held == [Held(JOB_ID, [(1, name, made.digest) for name in names])]  # type: ignore[attr-defined]
-    desk.hear(wire.Registered(1, 17))
+    harness.hear(wire.Registered(1, 17))
     last = Restore(names[1], True, b"", [("me", "me:1")])
     going_on = replace(assign(1, attempt=2), checkpoint=last)
-    desk.view(INFO, going_on, Keep(JOB, NO_RESULTS, [(1, names[1])]), whole=True)
-    (run,) = desk.run()
+    harness.view(INFO, going_on, Keep(JOB, NO_RESULTS, [(1, names[1])]), whole=True)
+    (run,) = harness.run()
     assert run.checkpoint is LARGE
-    assert desk.client.results.of_job(JOB) == [(1, names[1])]
+    assert harness.client.results.of_job(JOB) == [(1, names[1])]
 
 
 def test_one_that_the_view_does_not_know_yet_stays() -> None:
-    desk = running()
-    desk.client.checkpoint_made((JOB, 1, 1), 5, LARGE, desk.now)
-    desk.told(Saved)
-    desk.view(INFO, assign(1), whole=True)
-    assert not desk.did(effects.DropResult)
+    harness = running()
+    harness.client.checkpoint_made((JOB, 1, 1), 5, LARGE, harness.now)
+    harness.told(Saved)
+    harness.view(INFO, assign(1), whole=True)
+    assert not harness.did(effects.DropResult)

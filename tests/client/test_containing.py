@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from tests.client.desk import INFO, ClientHarness, assign
+from tests.client.harness import INFO, ClientHarness, assign
 
 from tasksprint.client import effects
 from tasksprint.client.containing import contain
@@ -46,8 +46,8 @@ def test_the_core_is_told_of_an_effect_that_raised(effect: effects.Effect, told:
 
 
 def test_a_change_of_the_view_that_raises_fails_its_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
-    desk = ClientHarness()
-    desk.join()
+    harness = ClientHarness()
+    harness.join()
     old = Client._assign
 
     def strange(self: Client, job: Any, given: Any) -> None:
@@ -56,17 +56,17 @@ def test_a_change_of_the_view_that_raises_fails_its_attempt(monkeypatch: pytest.
         old(self, job, given)
 
     monkeypatch.setattr(Client, "_assign", strange)
-    desk.view(assign(1), assign(2))
-    (failed,) = desk.told(Failed)
+    harness.view(assign(1), assign(2))
+    (failed,) = harness.told(Failed)
     assert isinstance(failed, Failed)
     assert (failed.task, failed.kind) == (1, "client")
     assert "KeyError in strange" in failed.error
-    assert list(desk.client.jobs[1].attempts) == [(1, 2, 1)]
+    assert list(harness.client.jobs[1].attempts) == [(1, 2, 1)]
 
 
 def test_an_attempt_that_cannot_be_started_fails_alone(monkeypatch: pytest.MonkeyPatch) -> None:
-    desk = ClientHarness()
-    desk.join(assign(1), assign(2))
+    harness = ClientHarness()
+    harness.join(assign(1), assign(2))
     old = Slots._send
 
     def strange(self: Slots, node: Any, queue: Any) -> None:
@@ -75,5 +75,5 @@ def test_an_attempt_that_cannot_be_started_fails_alone(monkeypatch: pytest.Monke
         old(self, node, queue)
 
     monkeypatch.setattr(Slots, "_send", strange)
-    assert [run.assign.task for run in desk.run()] == [2]
-    assert [(report.task, report.kind) for report in desk.told(Failed)] == [(1, "client")]  # type: ignore[union-attr]
+    assert [run.assign.task for run in harness.run()] == [2]
+    assert [(report.task, report.kind) for report in harness.told(Failed)] == [(1, "client")]  # type: ignore[union-attr]

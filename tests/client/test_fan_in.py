@@ -9,7 +9,7 @@ from types import FrameType
 from typing import Any
 
 import pytest
-from tests.client.desk import JOB, ClientHarness, assign, piece, result, supplier
+from tests.client.harness import JOB, ClientHarness, assign, piece, result, supplier
 from tests.client.test_job_logs import begun, lines
 
 from tasksprint.client import effects, inputs, job_logs, supplies
@@ -42,62 +42,62 @@ def short(call: Callable[[], Any]) -> Any:
     return found
 
 
-def did(desk: ClientHarness) -> list[effects.Effect]:
+def did(harness: ClientHarness) -> list[effects.Effect]:
     """All that is wanted, a turn at a time."""
     found: list[effects.Effect] = []
-    while some := short(desk.did):
+    while some := short(harness.did):
         found += some
         for effect in some:
             if isinstance(effect, effects.StartNode):
-                desk.client.node_ready(effect.node, desk.now)
+                harness.client.node_ready(effect.node, harness.now)
     return found
 
 
 @pytest.fixture
-def desk(monkeypatch: pytest.MonkeyPatch) -> ClientHarness:
+def harness(monkeypatch: pytest.MonkeyPatch) -> ClientHarness:
     """The task has come, and its inputs have been asked for."""
     monkeypatch.setattr(supplies, "GATHERED", STEP)
     monkeypatch.setattr(inputs, "STEP_INPUTS", STEP)
     monkeypatch.setattr(job_logs, "STEP_INPUTS", STEP)
-    desk = ClientHarness()
-    desk.join(*[supplier(task, done=True) for task in range(1, LAST)])
-    desk.did()
+    harness = ClientHarness()
+    harness.join(*[supplier(task, done=True) for task in range(1, LAST)])
+    harness.did()
     last = assign(LAST, *[(task, "value") for task in range(1, LAST)])
-    short(lambda: desk.view(last))
-    asked = [len(effect.pieces) for effect in did(desk) if isinstance(effect, effects.FetchPieces)]
+    short(lambda: harness.view(last))
+    asked = [len(effect.pieces) for effect in did(harness) if isinstance(effect, effects.FetchPieces)]
     assert sum(asked) == INPUTS and max(asked) <= STEP
-    return desk
+    return harness
 
 
-def fetch(desk: ClientHarness, most: int = INPUTS) -> None:
+def fetch(harness: ClientHarness, most: int = INPUTS) -> None:
     for task in range(1, most + 1):
-        desk.client.fetched_piece((JOB, task, 1, "value"), b"r" * 16, piece(), desk.now)
+        harness.client.fetched_piece((JOB, task, 1, "value"), b"r" * 16, piece(), harness.now)
 
 
-def test_it_runs_and_ends(desk: ClientHarness) -> None:
-    fetch(desk)
-    (run,) = [effect for effect in did(desk) if isinstance(effect, effects.Run)]
+def test_it_runs_and_ends(harness: ClientHarness) -> None:
+    fetch(harness)
+    (run,) = [effect for effect in did(harness) if isinstance(effect, effects.Run)]
     assert len(run.inputs) == INPUTS
-    short(lambda: desk.finish(run, result()))
-    did(desk)
-    (done,) = desk.told(Done)
+    short(lambda: harness.finish(run, result()))
+    did(harness)
+    (done,) = harness.told(Done)
     assert isinstance(done, Done) and not done.inputs, "the view knows that they are recorded"
 
 
 @pytest.mark.parametrize("end", [Cancel(JOB, LAST, 1), JobEnded(JOB)])
-def test_it_is_stopped_while_it_waits(desk: ClientHarness, end: Cancel | JobEnded) -> None:
-    fetch(desk, INPUTS // 2)
-    short(lambda: desk.view(end))
-    stopped = [effect for effect in did(desk) if isinstance(effect, effects.StopFetching)]
+def test_it_is_stopped_while_it_waits(harness: ClientHarness, end: Cancel | JobEnded) -> None:
+    fetch(harness, INPUTS // 2)
+    short(lambda: harness.view(end))
+    stopped = [effect for effect in did(harness) if isinstance(effect, effects.StopFetching)]
     assert len(stopped) == INPUTS // 2
-    fetch(desk)  # what comes too late
-    assert not desk.run()
-    assert isinstance(end, Cancel) or not desk.client.supplies.fetched.bytes
+    fetch(harness)  # what comes too late
+    assert not harness.run()
+    assert isinstance(end, Cancel) or not harness.client.supplies.fetched.bytes
 
 
-def test_the_node_and_the_log_get_them_in_steps(desk: ClientHarness, tmp_path: Path) -> None:
-    fetch(desk)
-    (run,) = [effect for effect in did(desk) if isinstance(effect, effects.Run)]
+def test_the_node_and_the_log_get_them_in_steps(harness: ClientHarness, tmp_path: Path) -> None:
+    fetch(harness)
+    (run,) = [effect for effect in did(harness) if isinstance(effect, effects.Run)]
     taken: list[bytes] = []
     steps = inputs.written(run.inputs, taken.append)
     count = 0

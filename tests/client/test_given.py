@@ -6,7 +6,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.client.desk import JOB, JOB_ID, ClientHarness, assign, result
+from tests.client.harness import JOB, JOB_ID, ClientHarness, assign, result
 
 from tasksprint.client import effects
 from tasksprint.client.given import Given
@@ -20,11 +20,11 @@ TAKE = effects.TakeGiven(JOB, 1, 1, JOB_ID)
 
 
 def test_the_core_asks_for_it_and_reports_it() -> None:
-    desk = ClientHarness()
-    desk.join(msgspec.structs.replace(assign(1), name=GIVEN, cores=0))
-    assert desk.did(effects.StartNode, effects.TakeGiven) == [TAKE]
-    desk.client.result_made((JOB, 1, 1), result(), desk.now)
-    assert len(desk.told(Done)) == 1
+    harness = ClientHarness()
+    harness.join(msgspec.structs.replace(assign(1), name=GIVEN, cores=0))
+    assert harness.did(effects.StartNode, effects.TakeGiven) == [TAKE]
+    harness.client.result_made((JOB, 1, 1), result(), harness.now)
+    assert len(harness.told(Done)) == 1
 
 
 class Link:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import tracemalloc
 
-from tests.client.desk import JOB, ClientHarness, assign, piece, supplier
+from tests.client.harness import JOB, ClientHarness, assign, piece, supplier
 
 from tasksprint.view.part import Drop
 from tasksprint.wire.results import Result
@@ -14,37 +14,37 @@ TASKS = 500
 LIVE_BYTES = 300  # of a small result that may still be wanted: its values, its name and its place in a table
 
 
-def work(desk: ClientHarness, first: int) -> None:
+def work(harness: ClientHarness, first: int) -> None:
     """TASKS small tasks, each with an input from another client."""
-    desk.view(supplier(1, done=True))
+    harness.view(supplier(1, done=True))
     for task in range(first, first + TASKS):
-        desk.view(assign(task, (1, "a"), keys=("value",)))
-        runs = desk.run()
+        harness.view(assign(task, (1, "a"), keys=("value",)))
+        runs = harness.run()
         if not runs:  # the first one waits for its input, the others find it here
-            desk.client.fetched_piece((JOB, 1, 1, "a"), b"r" * 16, piece(), desk.now)
-            runs = desk.run()
+            harness.client.fetched_piece((JOB, 1, 1, "a"), b"r" * 16, piece(), harness.now)
+            runs = harness.run()
         for run in runs:
-            desk.finish(run, Result(b"%016d" % task, {"value": piece(b"%d" % task)}, 4, run_us=100_000))
-        desk.now += 10
-        desk.did()
-    desk.reports.clear()
-    desk.sequences[:-1] = []
+            harness.finish(run, Result(b"%016d" % task, {"value": piece(b"%d" % task)}, 4, run_us=100_000))
+        harness.now += 10
+        harness.did()
+    harness.reports.clear()
+    harness.sequences[:-1] = []
 
 
 def test_a_finished_task_leaves_little_and_nothing_when_nobody_wants_it() -> None:
-    desk = ClientHarness(slots=1)
-    desk.join()
-    work(desk, 100)
+    harness = ClientHarness(slots=1)
+    harness.join()
+    work(harness, 100)
     gc.collect()
     gc.disable()
     tracemalloc.start()
     try:
-        work(desk, 10_000)
+        work(harness, 10_000)
         live = tracemalloc.get_traced_memory()[0]
         assert gc.collect() < TASKS // 10, "no task leaves a cycle"
         for task in range(10_000, 10_000 + TASKS):
-            desk.view(Drop(JOB, task, 1))
-            desk.did()
+            harness.view(Drop(JOB, task, 1))
+            harness.did()
         dropped = tracemalloc.get_traced_memory()[0]
     finally:
         tracemalloc.stop()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from tests.client.desk import ClientHarness, assign, result, supplier
+from tests.client.harness import ClientHarness, assign, result, supplier
 
 from tasksprint.client import effects, supplies
 from tasksprint.client.core import Client
@@ -138,9 +138,9 @@ def test_very_many_inputs_are_read_and_asked_for_some_at_a_time() -> None:
 
 @pytest.mark.usefixtures("few")
 def test_very_many_pieces_of_an_own_result_are_given_some_at_a_time() -> None:
-    desk = ClientHarness()
-    desk.join(assign(1), supplier(1, "me"), assign(2, *[(1, key) for key in "abcd"]))
-    (first,) = desk.run()
-    desk.finish(first, result(*"abcd"))
-    (second,) = desk.run()
+    harness = ClientHarness()
+    harness.join(assign(1), supplier(1, "me"), assign(2, *[(1, key) for key in "abcd"]))
+    (first,) = harness.run()
+    harness.finish(first, result(*"abcd"))
+    (second,) = harness.run()
     assert [each.key for each in second.inputs] == list("abcd")

@@ -11,7 +11,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
-from tests.client.desk import INFO, assign
+from tests.client.harness import INFO, assign
 
 from tasksprint.client import effects
 from tasksprint.client.agent import Agent, Config

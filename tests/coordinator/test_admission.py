@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from tests.coordinator.trio import COMMAND, JOB_ID, SPEC, CoreHarness
+from tests.coordinator.harness import COMMAND, JOB_ID, SPEC, CoreHarness
 
 from tasksprint.coordinator.pending import Pending
 from tasksprint.limits import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.coordinator.trio import COMMAND, JOB_ID, CoreHarness
+from tests.coordinator.harness import COMMAND, JOB_ID, CoreHarness
 
 from tasksprint import limits
 from tasksprint.coordinator.core import Coordinator

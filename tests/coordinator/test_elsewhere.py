@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.coordinator.trio import COMMAND, JOB_ID, SPEC, CoreHarness
+from tests.coordinator.harness import COMMAND, JOB_ID, SPEC, CoreHarness
 
 from tasksprint.coordinator.core import Coordinator
 from tasksprint.limits import HANDOVERS_MAX, PAUSE_MS, WARM_MS

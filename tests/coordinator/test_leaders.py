@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.coordinator.trio import CLIENT, COMMAND, JOB_ID, SPEC, CoreHarness
+from tests.coordinator.harness import CLIENT, COMMAND, JOB_ID, SPEC, CoreHarness
 
 from tasksprint import limits
 from tasksprint.paxos import acceptor

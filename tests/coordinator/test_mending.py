@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from tests.coordinator.trio import CLIENT, COMMAND, JOB_ID, SPEC, CoreHarness
+from tests.coordinator.harness import CLIENT, COMMAND, JOB_ID, SPEC, CoreHarness
 
 from tasksprint import limits
 from tasksprint.coordinator import requests

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.coordinator.trio import JOB_ID, CoreHarness
+from tests.coordinator.harness import JOB_ID, CoreHarness
 
 from tasksprint import limits
 from tasksprint.coordinator.core import Coordinator

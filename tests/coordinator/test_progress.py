@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 import pytest
-from tests.coordinator.trio import COMMAND, JOB_ID, CoreHarness
+from tests.coordinator.harness import COMMAND, JOB_ID, CoreHarness
 
 from tasksprint import limits
 from tasksprint.coordinator.core import Coordinator

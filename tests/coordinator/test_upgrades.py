@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.coordinator.trio import CoreHarness
+from tests.coordinator.harness import CoreHarness
 
 from tasksprint.coordinator.core import Coordinator
 from tasksprint.members import Member

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.storage.desk import SYNCERS, JournalHarness, Power, use_syncer
+from tests.storage.harness import SYNCERS, JournalHarness, Power, use_syncer
 
 from tasksprint.members import founders
 from tasksprint.paxos import AnyRecord, Replica, Timing
@@ -23,8 +23,8 @@ _decode_state = msgspec.msgpack.Decoder(list[bytes]).decode
 class Alone:
     """The only voter, with the duties of its shell."""
 
-    def __init__(self, desk: JournalHarness) -> None:
-        self.desk = desk
+    def __init__(self, harness: JournalHarness) -> None:
+        self.harness = harness
         self.replica = Replica(1, founders((1,)), TIMING, 3, 0)
         self.applied: list[bytes] = []
         self.told = 0  # entries that are chosen: they must survive everything
@@ -36,8 +36,8 @@ class Alone:
         output = self.replica.take()
         self.applied += [data for _, data in output.committed]
         if output.write:
-            self.desk.write = output.write
-            self.desk.journal.append(output.write, [_encode(record) for record in output.records])
+            self.harness.write = output.write
+            self.harness.journal.append(output.write, [_encode(record) for record in output.records])
 
     def propose(self, *entries: bytes) -> None:
         for data in entries:
@@ -45,9 +45,9 @@ class Alone:
         self.turn()
 
     def settle(self) -> None:
-        self.desk.settle()
-        if self.desk.durable:
-            self.replica.written(self.desk.durable[-1], 0)
+        self.harness.settle()
+        if self.harness.durable:
+            self.replica.written(self.harness.durable[-1], 0)
             self.turn()
         self.told = len(self.applied)
 
@@ -55,7 +55,7 @@ class Alone:
         state = _encode(self.applied)
         pieces = in_pieces(*self.applied[:4], state)  # the first ones are the same each time
         records = [_encode(record) for record in self.replica.compact(len(self.applied), pieces)]
-        self.desk.journal.rotate(len(self.applied), pieces, records)
+        self.harness.journal.rotate(len(self.applied), pieces, records)
 
 
 def after_a_crash(folder: Path) -> tuple[list[bytes], int]:
@@ -78,15 +78,15 @@ def a_life(folder: Path, power: Power, steps: int) -> tuple[Alone, bool]:
         alone.propose(b"%d" % number)
         if number % 3 or number > 9:
             alone.settle()
-        if number in (3, 7) and not alone.desk.failures:
+        if number in (3, 7) and not alone.harness.failures:
             alone.compact()
-        if alone.desk.failures:
+        if alone.harness.failures:
             break
-    if not alone.desk.failures:
-        alone.desk.until(lambda: bool(alone.desk.failures) or not alone.desk.journal.rotating)
+    if not alone.harness.failures:
+        alone.harness.until(lambda: bool(alone.harness.failures) or not alone.harness.journal.rotating)
     gone = power.gone
     power.restore()
-    alone.desk.die()
+    alone.harness.die()
     return alone, gone
 
 

@@ -12,7 +12,7 @@ from tests.sdk.conftest import Talk
 from tasksprint import Scheduler, Task
 from tasksprint.limits import JSON_DEPTH
 from tasksprint.sdk import saving
-from tasksprint.sdk.desk import Desk
+from tasksprint.sdk.answers import Answers
 from tasksprint.sdk.scheduler import deliver
 
 TalkTo = Callable[[str, str, Any], None]
@@ -24,7 +24,7 @@ class Heard:
     def __init__(self, kind: type[Scheduler]) -> None:
         self.lines: list[dict[str, Any]] = []
         self.scheduler = kind.__new__(kind)
-        self.scheduler._sprint.desk = Desk(self._write)
+        self.scheduler._sprint.answers = Answers(self._write)
         self.scheduler.__init__()  # type: ignore[misc]
         self.seq = 0
 
@@ -38,7 +38,7 @@ class Heard:
         self.seq += 1
         self.lines.clear()
         deliver(self.scheduler, {"event": event, "seq": self.seq, "now": 1000 * self.seq, **fields})
-        self.scheduler._sprint.desk.answer(self.seq)
+        self.scheduler._sprint.answers.answer(self.seq)
         return [action for line in self.lines for answer in line["answers"] for action in answer.get("actions", [])]
 
     def done(self, task: int, **values: Any) -> list[dict[str, Any]]:

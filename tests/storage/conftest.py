@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.storage.desk import SYNCERS, use_syncer
+from tests.storage.harness import SYNCERS, use_syncer
 
 from tasksprint.storage import Disk
 

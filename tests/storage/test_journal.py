@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 import uvloop
-from tests.storage.desk import JournalHarness, Power, recovered
+from tests.storage.harness import JournalHarness, Power, recovered
 
 from tasksprint.storage import (
     Corrupt,
@@ -29,12 +29,12 @@ pytestmark = pytest.mark.usefixtures("_small_segments", "_syncer")
 
 def three_groups(folder: Path) -> tuple[bytes, list[int]]:
     """The bytes of a journal of three groups after a kill, and where each group ends."""
-    desk = JournalHarness(folder)
+    harness = JournalHarness(folder)
     ends = []
     for group in ([b"one"], [b"two", b"2"], [b"three" * 20]):
-        desk.put(*group)
-        ends.append(desk.journal._segments.end)
-    desk.die()
+        harness.put(*group)
+        ends.append(harness.journal._segments.end)
+    harness.die()
     return (folder / FIRST).read_bytes(), ends
 
 
@@ -42,52 +42,52 @@ def three_groups(folder: Path) -> tuple[bytes, list[int]]:
 
 
 def test_what_is_durable_comes_back_in_order(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path / "a" / "b")
-    assert desk.journal.records == []
-    assert desk.journal.snapshot is None
+    harness = JournalHarness(tmp_path / "a" / "b")
+    assert harness.journal.records == []
+    assert harness.journal.snapshot is None
     for i in range(200):
-        desk.append(b"record %d" % i, b"")
-    desk.settle()
-    assert desk.durable == sorted(set(desk.durable)), "grows, and each call says something new"
-    desk.die()
+        harness.append(b"record %d" % i, b"")
+    harness.settle()
+    assert harness.durable == sorted(set(harness.durable)), "grows, and each call says something new"
+    harness.die()
     expected = [record for i in range(200) for record in (b"record %d" % i, b"")]
     assert recovered(tmp_path / "a" / "b") == (expected, None)
 
 
 def test_a_journal_goes_on_over_many_lives(tmp_path: Path) -> None:
     for life in range(5):
-        desk = JournalHarness(tmp_path)
-        assert desk.journal.records == [b"life %d" % i for i in range(life)]
-        desk.put(b"life %d" % life)
-        desk.die() if life % 2 else desk.journal.close()
+        harness = JournalHarness(tmp_path)
+        assert harness.journal.records == [b"life %d" % i for i in range(life)]
+        harness.put(b"life %d" % life)
+        harness.die() if life % 2 else harness.journal.close()
 
 
 def test_writes_that_need_no_sync_go_with_the_next_in_order(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
-    desk.append(b"lazy 1", sync=False)
-    desk.append(b"lazy 2", sync=False)
-    assert desk.journal.oldest_unsynced_ms() == 0
-    assert desk.journal.syncs == 0
-    desk.put(b"eager")
-    assert desk.durable[-1] == 3
-    desk.append(b"last", sync=False)
-    desk.journal.close()
+    harness = JournalHarness(tmp_path)
+    harness.append(b"lazy 1", sync=False)
+    harness.append(b"lazy 2", sync=False)
+    assert harness.journal.oldest_unsynced_ms() == 0
+    assert harness.journal.syncs == 0
+    harness.put(b"eager")
+    assert harness.durable[-1] == 3
+    harness.append(b"last", sync=False)
+    harness.journal.close()
     assert recovered(tmp_path)[0] == [b"lazy 1", b"lazy 2", b"eager", b"last"]
 
 
 def test_many_writes_share_a_sync(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
-    desk.append(b"holds the disk")
-    begin, desk.journal._syncer.result = desk.journal._syncer.result, lambda: None
+    harness = JournalHarness(tmp_path)
+    harness.append(b"holds the disk")
+    begin, harness.journal._syncer.result = harness.journal._syncer.result, lambda: None
     for _ in range(100):
-        desk.append(b"gathers")
-    assert desk.journal.oldest_unsynced_ms() >= 0
-    desk.journal._syncer.result = begin
-    desk.settle()
-    assert desk.durable == [1, 101]
-    assert desk.journal.syncs == 2
-    assert desk.journal.oldest_unsynced_ms() == 0
-    desk.journal.close()
+        harness.append(b"gathers")
+    assert harness.journal.oldest_unsynced_ms() >= 0
+    harness.journal._syncer.result = begin
+    harness.settle()
+    assert harness.durable == [1, 101]
+    assert harness.journal.syncs == 2
+    assert harness.journal.oldest_unsynced_ms() == 0
+    harness.journal.close()
 
 
 @pytest.mark.parametrize("factory", [asyncio.new_event_loop, uvloop.new_event_loop])
@@ -137,9 +137,9 @@ def test_a_tail_torn_at_any_byte_is_cut_and_the_journal_goes_on(tmp_path: Path) 
             assert found.torn == (cut > ends[1] or torn[ends[1] :] != bytes(len(whole) - ends[1]))
             found.close()
             assert (tmp_path / FIRST).read_bytes() == whole[: ends[1]] + bytes(len(whole) - ends[1])
-    desk = JournalHarness(tmp_path)
-    desk.put(b"after")
-    desk.die()
+    harness = JournalHarness(tmp_path)
+    harness.put(b"after")
+    harness.die()
     assert recovered(tmp_path)[0] == [b"one", b"two", b"2", b"after"]
 
 
@@ -165,10 +165,10 @@ def test_a_lost_write_below_the_end_is_damage(tmp_path: Path) -> None:
 
 
 def test_after_an_orderly_close_damage_to_the_last_records_shows(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
-    desk.put(b"promise")
-    end = desk.journal._segments.end
-    desk.journal.close()
+    harness = JournalHarness(tmp_path)
+    harness.put(b"promise")
+    end = harness.journal._segments.end
+    harness.journal.close()
     data = bytearray((tmp_path / FIRST).read_bytes())
     data[end - 1] ^= 1
     (tmp_path / FIRST).write_bytes(data)
@@ -188,10 +188,10 @@ def test_a_damaged_header_is_damage(tmp_path: Path) -> None:
 
 def test_a_journal_stored_inside_a_record_is_not_taken_for_later_blocks(tmp_path: Path) -> None:
     inner, ends = three_groups(tmp_path / "inner")
-    desk = JournalHarness(tmp_path / "outer")
-    desk.put(inner[4096 : ends[2]])
-    end = desk.journal._segments.end
-    desk.die()
+    harness = JournalHarness(tmp_path / "outer")
+    harness.put(inner[4096 : ends[2]])
+    end = harness.journal._segments.end
+    harness.die()
     data = bytearray((tmp_path / "outer" / FIRST).read_bytes())
     data[end - 1] ^= 1
     (tmp_path / "outer" / FIRST).write_bytes(data)
@@ -244,17 +244,17 @@ def test_a_file_in_the_folders_place_is_said_so(tmp_path: Path) -> None:
 
 
 def test_after_a_failed_sync_nothing_is_durable_any_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    desk = JournalHarness(tmp_path)
-    desk.put(b"good")
+    harness = JournalHarness(tmp_path)
+    harness.put(b"good")
     with monkeypatch.context() as patch:
         power = Power(patch)
         power.cut_after(0)
-        desk.put(b"fails")
+        harness.put(b"fails")
         power.restore()
-        desk.append(b"never")
-        desk.journal.close()
-    assert desk.durable == [1]
-    (failure,) = desk.failures
+        harness.append(b"never")
+        harness.journal.close()
+    assert harness.durable == [1]
+    (failure,) = harness.failures
     assert isinstance(failure, JournalFailed)
     assert "free or mend the disk" in str(failure)
     assert recovered(tmp_path)[0] == [b"good"]
@@ -263,54 +263,54 @@ def test_after_a_failed_sync_nothing_is_durable_any_more(tmp_path: Path, monkeyp
 # --- writes that nobody waits for --------------------------------------------------------------------------
 
 
-def ended(desk: JournalHarness) -> None:
+def ended(harness: JournalHarness) -> None:
     """The block that is under way is on the disk; nobody has looked yet."""
-    syncer = desk.journal._syncer
+    syncer = harness.journal._syncer
     assert syncer is not None
     syncer.wait()
 
 
 def test_a_quiet_write_is_on_the_disk_before_anybody_asks(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
-    desk.put(b"first")
-    desk.append(b"quiet", quiet=True)
-    ended(desk)
-    assert desk.durable == [1], "nobody was told"
-    desk.journal.look()
-    assert desk.durable == [1, 2]
-    desk.journal.look()
-    assert desk.durable == [1, 2]
-    desk.die()
+    harness = JournalHarness(tmp_path)
+    harness.put(b"first")
+    harness.append(b"quiet", quiet=True)
+    ended(harness)
+    assert harness.durable == [1], "nobody was told"
+    harness.journal.look()
+    assert harness.durable == [1, 2]
+    harness.journal.look()
+    assert harness.durable == [1, 2]
+    harness.die()
     assert recovered(tmp_path)[0] == [b"first", b"quiet"]
 
 
 def test_who_looks_while_it_is_under_way_is_told_at_its_end(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
+    harness = JournalHarness(tmp_path)
     for _ in range(200):  # some are found durable, some show later
-        desk.append(b"quiet", quiet=True)
-        desk.journal.look()
-        desk.settle()
-    assert desk.durable == list(range(1, 201))
-    desk.die()
+        harness.append(b"quiet", quiet=True)
+        harness.journal.look()
+        harness.settle()
+    assert harness.durable == list(range(1, 201))
+    harness.die()
 
 
 def test_a_write_that_is_waited_for_tells_of_the_quiet_ones_before_it(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
+    harness = JournalHarness(tmp_path)
     for _ in range(100):
-        desk.append(b"quiet", quiet=True)
-        desk.append(b"quiet, too", quiet=True)
-        desk.put(b"loud")
-    assert desk.durable[-1] == 300
-    desk.append(b"the last", quiet=True)
-    desk.die()
+        harness.append(b"quiet", quiet=True)
+        harness.append(b"quiet, too", quiet=True)
+        harness.put(b"loud")
+    assert harness.durable[-1] == 300
+    harness.append(b"the last", quiet=True)
+    harness.die()
     assert len(recovered(tmp_path)[0]) == 301, "closing waits for it"
 
 
 def test_a_quiet_write_that_fails_is_told_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    desk = JournalHarness(tmp_path)
+    harness = JournalHarness(tmp_path)
     with monkeypatch.context() as patch:
         Power(patch).cut_after(0)
-        desk.append(b"quiet", quiet=True)
-        desk.until(lambda: bool(desk.failures))
-    assert desk.durable == []
-    desk.journal.close()
+        harness.append(b"quiet", quiet=True)
+        harness.until(lambda: bool(harness.failures))
+    assert harness.durable == []
+    harness.journal.close()

@@ -2,7 +2,7 @@ import errno
 from pathlib import Path
 
 import pytest
-from tests.storage.desk import Power
+from tests.storage.harness import Power
 
 from tasksprint.storage import NotOurs, StorageError
 from tasksprint.storage.publish import MARKER, check_target, publish

@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.storage.desk import JournalHarness, Power
+from tests.storage.harness import JournalHarness, Power
 
 from tasksprint.storage import Journal, StorageError, check_place, disk
 
@@ -24,12 +24,12 @@ def opened(folder: Path) -> Journal:
 
 def damaged_journal(folder: Path) -> dict[str, bytes]:
     """Of several segments and a snapshot; its files, as they are."""
-    desk = JournalHarness(folder)
-    desk.put(b"old promise")
-    desk.rotate(3, b"three", [b"promise"])
+    harness = JournalHarness(folder)
+    harness.put(b"old promise")
+    harness.rotate(3, b"three", [b"promise"])
     for _ in range(3):
-        desk.put(b"x" * 50_000)
-    desk.die()
+        harness.put(b"x" * 50_000)
+    harness.die()
     paths = sorted(folder.glob("journal-*"))
     assert len(paths) == 3
     data = bytearray(paths[1].read_bytes())
@@ -55,9 +55,9 @@ def test_a_damaged_journal_is_put_aside_for_an_empty_one(tmp_path: Path) -> None
 
 
 def test_a_damaged_snapshot_is_no_other_case(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
-    desk.rotate(3, b"three", [b"promise"])
-    desk.die()
+    harness = JournalHarness(tmp_path)
+    harness.rotate(3, b"three", [b"promise"])
+    harness.die()
     (path,) = tmp_path.glob("snapshot-*")
     path.write_bytes(path.read_bytes()[:-1])
     assert opened(tmp_path).records == []
@@ -65,10 +65,10 @@ def test_a_damaged_snapshot_is_no_other_case(tmp_path: Path) -> None:
 
 
 def test_a_journal_of_wrong_state_is_put_aside_as_well(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
-    desk.put(b"promise")
-    desk.journal.condemn()
-    desk.die()
+    harness = JournalHarness(tmp_path)
+    harness.put(b"promise")
+    harness.journal.condemn()
+    harness.die()
     journal = opened(tmp_path)
     assert journal.records == []
     assert "the state of this coordinator was not that of the others" in journal.damage
@@ -77,9 +77,9 @@ def test_a_journal_of_wrong_state_is_put_aside_as_well(tmp_path: Path) -> None:
 
 def test_damaged_files_do_not_fill_the_disk(tmp_path: Path) -> None:
     for _ in range(5):
-        desk = JournalHarness(tmp_path)
-        desk.journal.condemn()
-        desk.die()
+        harness = JournalHarness(tmp_path)
+        harness.journal.condemn()
+        harness.die()
         opened(tmp_path)
     full = [number for number in range(1, 6) if any((tmp_path / f"damaged-{number}").iterdir())]
     assert full == [4, 5]
@@ -139,11 +139,11 @@ def test_a_copy_with_the_same_inode_and_date_is_known_by_its_last_change(
 
 
 def test_a_journal_that_was_cut_short_is_not_trusted(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
-    desk.put(b"one")
-    end = desk.journal._segments.end
-    desk.put(b"two")
-    desk.die()
+    harness = JournalHarness(tmp_path)
+    harness.put(b"one")
+    end = harness.journal._segments.end
+    harness.put(b"two")
+    harness.die()
     (path,) = tmp_path.glob("journal-*")
     os.truncate(path, end)
     for _ in range(2):  # it has its size again, and that changes nothing
@@ -154,8 +154,8 @@ def test_a_journal_that_was_cut_short_is_not_trusted(tmp_path: Path) -> None:
 def test_a_copy_that_has_caught_up_may_be_trusted(tmp_path: Path) -> None:
     opened(tmp_path)
     (tmp_path / "original").unlink()
-    desk = JournalHarness(tmp_path)
-    assert not desk.journal.is_original
-    desk.journal.adopt().join()
-    desk.die()
+    harness = JournalHarness(tmp_path)
+    assert not harness.journal.is_original
+    harness.journal.adopt().join()
+    harness.die()
     assert opened(tmp_path).is_original

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.storage.desk import JournalHarness, Power, recovered
+from tests.storage.harness import JournalHarness, Power, recovered
 
 from tasksprint.pieces import Pieces, in_pieces
 from tasksprint.storage import Corrupt, Journal, snapshots
@@ -17,12 +17,12 @@ pytestmark = pytest.mark.usefixtures("_small_segments", "_syncer")
 
 
 def test_the_log_runs_over_segments_and_a_large_record_gets_a_large_one(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
+    harness = JournalHarness(tmp_path)
     records = [b"%03d" % i * 5_000 for i in range(20)]
     records[10] = b"large" * 50_000
     for record in records:
-        desk.put(record)
-    desk.die()
+        harness.put(record)
+    harness.die()
     files = sorted(tmp_path.glob("journal-*"))
     assert len(files) > 5
     assert recovered(tmp_path)[0] == records
@@ -43,13 +43,13 @@ def test_a_new_segment_may_fail_at_each_step(tmp_path: Path, monkeypatch: pytest
     power = Power(monkeypatch)
     for step in range(100):
         folder = tmp_path / str(step)
-        desk = JournalHarness(folder)
-        desk.put(b"x" * 50_000)
+        harness = JournalHarness(folder)
+        harness.put(b"x" * 50_000)
         power.cut_after(step)
-        desk.put(b"y" * 50_000)
+        harness.put(b"y" * 50_000)
         gone = power.gone
         power.restore()
-        desk.die()
+        harness.die()
         records, _ = recovered(folder)
         assert records[0] == b"x" * 50_000
         assert records[1:] in ([], [b"y" * 50_000])
@@ -60,16 +60,16 @@ def test_a_new_segment_may_fail_at_each_step(tmp_path: Path, monkeypatch: pytest
 
 
 def test_rotation_replaces_the_log(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
+    harness = JournalHarness(tmp_path)
     for i in range(10):
-        desk.put(b"old %d" % i * 5_000)
-    desk.rotate(7, b"state" * 1_000, [b"base 1", b"base 2"])
-    desk.put(b"new")
+        harness.put(b"old %d" % i * 5_000)
+    harness.rotate(7, b"state" * 1_000, [b"base 1", b"base 2"])
+    harness.put(b"new")
     names = sorted(path.name.partition("-")[0] for path in tmp_path.iterdir())
     assert names == ["journal", "lock", "original", "snapshot"]
-    desk.rotate(9, b"state 9", [])
-    desk.put(b"newer")
-    desk.die()
+    harness.rotate(9, b"state 9", [])
+    harness.put(b"newer")
+    harness.die()
     assert recovered(tmp_path) == ([b"newer"], (9, b"state 9"))
 
 
@@ -80,27 +80,27 @@ def test_what_is_appended_while_the_snapshot_is_written_is_durable_at_once_and_k
 
     def slow(*arguments: Any) -> snapshots.Table:
         while not gate.wait(0.01):
-            assert not desk.journal._closed, "the process dies amid the snapshot"
+            assert not harness.journal._closed, "the process dies amid the snapshot"
         return real(*arguments)
 
     monkeypatch.setattr(snapshots, "write", slow)
     for finish in (False, True):
         folder = tmp_path / str(finish)
         gate.clear()
-        desk = JournalHarness(folder)
-        desk.put(b"before")
-        desk.journal.rotate(5, in_pieces(b"state"), [b"base"])
-        desk.put(b"meanwhile 1")
-        desk.put(b"meanwhile 2")
+        harness = JournalHarness(folder)
+        harness.put(b"before")
+        harness.journal.rotate(5, in_pieces(b"state"), [b"base"])
+        harness.put(b"meanwhile 1")
+        harness.put(b"meanwhile 2")
         if not finish:
-            desk.die()
+            harness.die()
             gate.set()
             assert recovered(folder) == ([b"before", b"meanwhile 1", b"meanwhile 2"], None)
             continue
         gate.set()
-        desk.until(lambda: not desk.journal.rotating)  # noqa: B023
-        desk.put(b"after")
-        desk.die()
+        harness.until(lambda: not harness.journal.rotating)  # noqa: B023
+        harness.put(b"after")
+        harness.die()
         assert recovered(folder) == ([b"base", b"meanwhile 1", b"meanwhile 2", b"after"], (5, b"state"))
 
 
@@ -109,23 +109,23 @@ def test_a_rotation_may_fail_at_each_step(tmp_path: Path, monkeypatch: pytest.Mo
     seen = set()
     for step in range(200):
         folder = tmp_path / str(step)
-        desk = JournalHarness(folder)
-        desk.put(b"x" * 50_000)
-        desk.put(b"y" * 50_000)
-        desk.rotate(3, b"three", [b"base 3"])
-        desk.put(b"tail 3")
+        harness = JournalHarness(folder)
+        harness.put(b"x" * 50_000)
+        harness.put(b"y" * 50_000)
+        harness.rotate(3, b"three", [b"base 3"])
+        harness.put(b"tail 3")
         power.cut_after(step)
-        desk.rotate(8, b"eight", [b"base 8"])
+        harness.rotate(8, b"eight", [b"base 8"])
         gone = power.gone
         power.restore()
-        desk.die()
-        assert bool(desk.failures) == gone
+        harness.die()
+        assert bool(harness.failures) == gone
         found = recovered(folder)
         assert found in (([b"base 3", b"tail 3"], (3, b"three")), ([b"base 8"], (8, b"eight")))
         assert len(list(folder.iterdir())) == 4, "what a crash left behind is cleared away"
-        desk = JournalHarness(folder)
-        desk.put(b"goes on")
-        desk.die()
+        harness = JournalHarness(folder)
+        harness.put(b"goes on")
+        harness.die()
         assert recovered(folder) == ([*found[0], b"goes on"], found[1])
         seen.add(found[1])
         if not gone:
@@ -142,13 +142,13 @@ def test_an_installed_snapshot_comes_into_force_with_its_records(
     seen = set()
     for step in range(100):
         folder = tmp_path / str(step)
-        desk = JournalHarness(folder)
-        desk.put(b"old", snapshot=(4, b"four"))
+        harness = JournalHarness(folder)
+        harness.put(b"old", snapshot=(4, b"four"))
         power.cut_after(step)
-        desk.put(b"Snapshotted 9", snapshot=(9, b"nine"))
+        harness.put(b"Snapshotted 9", snapshot=(9, b"nine"))
         gone = power.gone
         power.restore()
-        desk.die()
+        harness.die()
         found = recovered(folder)
         assert found in (([b"old"], (4, b"four")), ([b"old", b"Snapshotted 9"], (9, b"nine")))
         seen.add(found[1])
@@ -166,12 +166,12 @@ def test_a_snapshot_installed_during_a_rotation_wins(tmp_path: Path, monkeypatch
         return real(*arguments)
 
     monkeypatch.setattr(snapshots, "write", slow)
-    desk = JournalHarness(tmp_path)
-    desk.journal.rotate(5, in_pieces(b"five"), [b"base 5"])
-    desk.put(b"Snapshotted 9", snapshot=(9, b"nine"))
+    harness = JournalHarness(tmp_path)
+    harness.journal.rotate(5, in_pieces(b"five"), [b"base 5"])
+    harness.put(b"Snapshotted 9", snapshot=(9, b"nine"))
     gate.set()
-    desk.until(lambda: not desk.journal.rotating)
-    desk.die()
+    harness.until(lambda: not harness.journal.rotating)
+    harness.die()
     assert recovered(tmp_path) == ([b"base 5", b"Snapshotted 9"], (9, b"nine"))
 
 
@@ -182,46 +182,46 @@ def test_a_rotation_with_a_write_number_holds_up_what_comes_behind_it(
     seen = set()
     for step in range(200):
         folder = tmp_path / str(step)
-        desk = JournalHarness(folder)
-        desk.put(b"old")
+        harness = JournalHarness(folder)
+        harness.put(b"old")
         power.cut_after(step)
-        desk.write += 1
-        desk.journal.rotate(9, in_pieces(b"nine"), [b"base"], write=desk.write)
-        desk.append(b"behind")
-        desk.settle()
+        harness.write += 1
+        harness.journal.rotate(9, in_pieces(b"nine"), [b"base"], write=harness.write)
+        harness.append(b"behind")
+        harness.settle()
         gone = power.gone
         power.restore()
-        desk.die()
+        harness.die()
         found = recovered(folder)
         if found[1] is None:
             assert found == ([b"old"], None)
-            assert desk.durable == [1]
+            assert harness.durable == [1]
         else:
             assert found in (([b"base"], (9, b"nine")), ([b"base", b"behind"], (9, b"nine")))
         seen.add(found[1])
         if not gone:
-            assert desk.durable[-1] == 3
+            assert harness.durable[-1] == 3
             assert len(seen) == 2
             return
     raise AssertionError("the power was cut for ever")
 
 
 def test_a_rotation_waits_for_the_one_before(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
+    harness = JournalHarness(tmp_path)
     for index in range(1, 6):
-        desk.append(b"record %d" % index)
-        desk.journal.rotate(index, in_pieces(b"state %d" % index), [b"base %d" % index])
-        desk.append(b"tail %d" % index)
-    desk.until(lambda: not desk.journal.rotating)
-    desk.settle()
-    desk.die()
+        harness.append(b"record %d" % index)
+        harness.journal.rotate(index, in_pieces(b"state %d" % index), [b"base %d" % index])
+        harness.append(b"tail %d" % index)
+    harness.until(lambda: not harness.journal.rotating)
+    harness.settle()
+    harness.die()
     assert recovered(tmp_path) == ([b"base 5", b"tail 5"], (5, b"state 5"))
 
 
 def test_a_damaged_missing_or_foreign_snapshot_is_said_so(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
-    desk.rotate(3, b"three", [])
-    desk.die()
+    harness = JournalHarness(tmp_path)
+    harness.rotate(3, b"three", [])
+    harness.die()
     (path,) = tmp_path.glob("snapshot-*")
     whole = path.read_bytes()
     for at in (0, 20, 40, len(whole) - 1):
@@ -241,9 +241,9 @@ def test_a_damaged_missing_or_foreign_snapshot_is_said_so(tmp_path: Path) -> Non
 
 
 def test_the_block_that_a_rotated_segment_was_made_with_is_never_taken_for_a_torn_tail(tmp_path: Path) -> None:
-    desk = JournalHarness(tmp_path)
-    desk.rotate(3, b"three", [b"promise"])
-    desk.die()
+    harness = JournalHarness(tmp_path)
+    harness.rotate(3, b"three", [b"promise"])
+    harness.die()
     (path,) = tmp_path.glob("journal-*")
     data = bytearray(path.read_bytes())
     data[4096 + 40] ^= 1
@@ -260,9 +260,9 @@ def test_a_closed_journal_writes_no_more_of_its_snapshot(tmp_path: Path, monkeyp
         written.append(let_go.wait(0.2))
 
     monkeypatch.setattr(Segments, "write_snapshot", write_late)
-    desk = JournalHarness(tmp_path)
-    desk.journal.rotate(3, in_pieces(b"three"), [b"promise"])
-    desk.journal._fail(OSError("the disk is full"))
-    desk.die()
+    harness = JournalHarness(tmp_path)
+    harness.journal.rotate(3, in_pieces(b"three"), [b"promise"])
+    harness.journal._fail(OSError("the disk is full"))
+    harness.die()
     let_go.set()  # another journal may open the folder now
     assert written == [False]

@@ -49,8 +49,8 @@ def _state(scheduler: Scheduler) -> str:
     groups = {id(group): group for group in inside.groups.values()}
     state = {
         "attributes": attributes,
-        "next": inside.desk.next_task,
-        "finished": inside.desk.finished,
+        "next": inside.answers.next_task,
+        "finished": inside.answers.finished,
         "now": inside.now_ms,
         "live": _ranges(inside.live),
         "killed": _ranges(inside.killed),
@@ -66,7 +66,7 @@ def restore(scheduler: Scheduler, state: dict[str, Any]) -> None:
         delattr(scheduler, name)
     for name, value in state["attributes"].items():
         setattr(scheduler, name, thaw(value))
-    inside.desk.next_task, inside.desk.finished = state["next"], state["finished"]
+    inside.answers.next_task, inside.answers.finished = state["next"], state["finished"]
     inside.now_ms = state["now"]
     inside.live, inside.killed = set(_numbers(state["live"])), set(_numbers(state["killed"]))
     inside.groups = {}

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.limits import CORES_MAX, RETRIES_MAX, TASK_REPLICAS_MAX
-from tasksprint.sdk.desk import Desk
+from tasksprint.sdk.answers import Answers
 from tasksprint.sdk.plain import dumps
 from tasksprint.sdk.sizes import in_bytes
 from tasksprint.sdk.tasks import Task
@@ -100,7 +100,7 @@ class Scheduler:
         inside = self._sprint
         options = ""
         if not (replicas == 1 and retries == 3 and timeout_s is None and cores == 1) or labels or side_effects:
-            options = _options(inside.desk, name, replicas, retries, timeout_s, cores, labels, side_effects)
+            options = _options(inside.answers, name, replicas, retries, timeout_s, cores, labels, side_effects)
         if memory:
             options += f',"memory":{in_bytes(memory)}'
         if gpus:
@@ -109,7 +109,7 @@ class Scheduler:
             options += f',"cache":{dumps(str(cache))}'
         if quorum != 1:
             options += _votes(name, replicas, quorum, same_processor)
-        started = inside.desk.start(name, args, prerequisites, keys, options)
+        started = inside.answers.start(name, args, prerequisites, keys, options)
         inside.live.add(started.number)
         return started
 
@@ -123,31 +123,31 @@ class Scheduler:
             if group is not None:
                 group.waiting.discard(task.number)
                 inside.touched.append(group)
-        inside.desk.kill(task.number)
+        inside.answers.kill(task.number)
 
     def release(self, task: Task) -> None:
         """Promises never to name the task's pieces again: its result may go."""
-        self._sprint.desk.release(task.number)
+        self._sprint.answers.release(task.number)
 
     def set_timer(self, name: str, delay_s: float) -> None:
         """`timer(name)` is called after `delay_s` seconds of the cluster's time. Not for ordered schedulers."""
         if self.ordered:
             raise RuntimeError("an ordered scheduler gets no timers: its decisions must not depend on time")
-        self._sprint.desk.set_timer(name, delay_s)
+        self._sprint.answers.set_timer(name, delay_s)
 
     def finish(self, values: Any = None, files: Iterable[tuple[Task, str]] | dict[str, tuple[Task, str]] = ()) -> None:
         """The job is done: `values` (JSON) and `files` go to the submitter.
 
         `files`: a list of `task["key"]`, or `{"name.csv": task["key"]}`, where the names matter.
         """
-        self._sprint.desk.finish(values, files)
+        self._sprint.answers.finish(values, files)
 
     def publish(self, value: Any) -> None:
         """Show this (JSON) to those who follow the job, before it ends."""
-        self._sprint.desk.publish(value)
+        self._sprint.answers.publish(value)
 
     def fail(self, error: str) -> None:
-        self._sprint.desk.fail(error)
+        self._sprint.answers.fail(error)
 
     def gather(self, tasks: Iterable[Task]) -> None:
         """The ends of these tasks are delivered together, in the order of their ids, when all of them have ended.
@@ -201,7 +201,7 @@ class Group:
 class _Inside:
     """What belongs to the SDK in a scheduler, apart from the user's attributes."""
 
-    desk: Desk
+    answers: Answers
 
     def __init__(self) -> None:
         self.seed = 0
@@ -217,11 +217,11 @@ def deliver(scheduler: Scheduler, event: dict[str, Any]) -> None:
     """One event, to its handler."""
     inside = scheduler._sprint
     inside.now_ms = event.get("now", inside.now_ms)
-    inside.desk.begin(event["seq"])
+    inside.answers.begin(event["seq"])
     kind = event["event"]
     if kind in ("task_done", "task_failed"):
         _deliver_end(scheduler, event)
-    elif inside.desk.finished:
+    elif inside.answers.finished:
         return
     elif kind == "init":
         scheduler.init(event["args"])
@@ -257,15 +257,15 @@ def _deliver_group(scheduler: Scheduler, group: Group) -> None:
     """The ends of a group whose last task has ended, in the order of ids; each is the cause of what it starts."""
     if group.waiting:
         return
-    desk = scheduler._sprint.desk
+    answers = scheduler._sprint.answers
     for number in sorted(group.held):
-        desk.cause = number
+        answers.cause = number
         _call(scheduler, group.held.pop(number))
-    desk.cause = 0
+    answers.cause = 0
 
 
 def _call(scheduler: Scheduler, event: dict[str, Any]) -> None:
-    if scheduler._sprint.desk.finished:
+    if scheduler._sprint.answers.finished:
         return
     task = Task(event["task"], event["name"])
     if event["event"] == "task_done":
@@ -281,7 +281,7 @@ def _votes(name: str, replicas: int, quorum: int, same_processor: bool) -> str:
 
 
 def _options(
-    desk: Desk,
+    answers: Answers,
     name: str,
     replicas: int,
     retries: int,
@@ -305,7 +305,7 @@ def _options(
     if timeout_s is not None:
         text += f',"timeout_s":{dumps(timeout_s)}'
     if labels:
-        text += f',"labels":{desk.labels(labels)}'
+        text += f',"labels":{answers.labels(labels)}'
     if side_effects:
         text += ',"side_effects":true'
     return text

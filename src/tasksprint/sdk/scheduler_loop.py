@@ -9,7 +9,7 @@ from typing import Any
 
 from tasksprint.limits import SCHEDULER_PROTOCOL_VERSION
 from tasksprint.sdk import streams
-from tasksprint.sdk.desk import Desk
+from tasksprint.sdk.answers import Answers
 from tasksprint.sdk.plain import dumps
 from tasksprint.sdk.scheduler import Scheduler, deliver
 
@@ -42,7 +42,7 @@ def made(kind: type[Scheduler], seed: int, write: Callable[[str], None]) -> Sche
     """A scheduler of this class; `write` gets its lines, each a part of an answer."""
     scheduler = kind.__new__(kind)
     scheduler._sprint.seed = seed
-    scheduler._sprint.desk = Desk(write)
+    scheduler._sprint.answers = Answers(write)
     scheduler.__init__()  # type: ignore[misc]
     return scheduler
 
@@ -61,7 +61,7 @@ def answer(scheduler: Scheduler, events: list[dict[str, Any]]) -> None:
         about = f" (task {event['task']}, {event['name']})" if "task" in event else ""
         where = f"{type(scheduler).__name__}.{event['event']} raised at event {event['seq']}{about}"
         raise HandlerFailed(f"{where}:\n{whole(error)}") from None
-    scheduler._sprint.desk.answer(events[-1]["seq"])
+    scheduler._sprint.answers.answer(events[-1]["seq"])
 
 
 def saved(scheduler: Scheduler) -> str:

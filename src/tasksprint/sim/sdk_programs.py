@@ -1,7 +1,7 @@
 """A user's real programs, written with the Python SDK, in the simulated world.
 
 Everything between a handler and the log is what it is in a real job: events become lines of the protocol, the SDK
-delivers them, its desk writes the decisions, the lines are checked and read by the coordinator's own state table, and
+delivers them, it writes the decisions, the lines are checked and read by the coordinator's own state table, and
 the SDK saves and restores.  A task is a line for the SDK's node, which really computes it; an exception is a failed
 try.  Only the processes and pipes are missing: each copy and each node is an object, made from a class that is loaded
 anew for it, so that what a program keeps outside `self` is lost with the process here as well.

@@ -1,4 +1,4 @@
-"""A miner's scheduler on a stage: a test plays the cluster and the Bitcoin node."""
+"""A miner's scheduler under test: a test plays the cluster and the Bitcoin node."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tasksprint.apps.miner.scheduler import Mine
 from tasksprint.apps.miner.template import parse
 from tasksprint.apps.miner.work import work_of
 from tasksprint.sdk import saving
-from tasksprint.sdk.desk import Desk
+from tasksprint.sdk.answers import Answers
 from tasksprint.sdk.scheduler import deliver
 
 ADDRESS = "bcrt1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqdku202"
@@ -29,7 +29,7 @@ def work_on(previous: str, height: int = 10, **more: Any) -> dict[str, Any]:
     return {**work_of(parse(answer), b"\x51", b"hello", 0), "chain": "regtest", "transactions": 3, **more}
 
 
-class Stage:
+class MinerHarness:
     """A scheduler, the tasks that are under way, and the Bitcoin node's part played by the test."""
 
     def __init__(self, **options: Any) -> None:
@@ -40,7 +40,7 @@ class Stage:
         self.ended: dict[str, Any] = {}
         self.timers: dict[str, float] = {}
         self.scheduler: Any = Mine.__new__(Mine)
-        self.scheduler._sprint.desk = Desk(self.heard)
+        self.scheduler._sprint.answers = Answers(self.heard)
         self.send("init", args=checked({**defaults(ADDRESS), "extranonce": 0, **options}))
         self.send("client_joined", client="one")
 
@@ -48,9 +48,9 @@ class Stage:
         """One event; in between the scheduler is saved and comes back as another."""
         self.seq += 1
         deliver(self.scheduler, {"event": event, "seq": self.seq, "now": self.time, **fields})
-        self.scheduler._sprint.desk.answer(self.seq)
+        self.scheduler._sprint.answers.answer(self.seq)
         other: Any = Mine.__new__(Mine)
-        other._sprint.desk = Desk(self.heard)
+        other._sprint.answers = Answers(self.heard)
         saving.restore(other, json.loads(saving.save(self.scheduler)))
         self.scheduler = other
 
@@ -90,7 +90,7 @@ class Stage:
         self.send("timer", name=name)
 
 
-def begun(**options: Any) -> Stage:
-    stage = Stage(**options)
+def begun(**options: Any) -> MinerHarness:
+    stage = MinerHarness(**options)
     stage.done("template", {"work": work_on(A)})
     return stage

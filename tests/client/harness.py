@@ -1,4 +1,4 @@
-"""A client's core on a desk: the test plays the leader, the nodes and the other clients."""
+"""A client's core under test: the test plays the leader, the nodes and the other clients."""
 
 from __future__ import annotations
 

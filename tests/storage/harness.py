@@ -1,4 +1,4 @@
-"""A journal on a desk: its callbacks are run by the test, in the test's thread, so nothing has to be slept for."""
+"""A journal under test: its callbacks are run by the test, in the test's thread, so nothing has to be slept for."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The scheduler's desk: where decisions are written down and become parts of an answer.
+"""A scheduler's answers: its decisions are written down and become parts of an answer.
 
 An answer covers all events of one line, and is written in parts of bounded size.  Where an event's decisions are
 cut must not depend on which other events came on the same line, since copies of a scheduler on other machines may
@@ -22,7 +22,7 @@ CHUNK_BYTES = SCHEDULER_PART_BYTES - KIB
 _NAMES_KEPT = 4096
 
 
-class Desk:
+class Answers:
     def __init__(self, write: Callable[[str], None]) -> None:
         self._write = write
         self._names: dict[str, str] = {}  # names as JSON: the same few come again and again
