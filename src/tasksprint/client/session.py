@@ -89,6 +89,8 @@ class Session:
         if address not in self.coordinators or (self.link_up and number > self.current):
             return False
         self.current, self._target = number, self.coordinators.index(address)
+        # What is still to be dialled or sent was meant for another link.
+        self.effects[:] = [each for each in self.effects if not isinstance(each, Dial | SendCoordinator)]
         # The first answer takes fewer round trips than the link has taken.
         self._silence_ms = min(max(now_ms - dialled_ms, limits.CLIENT_SWITCH_MS), limits.CONNECT_MS)
         if all(self._silent.get(each, -1) > self._answered_ms for each in range(len(self.coordinators))):
