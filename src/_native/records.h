@@ -129,8 +129,7 @@ static inline const uint8_t *take_head(const uint8_t *at, const uint8_t *end, He
     return head->count > (uint64_t)(end - head->body) ? NULL : head->body + head->count;
 }
 
-/* Where the value ends that begins here; NULL: cut short, or no MessagePack. */
-static const uint8_t *skip_value(const uint8_t *at, const uint8_t *end) {
+static const uint8_t *skip_any(const uint8_t *at, const uint8_t *end) {
     uint64_t open = 1;
     Head head;
     while (open) {
@@ -142,6 +141,14 @@ static const uint8_t *skip_value(const uint8_t *at, const uint8_t *end) {
         if (open > (uint64_t)(end - at)) return NULL; /* each takes a byte at least */
     }
     return at;
+}
+
+/* Where the value ends that begins here; NULL: cut short, or no MessagePack. */
+static inline const uint8_t *skip_value(const uint8_t *at, const uint8_t *end) {
+    Head head;
+    if (at < end && (*at <= 0x7F || *at == 0xC0)) return at + 1; /* a small number, or nil */
+    if (at < end && ((*at & 0xE0) == 0xA0 || *at == 0xD9)) return take_head(at, end, &head);
+    return skip_any(at, end);
 }
 
 static inline int order_of(uint64_t a, uint64_t b) { return (a > b) - (a < b); }
@@ -197,9 +204,10 @@ static inline int is_text(const Head *head) { return head->rank == RANK_TEXT || 
 /* Seven bytes of a text from `offset` on, and zeros behind its end. */
 static inline uint64_t seven_bytes(const Head *head, uint64_t offset) {
     if (head->count >= offset + 8) return big_endian(head->body + offset, 8) >> 8;
-    uint64_t value = 0;
-    for (uint64_t i = offset; i < offset + 7; i++) value = value << 8 | (i < head->count ? head->body[i] : 0);
-    return value;
+    uint64_t left = head->count > offset ? head->count - offset : 0;
+    /* The last eight bytes, moved up: a loop over a length that varies is mispredicted. */
+    if (head->count >= 8) return big_endian(head->body + head->count - 8, 8) << (56 - 8 * left) << 8 >> 8;
+    return left ? big_endian(head->body + offset, (int)left) << (56 - 8 * left) : 0;
 }
 
 #define ENDED 15 /* the last byte of a further prefix is less than this where the text ends in it */
@@ -274,7 +282,11 @@ static int merger_refuse(Merger *merger, const Cursor *cursor, const char *reaso
 /* Reads the record at the cursor's place. */
 static int cursor_read(Merger *merger, Cursor *cursor) {
     Head key = {0};
-    if (cursor->at == cursor->end) return 0;
+    if (cursor->at == cursor->end) {
+        cursor->prefix = UINT64_MAX; /* above that of any key */
+        return 0;
+    }
+    __builtin_prefetch(cursor->at + 256); /* the processor does not follow so many pieces by itself */
     if (*cursor->at != 0x92) return merger_refuse(merger, cursor, "not an array of two");
     cursor->value = take_head(cursor->at + 1, cursor->end, &key);
     if (cursor->value && is_text(&key)) {
@@ -310,12 +322,16 @@ static int cursor_less(const Merger *merger, uint32_t a, uint32_t b) {
 
 /* The cursor has another record than before: it plays all matches on its way up. */
 static void play(Merger *merger, uint32_t cursor) {
+    uint64_t prefix = merger->cursors[cursor].prefix;
     for (size_t match = (cursor + merger->pieces) / 2; match; match /= 2) {
         uint32_t other = merger->losers[match];
-        if (cursor_less(merger, other, cursor)) {
-            merger->losers[match] = cursor;
-            cursor = other;
-        }
+        uint64_t other_prefix = merger->cursors[other].prefix;
+        uint32_t loses = other_prefix < prefix;
+        if (other_prefix == prefix) loses = (uint32_t)cursor_less(merger, other, cursor);
+        uint32_t swap = (cursor ^ other) & -loses; /* no branch: it would be mispredicted half of the time */
+        merger->losers[match] = other ^ swap;
+        cursor ^= swap;
+        prefix = other_prefix < prefix ? other_prefix : prefix;
     }
     merger->losers[0] = cursor;
 }

@@ -12,7 +12,7 @@
 #define DIGITS 11     /* bytes of a Ref that are sorted by: eight of the prefix, three of the part */
 #define SHORT_RUN 24  /* fewer Refs are sorted by insertion */
 #define DEEP 512      /* bytes of a text; behind them records are compared */
-#define AHEAD 8       /* Refs whose records are fetched into the cache before they are needed */
+#define AHEAD 16      /* Refs whose records are fetched into the cache before they are needed */
 
 typedef struct {
     uint64_t prefix;
@@ -59,6 +59,11 @@ static int store_refer(Store *store, uint64_t prefix, size_t place, uint32_t par
 
 static inline const uint8_t *record_of(const Store *store, const Ref *ref) {
     return store->bytes + (ref->place & ((1ull << PLACE_BITS) - 1));
+}
+
+static inline size_t record_bytes(const Store *store, const uint8_t *record) {
+    const uint8_t *end = store->bytes + store->used;
+    return (size_t)(skip_value(skip_value(record + 1, end), end) - record);
 }
 
 /* Whether `a` comes behind `b`: by all that counts, where their prefixes do not say it. */
@@ -165,7 +170,7 @@ static void store_unique(Store *store) {
     size_t kept = 0, before_bytes = 0;
     for (size_t i = 0; i < store->count; i++) {
         const uint8_t *record = record_of(store, &store->refs[i]);
-        size_t bytes = (size_t)(skip_value(record, store->bytes + store->used) - record);
+        size_t bytes = record_bytes(store, record);
         if (bytes == before_bytes && memcmp(record, before, bytes) == 0) continue;
         store->refs[kept++] = store->refs[i];
         before = record;
@@ -191,15 +196,18 @@ static int store_sort(Store *store, int by_value, int unique) {
 /* How many bytes the next record takes; 0: it is not of this part. */
 static size_t store_next_bytes(const Store *store, uint32_t part) {
     if (store->at == store->count || store->refs[store->at].place >> PLACE_BITS != part) return 0;
-    const uint8_t *record = record_of(store, &store->refs[store->at]);
-    return (size_t)(skip_value(record, store->bytes + store->used) - record);
+    return record_bytes(store, record_of(store, &store->refs[store->at]));
 }
 
 /* Copies the next records of this part, as many as there is room for.  Returns how many bytes that was. */
 static size_t store_read(Store *store, uint32_t part, uint8_t *out, size_t room) {
     size_t used = 0;
     for (size_t bytes; (bytes = store_next_bytes(store, part)) && bytes <= room - used; store->at++) {
-        if (store->at + AHEAD < store->count) __builtin_prefetch(record_of(store, &store->refs[store->at + AHEAD]));
+        if (store->at + AHEAD < store->count) {
+            const uint8_t *later = record_of(store, &store->refs[store->at + AHEAD]);
+            __builtin_prefetch(later);
+            __builtin_prefetch(later + bytes); /* its end, if it is as long as this one */
+        }
         memcpy(out + used, record_of(store, &store->refs[store->at]), bytes);
         used += bytes;
     }
