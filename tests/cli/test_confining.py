@@ -7,7 +7,17 @@ from pathlib import Path
 import pytest
 
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.confining import confined
+from tasksprint.cli.confining import confined, default_user
+
+
+@pytest.mark.parametrize("exists", [True, False])
+def test_root_changes_its_user_or_says_how_it_could(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, exists: bool
+) -> None:
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    monkeypatch.setattr("tasksprint.programs.other_user.exists", lambda name: exists)
+    assert default_user(owned=False) == ("tasksprint" if exists else None)
+    assert ("nodes run as root" in caplog.text) is not exists
 
 
 def test_keys_are_hidden_where_that_works_and_else_it_is_said(

@@ -253,6 +253,28 @@ def test_values_too_small_to_spill_stay(tmp_path: Path) -> None:
     assert (shelf.spills, shelf.memory) == (0, 500)
 
 
+def test_dropped_values_leave_nothing_while_their_job_goes_on(tmp_path: Path) -> None:
+    shelf = Shelf(tmp_path / "shelf", 100_000)
+    for task in range(1, 100):
+        shelf.put("job", task, 1, result(a=value(b"x" * 2_000)))
+        shelf.drop("job", task - 1, 1)
+    assert sum(map(len, shelf._spillable.values())) == 1
+
+
+def test_the_budget_of_the_disk_counts_files_values_and_spills_until_they_are_dropped(tmp_path: Path) -> None:
+    shelf = Shelf(tmp_path / "shelf", 100, disk_limit=10_000)
+    shelf.put("job", 1, 1, result(a=made_file(tmp_path, 1, 1, bytes(4_000))))
+    shelf.check_budget()
+    shelf.put("job", 2, 1, result(a=value(bytes(3_000))))
+    assert (shelf.spills, shelf.disk) == (1, 10_000)
+    with pytest.raises(OSError, match="--disk allows"):
+        shelf.check_budget()
+    shelf.drop("job", 1, 1)
+    shelf.check_budget()
+    list(shelf.drop_job("job"))
+    assert shelf.disk == 0
+
+
 def test_a_full_disk_costs_memory_not_results(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(*_: object) -> int:
         raise OSError(28, "No space left on device")

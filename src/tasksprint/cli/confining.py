@@ -92,4 +92,10 @@ def default_user(*, owned: bool) -> str | None:
     """For a client of root; a cluster that a command makes for itself stays with the command's user."""
     from tasksprint.programs.other_user import exists
 
-    return DEFAULT_USER if os.geteuid() == 0 and not owned and exists(DEFAULT_USER) else None
+    if os.geteuid() != 0 or owned:
+        return None
+    if exists(DEFAULT_USER):
+        return DEFAULT_USER
+    # Not `nobody`: other services of this machine are that user too, and could read all results.
+    _logger.warning("nodes run as root: `useradd --system %(user)s` or --run-as changes that", {"user": DEFAULT_USER})
+    return None

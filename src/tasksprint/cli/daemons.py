@@ -196,6 +196,16 @@ def admitted(token: Any, path: Path) -> Joined:
     return Joined(token.cluster, secret.decode(), list(dict.fromkeys([*addresses, *token.addresses])))
 
 
+def size_of(option: str, text: str | None) -> int:
+    """In bytes; 0 where the option was not given."""
+    from tasksprint.sdk.sizes import in_bytes
+
+    try:
+        return in_bytes(text) if text else 0
+    except ValueError as error:
+        raise click.UsageError(f"{option}: {error}") from None
+
+
 @click.command()
 @join_option("client")
 @click.option(
@@ -206,6 +216,11 @@ def admitted(token: Any, path: Path) -> Joined:
 )
 @click.option("--slots", type=click.IntRange(1, 1024), help="Node processes at a time.  [default: one a core]")
 @click.option("--memory", metavar="SIZE", help="What all tasks together may take, such as 8G.  [default: all there is]")
+@click.option(
+    "--disk",
+    metavar="SIZE",
+    help="No task begins here while results of running jobs take so much, such as 100G.  [default: all there is]",
+)
 @click.option(
     "--gpus",
     type=click.IntRange(0, GPUS_MAX),
@@ -235,6 +250,7 @@ def client(
     coordinators: str | None,
     slots: int | None,
     memory: str | None,
+    disk: str | None,
     gpus: int | None,
     labels: str,
     nice: int,
@@ -256,7 +272,6 @@ def client(
     from tasksprint.programs.cores import available_cores
     from tasksprint.programs.gpus import devices
     from tasksprint.programs.processes import SystemProcesses
-    from tasksprint.sdk.sizes import in_bytes
     from tasksprint.view.gpus import offered
 
     place = Path(os.path.abspath(data_dir or HOME / "client"))  # for nodes, which work elsewhere
@@ -267,10 +282,7 @@ def client(
         raise Failure(f"cannot use the folder {place}: {error.strerror}") from None
     if listen is not None:
         parse_listen(listen)  # a mistake in it is told first
-    try:
-        size = in_bytes(memory) if memory else memory_bytes()
-    except ValueError as error:
-        raise click.UsageError(f"--memory: {error}") from None
+    size, budget = size_of("--memory", memory) or memory_bytes(), size_of("--disk", disk)
     cluster, secret, addresses = which_cluster(place, join, coordinators, cluster, secret_file)
     learns = coordinators is None or join is not None  # who names addresses has a reason: proxies, for example
     if learns:
@@ -283,7 +295,7 @@ def client(
     names += applied
     slots = slots or available_cores()
     what = (slots, names, trace, told, nice, size, found, learns, processor_kind())
-    config = Config(cluster, secret, addresses, place, where, *what)
+    config = Config(cluster, secret, addresses, place, where, *what, disk=budget)
 
     def announce(agent: Agent) -> str:
         address = agent.server.reached_at(agent.config.advertise)

@@ -70,6 +70,7 @@ class Config:
     learns: bool = True  # where the coordinators are; else it uses those addresses and no others
     processor: str = ""  # what kind this machine has
     calendar: Callable[[], float] = time.time
+    disk: int = 0  # bytes of results at which no further task begins; 0: the disk's own size counts
 
 
 class Agent:
@@ -86,7 +87,7 @@ class Agent:
         self.logger = logging.LoggerAdapter(_logger, {"who": self.name})
         self.identity = Identity(config.secret, config.cluster, self.name)
         self.processes: Processes = SystemProcesses() if processes is None else processes
-        self.shelf = Shelf(config.folder / "results", limits.SHELF_MEMORY_BYTES)
+        self.shelf = Shelf(config.folder / "results", limits.SHELF_MEMORY_BYTES, config.disk)
         self.permits = Permits(lambda job_id: job_id in self.core.numbers or job_id in self.core.kept.owners)
         self.fetcher = Fetcher(self.identity, shares_files=True, permits=self.permits)
         self.given = Given(self.fetcher, self.job_folder, self.made, self.result_failed)
@@ -305,6 +306,7 @@ class Agent:
             tasks = self._task_folders[assign.job] = str(self.job_folder(job.info.job_id) / "tasks")
         folder = f"{tasks}/{assign.task}.{assign.attempt}"
         self._room.check()
+        self.shelf.check_budget()
         what = (assign.task, assign.attempt, assign.name, assign.args)
         last = restored(effect.checkpoint, folder) if effect.checkpoint is not None else None
         if not node.runs:  # it waits; one that is busy gets more at a time, when the loop turns

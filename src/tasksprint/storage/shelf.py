@@ -17,9 +17,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import heapq
 import os
 import stat
+from collections import OrderedDict
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from itertools import chain
@@ -27,6 +27,7 @@ from pathlib import Path
 
 from tasksprint.limits import LEAF_BYTES, MIB
 from tasksprint.storage import result_log
+from tasksprint.storage.disk import NearlyFull
 from tasksprint.storage.errors import StorageError
 from tasksprint.storage.remover import Remover
 from tasksprint.view.checkpoints import is_name as is_checkpoint
@@ -110,27 +111,33 @@ def file_in(folder: Path, name: str) -> Path:
 class _Kept:
     result: Result
     spilled: list[Path] = field(default_factory=list)
+    spilled_bytes: int = 0
+    is_dropped: bool = False
 
 
 @dataclass(slots=True, eq=False)
 class _Spill:
     """A value on its way to the disk."""
 
-    place: tuple[int, int, str, int, str]  # in the heap
+    key: str
     kept: _Kept
     piece: Piece
     path: Path
 
 
 class Shelf:
-    def __init__(self, folder: Path, memory_limit: int) -> None:
+    def __init__(self, folder: Path, memory_limit: int, disk_limit: int = 0) -> None:
+        """`disk_limit`: see `check_budget`; 0: there is none."""
+        self.disk = 0  # bytes of files, of values in the logs and of spilled ones, but for those of small results
+        self._disk_limit = disk_limit
         self.memory = 0  # bytes of the values that are in memory, but for those of small results
         self.spills = 0
         self._folder = folder
         self._limit = memory_limit
         self._jobs: dict[str, dict[int, _Kept]] = {}  # job id → name → a result that is not small
         self.remover = Remover()
-        self._heap: list[tuple[int, int, str, int, str]] = []  # largest first, then oldest; may name what is gone
+        # Values that may be spilled, by the bits of their size, oldest first.  A heap would keep dropped ones, too.
+        self._spillable: dict[int, OrderedDict[tuple[_Kept, str], Piece]] = {}
         self._sequence = 0
         self._spilling = 0  # bytes of values that are being written, and still in memory
         folder.mkdir(parents=True, exist_ok=True)
@@ -161,6 +168,12 @@ class Shelf:
                 self._log.flush()  # the cluster lets the one before it go as soon as two clients have this one
         if self.memory > self._limit:
             self._spill()
+
+    def check_budget(self) -> None:
+        """Raises NearlyFull while results take all that they may.  None is dropped for that: somebody needs each."""
+        if 0 < self._disk_limit <= self.disk:
+            sizes = f"{self.disk / MIB:,.1f} MiB, and --disk allows {self._disk_limit / MIB:,.1f}"
+            raise NearlyFull(errno.ENOSPC, f"results that are still needed take {sizes}, so no task begins there")
 
     def drop(self, job_id: str, task: int, attempt: int) -> None:
         """Nobody wants it any more: its memory, its files and the task's folder around them go."""
@@ -236,13 +249,16 @@ class Shelf:
             self.held[job_id] = held
 
     def _keep(self, job_id: str, name: int, result: Result) -> None:
-        self._jobs.setdefault(job_id, {})[name] = _Kept(result)
+        kept = self._jobs.setdefault(job_id, {})[name] = _Kept(result)
+        self.disk += result.size
         for key, piece in result.pieces.items():
             if piece.value is not None:
                 self.memory += piece.size
                 if piece.size >= SPILL_MIN_BYTES:
-                    self._sequence += 1
-                    heapq.heappush(self._heap, (-piece.size, self._sequence, job_id, name, key))
+                    self._of_size(piece)[kept, key] = piece
+
+    def _of_size(self, piece: Piece) -> OrderedDict[tuple[_Kept, str], Piece]:
+        return self._spillable.setdefault(piece.size.bit_length(), OrderedDict())
 
     def _forget(self, job_id: str, name: int) -> _Kept:
         names = self._jobs[job_id]
@@ -253,9 +269,13 @@ class Shelf:
         return kept
 
     def _release(self, kept: _Kept) -> None:
-        self.memory -= sum(piece.size for piece in kept.result.pieces.values() if piece.value is not None)
-        if not self._jobs:
-            self._heap.clear()
+        kept.is_dropped = True
+        self.disk -= kept.result.size + kept.spilled_bytes
+        for key, piece in kept.result.pieces.items():
+            if piece.value is not None:
+                self.memory -= piece.size
+                if piece.size >= SPILL_MIN_BYTES:
+                    self._of_size(piece).pop((kept, key), None)
 
     def _spill(self) -> None:
         """Down to seven eighths, so that the next few values need not be spilled, too.
@@ -279,13 +299,11 @@ class Shelf:
     def _largest(self, size: int) -> list[_Spill]:
         """Values that are still wanted, and take so many bytes or more."""
         found: list[_Spill] = []
-        while size > 0 and self._heap:
-            place = heapq.heappop(self._heap)
-            _, sequence, job_id, name, key = place
-            kept = self._jobs.get(job_id, {}).get(name)
-            piece = None if kept is None else kept.result.pieces.get(key)
-            if kept is not None and piece is not None and piece.value is not None:
-                found.append(_Spill(place, kept, piece, self._folder / f"spill-{sequence}"))
+        for bits in sorted(self._spillable, reverse=True):
+            while size > 0 and self._spillable[bits]:
+                (kept, key), piece = self._spillable[bits].popitem(last=False)
+                self._sequence += 1
+                found.append(_Spill(key, kept, piece, self._folder / f"spill-{self._sequence}"))
                 size -= piece.size
         return found
 
@@ -293,16 +311,17 @@ class Shelf:
         """The first ones are `written`; what has found no room stays in memory, which is over its limit then."""
         for number, one in enumerate(some):
             self._spilling -= one.piece.size
-            _, _, job_id, name, _ = one.place
-            if number >= written:
-                heapq.heappush(self._heap, one.place)
-            elif self._jobs.get(job_id, {}).get(name) is one.kept:
+            if one.kept.is_dropped:
+                self.remover.remove([one.path])
+            elif number >= written:
+                self._of_size(one.piece)[one.kept, one.key] = one.piece
+            else:
                 self.spills += 1
                 one.kept.spilled.append(one.path)
+                one.kept.spilled_bytes += one.piece.size
+                self.disk += one.piece.size
                 one.piece.path, one.piece.value = one.path, None
                 self.memory -= one.piece.size
-            else:  # it was dropped meanwhile
-                self.remover.remove([one.path])
         if written == len(some) and self.memory > self._limit:
             self._spill()
 

@@ -13,6 +13,8 @@ def leftovers(cluster: Any) -> list[str]:
     for client in cluster.clients:
         if not client.has_named_all:
             found.append(f"{client.name} has not told the cluster of all that it holds")
+        if client.running and not client.jobs() and (shelf := client.agent.shelf).disk | shelf.memory:
+            found.append(f"{client.name} holds nothing, and counts {shelf.disk} + {shelf.memory} bytes of its budgets")
         for job_id in client.jobs():
             number = cluster.shadow.job_number(job_id)
             job = None if number is None else cluster.shadow.job(number)
