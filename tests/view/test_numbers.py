@@ -47,3 +47,12 @@ def test_results_know_their_attempts() -> None:
     results.hold(70, 1)
     results.drop(5)
     assert (list(results), results.attempt(70), results.later) == ([70], 1, {})
+
+
+@given(st.dictionaries(some_numbers, st.integers(1, 3)), st.integers(1, 5))
+def test_each_slice_knows_the_attempts_of_its_own_tasks(attempts: dict[int, int], size: int) -> None:
+    results = Results()
+    for task, attempt in attempts.items():
+        results.hold(task, attempt)
+    told = [(task, some.attempt(task)) for some in results.slices(size) for task in some]
+    assert sorted(told) == sorted(attempts.items())

@@ -6,7 +6,6 @@ A dictionary takes 100 bytes for each of its numbers, and a job may have a milli
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
 
 from msgspec import Struct
 
@@ -130,12 +129,23 @@ class Results(Numbers, array_like=True):
         return found
 
     def slices(self, size: int) -> Iterator[Results]:
-        """The same in parts of up to `size` words."""
-        words, later = iter(self.words.items()), iter(self.later.items())
-        while some := dict(islice(words, size)):
-            yield Results(some)
-        while some := dict(islice(later, size)):
-            yield Results({}, some)
+        """The same in parts of about `size` words and attempts.
+
+        An attempt stays with the word of its task: a client that got the word alone would ask for the first attempt.
+        """
+        later: dict[int, dict[int, int]] = {}  # by word
+        for task, attempt in self.later.items():
+            later.setdefault(task // WORD_BITS, {})[task] = attempt
+        some = Results()
+        for word, bits in self.words.items():
+            some.words[word] = bits
+            if word in later:
+                some.later.update(later[word])
+            if len(some.words) + len(some.later) >= size:
+                yield some
+                some = Results()
+        if some.words:
+            yield some
 
 
 NO_RESULTS = Results()  # nobody changes it
