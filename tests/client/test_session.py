@@ -132,6 +132,9 @@ def test_a_far_coordinator_is_reached_though_the_next_one_was_dialled_meanwhile(
     assert session.next_wake() == now + needed_ms, "its first answer may take as long"
     session.fresh(now)
     assert session.next_wake() == now + limits.CLIENT_SWITCH_MS, "now it is heard as often as a near one"
+    session.expired({})
+    session.register([], [])
+    assert session.next_wake() == now + needed_ms, "a registration goes through the log, which is as far"
 
 
 @pytest.mark.parametrize("has_answered", [False, True])

@@ -178,8 +178,8 @@ class Client:
             case wire.NotLeader():
                 self.session.next_coordinator(now_ms, message.address)
             case wire.Unregistered():
-                self.session.fresh(now_ms)
                 if message.incarnation == self.session.incarnation:  # else it is about one that we know to be over
+                    self.session.fresh(now_ms)
                     self._unregistered()
 
     def leave(self, now_ms: int) -> None:

@@ -50,6 +50,7 @@ class Session:
         self._answered_ms = now_ms  # when a coordinator was reached for the last time
         self._fresh_ms = now_ms
         self._silence_ms = limits.CLIENT_SWITCH_MS  # after which the next coordinator is tried
+        self._first_ms = limits.CLIENT_SWITCH_MS  # ... while the first answer of this link, or of a session, is awaited
         self._alive_ms = now_ms
         self.progress: dict[AttemptId, int] = {}  # in thousandths, not yet told
         self._outbox: deque[AnyReport] = deque()
@@ -92,7 +93,7 @@ class Session:
         # What is still to be dialled or sent was meant for another link.
         self.effects[:] = [each for each in self.effects if not isinstance(each, Dial | SendCoordinator)]
         # The first answer takes fewer round trips than the link has taken.
-        self._silence_ms = min(max(now_ms - dialled_ms, limits.CLIENT_SWITCH_MS), limits.CONNECT_MS)
+        self._silence_ms = self._first_ms = min(max(now_ms - dialled_ms, limits.CLIENT_SWITCH_MS), limits.CONNECT_MS)
         if all(self._silent.get(each, -1) > self._answered_ms for each in range(len(self.coordinators))):
             self._silent.clear()  # nobody could be reached, so the leader is no worse than the others
         self._answered_ms = now_ms
@@ -107,6 +108,7 @@ class Session:
         """
         if self._registering_ms < 0:
             self._registering_ms = self._fresh_ms  # now
+        self._silence_ms = self._first_ms  # the leader has to ask the others, and says nothing meanwhile
         going_on = [*running, *self._finished.values()][: limits.RUNNING_MAX]
         who = (self.client, self.nonce, self.address, self.slots, self.labels)
         self._send(wire.RegisterClient(*who, held, going_on, self.memory, self.processor))
