@@ -116,12 +116,13 @@ class Copies:
     # --- life ----------------------------------------------------------------------------------
 
     def replace_machine(self, machine: Machine) -> None:
-        """A snapshot was installed: every copy starts again from what it says."""
+        """A snapshot was installed, or the state was mended: every copy starts again from what it says."""
         for job in list(self.copies):
             state = machine.job(job)
             self.stop(job, ended=state is None or state.state != "running")
         self.machine = machine
         self.cold.clear()
+        self.in_flight.clear()  # the new machine may hold our last Decide, and will not tell of it
         self.begin()
 
     def begin(self) -> None:
@@ -268,19 +269,18 @@ class Copies:
             return
         copy.saving = False
         copy.fed_bytes = 0 if state is not None else copy.fed_bytes
-        if state is None or len(state) > limits.SAVE_BYTES:
-            copy.can_save = False
-            return
         known = self.machine.job(job)
         still = known is not None and known.state == "running" and known.generation == copy.generation
-        if known is not None and still and copy.answered == known.decided:
+        if state is None or len(state) > limits.SAVE_BYTES:
+            copy.can_save = False
+        elif known is not None and still and copy.answered == known.decided:
             size = limits.SAVE_PART_BYTES
             parts = [state[start : start + size] for start in range(0, len(state), size)] or [b""]
             self.operations += [
                 Save(ballot, job, known.generation, copy.answered, part, place, len(parts))
                 for place, part in enumerate(parts)
             ]
-        self.feed(job)
+        self.feed(job)  # events have waited for the save, also for one that failed
 
     @ends_its_job
     def failed(self, job: int, number: int, error: str, *, nonsense: bool, leading: bool, ballot: Ballot) -> None:
@@ -298,7 +298,7 @@ class Copies:
         self.stop(job, ended=False)
         if final:
             reached = NEVER_READY if copy.state == "starting" else place
-            self.elsewhere.failed(job, reached, error[-limits.ERROR_BYTES :], self.machine.time_ms)
+            self.elsewhere.failed(job, reached, error[-limits.ERROR_BYTES :], self.machine.time_ms, copy.fed)
             stopped = Copy(job, 0, copy.generation, "stopped", 0, 0, b"", error=error[-limits.ERROR_BYTES :])
             self.copies[job] = stopped
             if leading:
@@ -329,8 +329,7 @@ class Copies:
         if message.job in self.cold:
             self.start(message.job)
         copy = self.copies.get(message.job)
-        runs = copy is not None and copy.state == "good" and copy.generation == message.generation
-        reached = max(copy.answered, copy.partial_seq) if copy is not None and runs else -1
+        reached = -1 if copy is None else copy.reached(message.generation)
         failed = message.job in self.elsewhere.given_up or (copy is not None and copy.state in ("stopped", "parted"))
         self.effects.append(SendPeer(source, CopyTold(message.job, message.generation, reached, failed)))
 

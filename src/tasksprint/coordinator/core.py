@@ -50,7 +50,7 @@ from tasksprint.members import Members
 from tasksprint.paxos import NOTHING, Output, Replica, Timing, history
 from tasksprint.paxos.messages import AnyRecord
 from tasksprint.pieces import Pieces
-from tasksprint.view import RULES, Changed, Machine, Raised, Rulebook, UnknownRules, mended
+from tasksprint.view import RULES, Changed, Machine, Raised, Rulebook, UnknownRules, broken_sessions, mended
 from tasksprint.view.operations import (
     AnyAction,
     AnyOperation,
@@ -383,18 +383,19 @@ class Coordinator:
         try:
             self.machine.apply(index, data)
         except Raised as raised:
-            self._mend(index, raised)
+            self._mend(index, data, raised)
         if index == self._begin_index and self.replica.is_leader and self._begun_ballot == self.replica.ballot:
             self._start_leading()
         for callback in self._pending.applied(index):
             callback()
 
-    def _mend(self, index: int, raised: Raised) -> None:
+    def _mend(self, index: int, data: bytes, raised: Raised) -> None:
         """An operation raised: see `view.mending`.  With a snapshot soon, no restart meets it again."""
         self._effects.append(effects.Defect(str(raised), raised.__cause__))
         self.machine = mended(*history(self.replica, index), self.machine.rulebook)
         self.copies.replace_machine(self.machine)
-        self._offered.clear()  # reports that were left out come again
+        for end in broken_sessions(self.machine, data) if self.leading else ():
+            self._offer(end)
         self._compaction.restart(soon=True)
 
     def _react(self, changed: Changed) -> None:
@@ -455,8 +456,7 @@ class Coordinator:
         if self._pending.waiting and self.leading:
             self._pending.propose(self.replica, self.now_ms)
         self._effects += self.membership.look(self.now_ms)
-        out = self.replica.take()
-        if out is not NOTHING:
+        if (out := self.replica.take()) is not NOTHING:
             self._follow(out)
         self._look_around()
         self._compaction.look(self.machine)

@@ -4,7 +4,7 @@ A copy is given up when its files cannot be written, when its program does not s
 one event.  One coordinator alone cannot tell whether the program is wrong or its own machine is sick.  So a leader
 whose copy was given up asks the other coordinators, with every tick, how far their copies are:
 
-- One of them has answered the event that ours failed at: this machine is at fault.  The leader logs why, and resigns.
+- One of them has answered all events that ours had got: this machine is at fault.  The leader logs why, and resigns.
 - All have failed, too, or a majority has and the others are silent: the program is wrong, and its job fails.
 
 A follower whose copy was given up starts it again after a pause, each time a longer one.  Until the copy is through,
@@ -37,6 +37,7 @@ class GivenUp:
     error: str
     length_ms: int
     retry_ms: int  # cluster time
+    fed: int  # the last event that it got: any of them may have made it fail
 
 
 class Elsewhere:
@@ -49,11 +50,11 @@ class Elsewhere:
 
     # --- our own copies ---------------------------------------------------------------------------
 
-    def failed(self, job: int, place: int, error: str, time_ms: int) -> None:
+    def failed(self, job: int, place: int, error: str, time_ms: int, fed: int = 0) -> None:
         """Our copy is given up."""
         last = self.given_up.get(job)
         length_ms = PAUSE_MS if last is None else min(2 * last.length_ms, PAUSE_MAX_MS)
-        self.given_up[job] = GivenUp(place, error, length_ms, time_ms + length_ms)
+        self.given_up[job] = GivenUp(place, error, length_ms, time_ms + length_ms, fed)
 
     def reached(self, job: int, event: int) -> None:
         """Our copy is ready, and has answered all up to this event."""
@@ -105,7 +106,9 @@ class Elsewhere:
             if message.generation == state.generation and time_ms - when < SILENT_MS
         ]
         waited_ms = time_ms - self._since.get(state.number, time_ms)
-        wanted = min(state.decided + 1, state.last_event)
+        # A copy that has only got fewer events proves nothing, and each change of leader holds up all other jobs.
+        ours = self.given_up.get(state.number)
+        wanted = min(max(state.decided + 1, ours.fed if ours else 0), state.last_event)
         if any(message.reached >= wanted for message in told):
             return MACHINE
         failed = 1 + sum(message.failed for message in told)

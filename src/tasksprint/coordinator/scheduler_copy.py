@@ -10,6 +10,8 @@ from tasksprint.view.operations import AnyAction, StartTask
 
 UNSAVED_WARNING = 0.2  # of what a scheduler that cannot be saved may see
 
+EVERY_EVENT = 1 << 53
+
 
 def work_of(action: AnyAction) -> int:
     """How long it takes to apply the action, in tasks without prerequisites."""
@@ -63,6 +65,13 @@ class Copy:
     def complete(self) -> int:
         """The last event whose answer is here whole."""
         return self.partial_seq - 1 if self.partial_seq else self.answered
+
+    def reached(self, generation: int) -> int:
+        """The last event that it has coped with, for a leader whose own copy has failed; -1: it does not run."""
+        if self.state != "good" or self.generation != generation:
+            return -1
+        # A paused one gets no further until what it has said is decided, and only another leader can do that.
+        return EVERY_EVENT if self.paused else max(self.answered, self.partial_seq)
 
     def limit_unsaved(self, kept: int) -> tuple[str, str]:
         """A warning, or what is wrong, where `kept` events are more than one that cannot be saved may see.

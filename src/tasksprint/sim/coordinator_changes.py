@@ -35,6 +35,7 @@ class CoordinatorChanges:
         self.dice = World(cluster.world.seed ^ 0xC0)  # of its own: a run without changes is what it would be anyway
         self.happen = False  # in this run
         self._coming: set[int] = set()  # disks
+        self._ended: set[int] = set()  # removed ones: they are started again, and may never all be down at once
 
     def begin(self) -> None:
         self.happen = self.world.has("members change", self.dice.chance(200))
@@ -86,7 +87,8 @@ class CoordinatorChanges:
         """Those that were removed, and run on."""
         members = self.cluster.shadow.world.members
         gone = [host for host in self.cluster.coordinators.values() if members and members.has_lost(host.voter)]
-        return [host for host in gone if host.running and host in self.cluster.faults.healed]
+        self._ended.update(host.voter for host in gone if not host.running)
+        return [host for host in gone if host.voter not in self._ended and host in self.cluster.faults.healed]
 
     def _start(self, member: Member, members: Members) -> None:
         self.world.counters.hit("coordinator joined")

@@ -7,7 +7,7 @@ same index, and `digest` proves it.  Nothing here walks what did not change.
 
 from tasksprint.view.decisions import is_idle, rolling
 from tasksprint.view.machine import Machine
-from tasksprint.view.mending import mended
+from tasksprint.view.mending import broken_sessions, mended
 from tasksprint.view.records import Client as ClientState
 from tasksprint.view.records import Event, JobState
 from tasksprint.view.rules import RULES, Rulebook, UnknownRules
@@ -15,6 +15,19 @@ from tasksprint.view.snapshot import Writer
 from tasksprint.view.world import Changed, Corrupt, Raised
 
 __all__ = [
-    "RULES", "Changed", "ClientState", "Corrupt", "Event", "JobState", "Machine", "Raised", "Rulebook", "UnknownRules",
-    "Writer", "is_idle", "mended", "rolling",
+    "RULES",
+    "Changed",
+    "ClientState",
+    "Corrupt",
+    "Event",
+    "JobState",
+    "Machine",
+    "Raised",
+    "Rulebook",
+    "UnknownRules",
+    "Writer",
+    "broken_sessions",
+    "is_idle",
+    "mended",
+    "rolling",
 ]  # fmt: skip

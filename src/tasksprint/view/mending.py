@@ -18,6 +18,7 @@ from collections.abc import Sequence
 
 from tasksprint.pieces import Pieces
 from tasksprint.view.machine import Machine
+from tasksprint.view.operations import Leave, Reports, unpack_entry
 from tasksprint.view.rules import RULES, Rulebook
 from tasksprint.view.world import Changed, Raised
 
@@ -44,3 +45,12 @@ def mended(snapshot: Pieces, entries: Sequence[bytes], rulebook: Rulebook = RULE
         machine.world.changed = Changed(clients=changed.clients, jobs=changed.jobs)  # whoever waits is told anew
         return machine
     raise last
+
+
+def broken_sessions(machine: Machine, entry: bytes) -> list[Leave]:
+    """The ends of sessions whose reports were left out of this entry: no later ones of theirs would count."""
+    return [
+        Leave(each.client, each.incarnation)
+        for each in unpack_entry(entry)
+        if isinstance(each, Reports) and (state := machine.client(each.client)) and state.acked < each.sequence
+    ]

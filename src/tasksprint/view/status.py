@@ -235,5 +235,7 @@ def obstacle(world: World, job: JobState, task: Task) -> str:
             return f"client {drained[0]}, which could run it, is being drained (`tasksprint drain --cancel` ends that)"
         return f"{NOBODY_FITS}: {needs(task)}{lacking(world, task)}"
     if lanes.held_back(job):
+        if len(job.withheld) > job.last_event - job.decided:
+            return f"the scheduler is ordered, and the ends of {len(job.withheld)} tasks wait for an earlier one"
         return f"the scheduler is behind: {job.last_event - job.decided} events are unanswered"
     return "every client that could run it has its window full"
