@@ -10,7 +10,7 @@
 
 `count`: word count with map, combine and reduce in Python, beside a multiprocessing.Pool that calls the same functions
 and groups with dicts, also with Ray in its place, and beside Spark.  `sort`: lines, beside GNU sort with two threads
-and 512 MiB.  `programs`: tr and awk, beside GNU parallel with `sort`.  `index`: which of 20 files have a word, and
+and 512 MiB.  `programs`: tr and awk, beside GNU parallel with `sort -m`.  `index`: which of 20 files have a word, and
 `join`: two tables of lines, beside DuckDB.  `shuffle`: from each of `--pieces` tasks a piece of 1 KiB to each of as
 many others, beside Ray.  A peer that is not named is left out.  The text is of random words of a fixed vocabulary, a
 few of them frequent.  Each pair's results are compared.  Processor time is that of all processes that were waited for:
@@ -175,7 +175,8 @@ with open("peer", "w") as file:
     file.writelines(ray.get([gather.remote(part, *(row[part] for row in given)) for part in range(count)]))
 """
 COUNT = r"""tr -s ' ' '\n' | awk '{n[$1]++} END {for (w in n) print w "\t" n[w]}'"""
-SUM = r"""awk -F'\t' '$1 != w {if (NR > 1) print w "\t" n; w = $1; n = 0} {n += $2} END {if (NR) print w "\t" n}'"""
+# `$1 ""` is a text: as numbers, the words 0e1 and 0e2 would be equal.
+SUM = r"""awk -F'\t' '$1 "" != w {if (NR > 1) print w "\t" n; w = $1; n = 0} {n += $2} END {if (NR) print w "\t" n}'"""
 
 
 PROGRAMS = {
@@ -223,8 +224,9 @@ def commands(work: str, folder: Path, options: argparse.Namespace) -> tuple[list
             "GNU sort": ["sort", "--parallel=2", "-S", "512M", "-T", ".", "-o", "peer", "text"]
         }
     if work == "programs":
-        parallel = f"{options.parallel} -j2 --pipepart --block {max(1, mib // 32)}M -a text {shlex.quote(COUNT)}"
-        peers = {"GNU parallel": ["sh", "-c", f"{parallel} | sort | {SUM} > peer"]} if options.parallel else {}
+        how = f"-j2 --pipepart --block {max(1, mib // 32)}M --files --tmpdir . -a text"
+        runs = f"{options.parallel} {how} {shlex.quote(f'{COUNT} | sort')}"
+        peers = {"GNU parallel": ["sh", "-c", f"sort -m $({runs}) | {SUM} > peer"]} if options.parallel else {}
         return ours("--mapper", COUNT, "--reducer", SUM, "text"), peers
     if work == "index":
         (folder / "texts").mkdir()
