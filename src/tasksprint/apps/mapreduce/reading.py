@@ -94,10 +94,10 @@ def _unpacking(raw: Any, compression: str) -> Any:
         return lzma.LZMAFile(raw)
     if compression == "zst":
         try:
-            import zstandard
+            from tasksprint.apps.mapreduce.zstd import Unpacked
         except ModuleNotFoundError:
             raise TaskFailed("zstd files need the package zstandard on every client: pip install zstandard") from None
-        return zstandard.ZstdDecompressor().stream_reader(raw, read_across_frames=True)
+        return io.BufferedReader(Unpacked(raw))
     return io.BufferedReader(raw, BLOCK_BYTES)
 
 
