@@ -62,7 +62,7 @@ def blocks(listed: Range, form: str, limit: int) -> Iterator[Block]:
             yield from _messages(file, path, limit) if form == "msgpack" else _parquet(file, listed, path)
             return
         make = {"whole lines": _whole_lines, "lines": _lines, "jsonl": _objects, "csv": _rows}[form]
-        header = _header(listed, path) if form == "csv" else None
+        header = _header(listed, path, limit) if form == "csv" else None
         for begin, data, read in _line_blocks(file, listed, path, limit):
             bad: Bad = []
             items, numbers = make(data, path, begin, header, bad)
@@ -135,7 +135,7 @@ def _line_blocks(file: IO[bytes], listed: Range, path: str, limit: int) -> Itera
     rest_bytes = 0
     reported = listed.begin
     while position + rest_bytes < end:
-        data = _read(file, min(BLOCK_BYTES, end - position - rest_bytes), path, position + rest_bytes)
+        data = _read(file.read, min(BLOCK_BYTES, end - position - rest_bytes), path, position + rest_bytes)
         if not data:
             break
         if position + rest_bytes == 0 and data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) and b"\0" in data:
@@ -170,9 +170,9 @@ def _tell(file: Any) -> int:
         return 0
 
 
-def _read(file: IO[bytes], size: int, path: str, position: int) -> bytes:
+def _read(read: Callable[[int], bytes], size: int, path: str, position: int) -> bytes:
     try:
-        return file.read(size)
+        return read(size)
     except TROUBLES as error:
         raise TaskFailed(f"{path} is damaged behind byte {position:,} of its content: {error}") from None
 
@@ -243,10 +243,12 @@ def _objects(data: bytes, path: str, begin: int, header: Header | None, bad: Bad
     return found, numbers
 
 
-def _header(listed: Range, path: str) -> Header:
+def _header(listed: Range, path: str, limit: int) -> Header:
     """The first line of the file, whichever range this is."""
     with opened_input(listed) as file:
-        data = file.readline()
+        data = _read(file.readline, limit + 1, path, 0)
+    if len(data) > limit:
+        raise _too_long(path, "the line at byte 0", limit)
     separator = next((each for each in SEPARATORS if each.encode() in data), ",")
     names = next(iter(_fields(_text_lines(data, 0), separator, path, _placing(data, 0, None))), [])
     repeated = next((name for name in names if names.count(name) > 1), None)
@@ -296,7 +298,7 @@ def _messages(file: IO[bytes], path: str, limit: int) -> Iterator[Block]:
     )
     items: list[Any] = []
     number = 0
-    while data := _read(file, BLOCK_BYTES, path, unpacker.tell()):
+    while data := _read(file.read, BLOCK_BYTES, path, unpacker.tell()):
         try:
             unpacker.feed(data)
         except msgpack.BufferFull:
