@@ -4,6 +4,8 @@
 import pytest
 from tests.apps.test_mapreduce import WORDS, failure, lines_of, run  # noqa: F401
 
+from tasksprint.apps.mapreduce import command, reading
+
 ITEMS = "def map(item):\n    yield str(item), None\n"
 
 
@@ -24,3 +26,29 @@ def test_the_first_line_of_csv_is_checked_like_the_others(run, tmp_path):
     assert "x.csv.gz is damaged behind byte 0" in failure(run, ITEMS, tmp_path / "x.csv.gz")
     (tmp_path / "x.csv").write_text("a," * (1 << 20))
     assert "x.csv: the line at byte 0 has more than" in failure(run, ITEMS, tmp_path / "x.csv", memory_mib=1)
+
+
+@pytest.mark.parametrize("skip", [0, 9])
+@pytest.mark.parametrize("trouble", ["MemoryError()", "OSError(28, 'No space left on device')"])
+def test_no_record_is_skipped_for_what_the_machine_lacks(run, tmp_path, trouble, skip):
+    (tmp_path / "x").write_text("a\nb\n")
+    job = f"once = [{trouble}]\ndef map(line):\n    if once:\n        raise once.pop()\n    yield line, None\n"
+    assert run(job, tmp_path / "x", skip=skip) == ({"records": 2, "skipped": 0}, [b"a\nb\n"])
+
+
+@pytest.mark.parametrize(("name", "skip"), [("map", 9), ("map_batch", 0)])
+def test_a_combine_that_fails_once_loses_nothing(run, tmp_path, monkeypatch, name, skip):
+    monkeypatch.setattr(command, "MIB", 1)
+    monkeypatch.setattr(reading, "BLOCK_BYTES", 20)
+    (tmp_path / "x").write_text("a\n" * 100)
+    job = f"""
+once = [ValueError()]
+def {name}(letters):
+    return [(letter, 1) for letter in letters]
+def reduce(key, values):
+    if once:
+        raise once.pop()
+    yield key, sum(values)
+combine = reduce
+"""
+    assert run(job, tmp_path / "x", skip=skip, memory_mib=1_000)[1] == [b"a\t100\n"]

@@ -38,6 +38,7 @@ class Collected:
         self._groups = Groups()
         self._runs: list[list[memoryview]] = []  # for each run its parts
         self._merged: tuple[int, Merger] | None = None  # the part that is read, from all runs
+        self.spoiled = False  # making room has failed: pairs of earlier items may be lost
 
     @property
     def at(self) -> int:
@@ -50,13 +51,21 @@ class Collected:
         `whole`: when the function fails, nothing that it gave for that item counts.
         """
         if self._combine is None:
-            self._records.feed(function, items, start, self._memory, self._spill, whole)
+            self._records.feed(function, items, start, self._memory, self._make_room, whole)
         else:
-            self._groups.feed(function, items, start, self._memory // VALUE_BYTES, self._combined, whole)
+            self._groups.feed(function, items, start, self._memory // VALUE_BYTES, self._make_room, whole)
 
     def add_lines(self, lines: bytes, columns: Columns) -> None:
         self._records.add_lines(lines, columns.key, columns.separator.encode("utf-8", "surrogateescape"))
         self._spill_if_full()
+
+    def _make_room(self) -> None:
+        self.spoiled = True
+        if self._combine is None:
+            self._spill()
+        else:
+            self._combined()
+        self.spoiled = False
 
     def _combined(self) -> None:
         """Combine what is held; move it on where that did not make it much less."""
@@ -158,6 +167,8 @@ def _parts_of(piece: File, places: range, together: int, most: int) -> list[memo
 
 class Written:
     """The same face for a stage without a reduce: pairs go into the output as they come."""
+
+    spoiled = False
 
     def __init__(self, output: Output) -> None:
         self._output = output

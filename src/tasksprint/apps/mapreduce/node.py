@@ -5,6 +5,7 @@ A map task makes files of sorted records, each with one part or with some small 
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from itertools import groupby
@@ -29,6 +30,7 @@ SAMPLE_KEYS = 1_000  # of each share
 SAMPLE_BYTES = 1 << 20  # of input, of each share
 LOOK_EVERY = 1 << 12  # keys, between two looks at whether the task is still wanted
 SHOWN_CHARS = 200
+OF_THE_MACHINE = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS, errno.ENOMEM, errno.EMFILE, errno.ENFILE)
 
 Share = Iterable[tuple[Source, Block]]
 
@@ -48,6 +50,13 @@ def loaded(file: str, options: str) -> list[Stage]:
 def one_by_one(function: Callable[[Any], Pairs]) -> Callable[[Any], Pairs]:
     """A function of many items for one of them."""
     return lambda item: function([item])
+
+
+def may_be_skipped(error: Exception) -> bool:
+    """Not an item that is half written, nor one that another attempt may find room for."""
+    if isinstance(error, OSError):
+        return error.errno not in OF_THE_MACHINE
+    return not isinstance(error, Unwritable | MemoryError)
 
 
 class MapReduceNode(Node):
@@ -197,12 +206,13 @@ class MapReduceNode(Node):
                     into.feed(function, items, start, code.batch or job["skip"] > 0)
                     break
                 except Exception as error:
-                    half_written = isinstance(error, Unwritable)
-                    if items is not block.items and not half_written:
+                    if into.spoiled:
+                        raise
+                    if items is not block.items and may_be_skipped(error):
                         items, function = block.items, one_by_one(function)  # which finds the item that is wrong
                         continue
                     where = f"{source.path}, {block.place(into.at)}"
-                    if skipped >= job["skip"] or half_written:
+                    if skipped >= job["skip"] or not may_be_skipped(error):
                         error.add_note(f"(in {where})")
                         raise
                     skipped += 1
