@@ -52,3 +52,11 @@ def reduce(key, values):
 combine = reduce
 """
     assert run(job, tmp_path / "x", skip=skip, memory_mib=1_000)[1] == [b"a\t100\n"]
+
+
+@pytest.mark.parametrize("function", ["map(line):\n    lines = [line]", "map_batch(lines):"], ids=["map", "batch"])
+def test_a_bad_record_in_the_sample_is_named_or_skipped(run, tmp_path, function):
+    (tmp_path / "x").write_text("2\n1\nthree\n4\n3\n")
+    job = f"sort_outputs = True\ndef {function}\n    return [(int(line), None) for line in lines]\n"
+    assert "x, the line at byte 4)" in failure(run, job, tmp_path / "x", parts=2)
+    assert run(job, tmp_path / "x", parts=2, skip=1) == ({"records": 4, "skipped": 1}, [b"1\n2\n", b"3\n4\n"])

@@ -21,18 +21,17 @@ from tasksprint.apps.mapreduce.collecting import Collected, Written, parts_of
 from tasksprint.apps.mapreduce.functions import Columns, Pairs, Source, Stage
 from tasksprint.apps.mapreduce.naming import CUT, format_of, output_name
 from tasksprint.apps.mapreduce.reading import Block
+from tasksprint.apps.mapreduce.sampling import Sampled, some_of
 from tasksprint.apps.mapreduce.writing import Output, Unwritable
-from tasksprint.native.lines import pairs_of
-from tasksprint.native.records import Merger, Records, pack
+from tasksprint.native.records import Merger, pack
 from tasksprint.sdk import File, Node, TaskFailed, task
 
-SAMPLE_KEYS = 1_000  # of each share
-SAMPLE_BYTES = 1 << 20  # of input, of each share
 LOOK_EVERY = 1 << 12  # keys, between two looks at whether the task is still wanted
 SHOWN_CHARS = 200
 OF_THE_MACHINE = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS, errno.ENOMEM, errno.EMFILE, errno.ENFILE)
 
 Share = Iterable[tuple[Source, Block]]
+Fed = Collected | Written | Sampled
 
 
 class Cancelled(Exception):
@@ -151,19 +150,9 @@ class MapReduceNode(Node):
     def sample(self, *inputs: File, job: dict[str, Any], stage: int, share: dict[str, Any]) -> dict[str, Any]:
         """Some of the keys that this share has, always the same ones."""
         code = self._code(job, stage)
-        keys: list[Any] = []
-        read = 0
-        for source, block in self._blocks(code, job, share, inputs):
-            function = code.mapping(source)
-            items = block.items[:: max(1, len(block.items) // SAMPLE_KEYS)]
-            for item in [items] if code.batch or code.blocks else items:
-                keys += [key for key, _ in pairs_of(function(item))]
-            read += block.read
-            if read >= SAMPLE_BYTES:
-                break
-        records = Records()
-        records.add((key, None) for key in keys[:: max(1, len(keys) // SAMPLE_KEYS)])
-        (self.folder / "keys").write_bytes(b"".join(iter(lambda: records.read(0), b"")))
+        sampled = Sampled()
+        self._map(sampled, code, job, some_of(self._blocks(code, job, share, inputs)))
+        (self.folder / "keys").write_bytes(sampled.finish())
         return {"keys": File("keys")}
 
     @task
@@ -185,7 +174,7 @@ class MapReduceNode(Node):
     def _code(self, job: dict[str, Any], stage: int) -> Stage:
         return loaded(job["file"], job["options"])[stage]
 
-    def _map(self, into: Collected | Written, code: Stage, job: dict[str, Any], blocks: Share) -> int:
+    def _map(self, into: Fed, code: Stage, job: dict[str, Any], blocks: Share) -> int:
         """Call `map` for every item.  Returns how many were skipped."""
         if code.blocks:
             for source, found in groupby(blocks, itemgetter(0)):
@@ -221,9 +210,7 @@ class MapReduceNode(Node):
             self._went_on(block.read)
         return skipped
 
-    def _map_file(
-        self, into: Collected | Written, function: Callable[[Any], Pairs], source: Source, blocks: Iterable[Block]
-    ) -> None:
+    def _map_file(self, into: Fed, function: Callable[[Any], Pairs], source: Source, blocks: Iterable[Block]) -> None:
         """One call for all lines that the task has of a file."""
         place = ""
 

@@ -1,0 +1,57 @@
+"""Some keys of a share, always the same ones: they tell where to cut sorted output into parts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from tasksprint.apps.mapreduce.functions import Pairs, Source
+from tasksprint.apps.mapreduce.reading import Block
+from tasksprint.native.lines import pairs_of
+from tasksprint.native.records import Records, pack
+
+SAMPLE_KEYS = 1_000  # of each share
+SAMPLE_BYTES = 1 << 20  # of input, of each share
+HELD_KEYS = 30 * SAMPLE_KEYS  # to choose from
+
+
+def some_of(blocks: Iterable[tuple[Source, Block]]) -> Iterator[tuple[Source, Block]]:
+    """Some items of the first blocks."""
+    read = 0
+    for source, block in blocks:
+        yield source, _thinned(block)
+        read += block.read
+        if read >= SAMPLE_BYTES:
+            return
+
+
+def _thinned(block: Block) -> Block:
+    step = max(1, len(block.items) // SAMPLE_KEYS)
+    return Block(block.items[::step], 0, lambda item: block.place(item * step))
+
+
+class Sampled:
+    """Is fed like `Collected`, and keeps keys at equal distances."""
+
+    spoiled = False
+
+    def __init__(self) -> None:
+        self.at = self._seen = 0
+        self._keys: list[Any] = []
+        self._step = 1
+
+    def feed(self, function: Callable[[Any], Pairs], items: list[Any], start: int, whole: bool) -> None:
+        for self.at in range(start, len(items)):
+            for key, _ in pairs_of(function(items[self.at])):
+                if self._seen % self._step == 0:
+                    pack(key)  # refuses what cannot be sent while its item is known
+                    self._keys.append(key)
+                self._seen += 1
+                if len(self._keys) == HELD_KEYS:
+                    self._keys, self._step = self._keys[::3], self._step * 3
+
+    def finish(self) -> bytes:
+        """The keys as sorted records."""
+        records = Records()
+        records.add((key, None) for key in self._keys[:: max(1, len(self._keys) // SAMPLE_KEYS)])
+        return b"".join(iter(lambda: records.read(0), b""))
