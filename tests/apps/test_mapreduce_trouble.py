@@ -1,10 +1,12 @@
 """MapReduce with damaged input, too much of it, and machines that fail: the right answer, or none."""
 # ruff: noqa: F811
 
+import psutil
 import pytest
 from tests.apps.test_mapreduce import WORDS, failure, lines_of, run  # noqa: F401
 
-from tasksprint.apps.mapreduce import command, reading
+from tasksprint.apps.mapreduce import command, programs, reading
+from tasksprint.apps.mapreduce.collecting import Collected
 
 ITEMS = "def map(item):\n    yield str(item), None\n"
 
@@ -60,3 +62,12 @@ def test_a_bad_record_in_the_sample_is_named_or_skipped(run, tmp_path, function)
     job = f"sort_outputs = True\ndef {function}\n    return [(int(line), None) for line in lines]\n"
     assert "x, the line at byte 4)" in failure(run, job, tmp_path / "x", parts=2)
     assert run(job, tmp_path / "x", parts=2, skip=1) == ({"records": 4, "skipped": 1}, [b"1\n2\n", b"3\n4\n"])
+
+
+def test_runs_on_the_disk_hold_no_open_files(tmp_path):
+    collected = Collected(tmp_path, programs.STAGE, 1, None, memory=1)
+    before = psutil.Process().num_fds()
+    for number in range(100):
+        collected.add_lines(b"%d\n" % number, programs.COLUMNS)
+    assert list(collected.finish(1)) == [path.name for path in tmp_path.iterdir()]
+    assert psutil.Process().num_fds() <= before + 1

@@ -36,7 +36,8 @@ class Collected:
         self._order = stage.sort_values, stage.unique_values
         self._records = Records(parts, stage.partition, bounds, *self._order)
         self._groups = Groups()
-        self._runs: list[list[memoryview]] = []  # for each run its parts
+        self._runs: list[list[int]] = []  # for each run, where its parts begin and end
+        self._spilled = memoryview(b"")
         self._merged: tuple[int, Merger] | None = None  # the part that is read, from all runs
         self.spoiled = False  # making room has failed: pairs of earlier items may be lost
 
@@ -95,19 +96,24 @@ class Collected:
             self._spill()
 
     def _spill(self) -> None:
-        """Everything that is held becomes a run: one file with all parts, each sorted."""
-        path = self._folder / f"run-{len(self._runs)}"
-        ends = [0]
-        with path.open("wb") as file:
+        """Everything that is held becomes a run: all parts, each sorted.
+
+        The runs share a file, since each mapping counts as an open file.
+        """
+        with (self._folder / "runs").open("ab") as file:
+            ends = [file.tell()]
             for part in range(self._records.parts):
                 while data := self._records.read(part):
                     file.write(data)
                 ends.append(file.tell())
         self._records.clear()
+        self._runs.append(ends)
+
+    def _map_runs(self) -> None:
+        path = self._folder / "runs"
         with path.open("rb") as file:
-            view = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) if ends[-1] else b"")
+            self._spilled = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
         path.unlink()  # the mapping keeps the content
-        self._runs.append([view[begin:end] for begin, end in pairwise(ends)])
 
     def finish(self, together: int) -> Iterator[str | None]:
         """The names of files with everything, each with so many parts (see `parts_of`); None for an empty one."""
@@ -115,6 +121,7 @@ class Collected:
             self._combine_into(self._records, self._groups)
         if self._runs:
             self._spill()
+            self._map_runs()
         parts = self._records.parts
         limit = min(READ_BYTES, max(READ_BYTES >> 8, self._records.size // parts))
         for first in range(0, parts, together):
@@ -137,7 +144,8 @@ class Collected:
         if not self._runs:
             return self._records.read(part, limit)
         if self._merged is None or self._merged[0] != part:
-            self._merged = part, Merger([run[part] for run in self._runs], *self._order)
+            runs = [self._spilled[ends[part] : ends[part + 1]] for ends in self._runs]
+            self._merged = part, Merger(runs, *self._order)
         return self._merged[1].read()
 
 
