@@ -71,3 +71,10 @@ def test_runs_on_the_disk_hold_no_open_files(tmp_path):
         collected.add_lines(b"%d\n" % number, programs.COLUMNS)
     assert list(collected.finish(1)) == [path.name for path in tmp_path.iterdir()]
     assert psutil.Process().num_fds() <= before + 1
+
+
+def test_a_program_gets_the_last_line_of_a_file_as_a_line(run, tmp_path):
+    (tmp_path / "in").mkdir()
+    for name in "ab":
+        (tmp_path / "in" / name).write_text(name)
+    assert run("", tmp_path / "in", mapper="cat")[1] == [b"a\nb\n"]

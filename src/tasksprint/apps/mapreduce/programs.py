@@ -60,7 +60,7 @@ class Feeder(Thread):
         try:
             with self._into as pipe:  # type: ignore[attr-defined]
                 for data in self._lines:
-                    view = memoryview(data)
+                    view = memoryview(data if not data or data.endswith(b"\n") else data + b"\n")
                     while view:
                         view = view[pipe.write(view) :]
         except BrokenPipeError:
