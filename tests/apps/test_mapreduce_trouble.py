@@ -1,6 +1,8 @@
 """MapReduce with damaged input, too much of it, and machines that fail: the right answer, or none."""
 # ruff: noqa: F811
 
+import gzip
+
 import psutil
 import pytest
 from tests.apps.test_mapreduce import WORDS, failure, lines_of, run  # noqa: F401
@@ -78,3 +80,12 @@ def test_a_program_gets_the_last_line_of_a_file_as_a_line(run, tmp_path):
     for name in "ab":
         (tmp_path / "in" / name).write_text(name)
     assert run("", tmp_path / "in", mapper="cat")[1] == [b"a\nb\n"]
+
+
+@pytest.mark.parametrize("reducer", ["", "cat"])
+def test_the_output_of_a_program_is_what_its_name_says(run, tmp_path, reducer):
+    (tmp_path / "x").write_text("a\tb\n")
+    _, (output,) = run("", tmp_path / "x", mapper="cat", reducer=reducer, compression="gz")
+    assert gzip.decompress(output) == b"a\tb\n"
+    with pytest.raises(command.InputError, match="programs write lines"):
+        run("", tmp_path / "x", mapper="cat", reducer=reducer, output_format="parquet")

@@ -75,6 +75,8 @@ def arguments(
         if skip and found[0].blocks:
             raise InputError(f"{job}: no record can be skipped in map_blocks: use map or map_batch")
         stages = [_described(stage) for stage in found]
+    elif output_format in ("msgpack", "parquet"):
+        raise InputError(f"programs write lines, not {output_format}: leave out --output-format")
     else:
         stages = [{"reduce": bool(reducer), "joins": False, "sort_outputs": False}]
     inputs = [grouped(_listed(path)) for path in paths]

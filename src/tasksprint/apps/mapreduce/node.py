@@ -22,7 +22,7 @@ from tasksprint.apps.mapreduce.functions import Columns, Pairs, Source, Stage
 from tasksprint.apps.mapreduce.naming import CUT, format_of, output_name
 from tasksprint.apps.mapreduce.reading import Block
 from tasksprint.apps.mapreduce.sampling import Sampled, some_of
-from tasksprint.apps.mapreduce.writing import Output, Unwritable
+from tasksprint.apps.mapreduce.writing import Output, Unwritable, opened_output
 from tasksprint.native.records import Merger, pack
 from tasksprint.sdk import File, Node, TaskFailed, task
 
@@ -101,7 +101,7 @@ class MapReduceNode(Node):
         """Without a reduce: what map gives is the output."""
         name = self._output_name(job, place, last)
         if job["mapper"]:
-            with (self.folder / name).open("wb") as file:
+            with opened_output(self.folder / name, job["compression"]) as file:
                 programs.run(job["mapper"], self._raw(job, share), file.write)
             return {f"output-{place}": File(name), "records": None, "skipped": 0}
         code = self._code(job, stage)
@@ -135,7 +135,7 @@ class MapReduceNode(Node):
             outputs[f"output-{place}"] = File(name)
             if job["reducer"]:
                 merger = Merger(part)
-                with (self.folder / name).open("wb") as file:
+                with opened_output(self.folder / name, job["compression"]) as file:
                     programs.run(job["reducer"], iter(merger.lines, b""), file.write)
                 continue
             code = self._code(job, stage)
