@@ -89,3 +89,11 @@ def test_the_output_of_a_program_is_what_its_name_says(run, tmp_path, reducer):
     assert gzip.decompress(output) == b"a\tb\n"
     with pytest.raises(command.InputError, match="programs write lines"):
         run("", tmp_path / "x", mapper="cat", reducer=reducer, output_format="parquet")
+
+
+def test_a_mapper_that_never_ends_its_line_is_stopped(run, tmp_path):
+    """It reads nothing, and is a child of the shell: both pipes are full when it is given up."""
+    (tmp_path / "x").write_text("a\n" * 100_000)
+    how = {"mapper": "head -c 3000000 /dev/zero; true", "memory_mib": 1}
+    assert "wrote a line of more than 1,048,576 bytes" in failure(run, "", tmp_path / "x", reducer="cat", **how)
+    assert run("", tmp_path / "x", **how)[1] == [bytes(3_000_000) + b"\n"], "output is not held"

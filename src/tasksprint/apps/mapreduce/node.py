@@ -79,7 +79,7 @@ class MapReduceNode(Node):
         if job["mapper"]:
             collected = Collected(self.folder, programs.STAGE, parts, None, job["memory"])
             text = self._raw(job, share)
-            programs.run(job["mapper"], text, lambda lines: collected.add_lines(lines, programs.COLUMNS))
+            programs.run(job["mapper"], text, lambda lines: collected.add_lines(lines, programs.COLUMNS), job["memory"])
             skipped = 0
         else:
             code = self._code(job, stage)

@@ -6,8 +6,9 @@ A program is a shell command.  It runs in the folder of the job's files, and end
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from threading import Thread
+from typing import IO
 
 from tasksprint.apps.mapreduce.functions import Columns, Stage
 from tasksprint.sdk import TaskFailed
@@ -17,8 +18,11 @@ COLUMNS = Columns(1, "\t")  # of the lines that a mapper writes
 STAGE = Stage(COLUMNS, False, False, None, None, None, None, False, False, False)
 
 
-def run(command: str, lines: Iterable[bytes], take: Callable[[bytes], object]) -> None:
-    """Feed the program, and take whole lines of what it says; TaskFailed when it does not end well."""
+def run(command: str, lines: Iterable[bytes], take: Callable[[bytes], object], limit: int = 0) -> None:
+    """Feed the program, and take what it says; TaskFailed when it does not end well.
+
+    `limit`: whole lines are taken, of which each may have so many bytes.
+    """
     with subprocess.Popen(
         ["/bin/sh", "-c", command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
     ) as process:
@@ -26,18 +30,12 @@ def run(command: str, lines: Iterable[bytes], take: Callable[[bytes], object]) -
         feeder = Feeder(process.stdin, lines)
         feeder.start()
         try:
-            rest = b""
-            while data := process.stdout.read(READ_BYTES):
-                cut = data.rfind(b"\n") + 1
-                if cut:
-                    take(rest + data[:cut])
-                    rest = data[cut:]
-                else:
-                    rest += data
-            if rest:
-                take(rest + b"\n")
+            output = _output(process.stdout)
+            for data in _whole_lines(output, command, limit) if limit else output:
+                take(data)
         except BaseException:
             process.kill()
+            process.stdout.close()  # or children of the shell wait for us, and the feeder for them
             raise
         finally:
             feeder.join()
@@ -46,6 +44,28 @@ def run(command: str, lines: Iterable[bytes], take: Callable[[bytes], object]) -
     if process.returncode:
         how = f"signal {-process.returncode}" if process.returncode < 0 else f"exit code {process.returncode}"
         raise TaskFailed(f"the program {command!r:.200} ended with {how}; the job's log has what it printed")
+
+
+def _output(pipe: IO[bytes]) -> Iterator[bytes]:
+    """With an end for its last line."""
+    ended = True
+    while data := pipe.read(READ_BYTES):
+        ended = data.endswith(b"\n")
+        yield data
+    if not ended:
+        yield b"\n"
+
+
+def _whole_lines(output: Iterable[bytes], command: str, limit: int) -> Iterator[bytes]:
+    rest = bytearray()
+    for data in output:
+        cut = data.rfind(b"\n") + 1
+        if cut:
+            yield b"".join((rest, memoryview(data)[:cut]))
+            rest.clear()
+        rest += data[cut:]
+        if len(rest) > limit:
+            raise TaskFailed(f"the program {command!r:.200} wrote a line of more than {limit:,} bytes: see --memory")
 
 
 class Feeder(Thread):
