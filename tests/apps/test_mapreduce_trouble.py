@@ -97,3 +97,8 @@ def test_a_mapper_that_never_ends_its_line_is_stopped(run, tmp_path):
     how = {"mapper": "head -c 3000000 /dev/zero; true", "memory_mib": 1}
     assert "wrote a line of more than 1,048,576 bytes" in failure(run, "", tmp_path / "x", reducer="cat", **how)
     assert run("", tmp_path / "x", **how)[1] == [bytes(3_000_000) + b"\n"], "output is not held"
+
+
+def test_json_lines_are_utf8_whatever_the_input_was(run, tmp_path):
+    (tmp_path / "x").write_bytes(b"\xc3\xa4\xff\n")
+    assert run(ITEMS, tmp_path / "x", output_format="jsonl")[1] == [b'"\xc3\xa4\\udcff"\n']

@@ -103,7 +103,7 @@ class Output:
     def _json(self, key: Any, value: Any) -> None:
         """A pair is a list; a key without a value stands for itself."""
         thing = key if value is None else [key, value]
-        self._file.write(json.dumps(thing, ensure_ascii=False).encode("utf-8", "surrogatepass") + b"\n")
+        self._file.write(json.dumps(thing, ensure_ascii=False).encode("utf-8", "backslashreplace") + b"\n")
 
     def _csv(self, key: Any, value: Any) -> None:
         """An object is a row below the names of its columns; a pair is a row without names."""
