@@ -502,8 +502,27 @@ cdef class Records(Collector):
         self.store.used = self.store.count = self.store.at = self.store.spent = 0
 
 
+cdef enum:
+    VALUE_BYTES = 48
+
+
+cdef Py_ssize_t surplus(object value, int depth) except -1:
+    """For how many more small values this one counts."""
+    cdef Py_ssize_t total = 0
+    if value is None or isinstance(value, (int, float)):
+        return 0
+    if isinstance(value, (str, bytes)):
+        return len(value) // VALUE_BYTES
+    if depth < DEPTH_MAX and isinstance(value, (tuple, list, dict)):
+        for each in value.items() if isinstance(value, dict) else value:
+            total += 1 + surplus(each, depth + 1)
+        return total
+    return len(pack(value)) // VALUE_BYTES
+
+
 @cython.final
 cdef class Groups(Collector):
+    cdef Py_ssize_t surplus, surplus_before  # of all pairs, and of those that `cut` leaves
     cdef Grouped grouped
     cdef list keys  # by their numbers
     cdef dict others  # the numbers of keys that are no short texts
@@ -517,6 +536,7 @@ cdef class Groups(Collector):
             Py_DECREF(<object> self.grouped.values[i])
         grouped_free(&self.grouped)
         self.keys, self.others = [], {}
+        self.surplus = 0
 
     def __dealloc__(self):
         cdef size_t i
@@ -531,13 +551,19 @@ cdef class Groups(Collector):
     def values(self):
         return self.grouped.count
 
+    @property
+    def weight(self):
+        return self.grouped.count + self.surplus
+
     cdef bint full(self, Py_ssize_t limit):
-        return <Py_ssize_t> self.grouped.count >= limit
+        return <Py_ssize_t> self.grouped.count + self.surplus >= limit
 
     cdef size_t used(self):
+        self.surplus_before = self.surplus
         return self.grouped.count
 
     cdef cut(self, size_t used):
+        self.surplus = self.surplus_before
         while self.grouped.count > used:  # a key without values is passed over at the end
             self.grouped.count -= 1
             Py_DECREF(<object> self.grouped.values[self.grouped.count])
@@ -547,17 +573,21 @@ cdef class Groups(Collector):
         cdef const char *text = NULL
         cdef uint32_t next_number = <uint32_t> PyList_GET_SIZE(self.keys)
         cdef int64_t number
+        cdef Py_ssize_t more = 0 if type(value) is int else surplus(value, 0)
         if type(key) is str:
             text = utf8(key, &size)
         if text is not NULL and size <= SHORT_TEXT:
             number = grouped_number(&self.grouped, <const uint8_t *> text, size, next_number)
         else:  # by its bytes: Python takes 1, 1.0 and True for one key
-            number = self.others.setdefault(key if type(key) is str else pack(key), next_number)
+            name = key if type(key) is str else pack(key)
+            number = self.others.setdefault(name, next_number)
+            more += len(name) // VALUE_BYTES
         if number == next_number:
             self.keys.append(key)
         if number < 0 or grouped_add(&self.grouped, <uint32_t> number, <void *> value):
             raise MemoryError("no memory for more values")
         Py_INCREF(value)
+        self.surplus += more
         return 0
 
     def __iter__(self):

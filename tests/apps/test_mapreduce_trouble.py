@@ -102,3 +102,26 @@ def test_a_mapper_that_never_ends_its_line_is_stopped(run, tmp_path):
 def test_json_lines_are_utf8_whatever_the_input_was(run, tmp_path):
     (tmp_path / "x").write_bytes(b"\xc3\xa4\xff\n")
     assert run(ITEMS, tmp_path / "x", output_format="jsonl")[1] == [b'"\xc3\xa4\\udcff"\n']
+
+
+@pytest.mark.parametrize("pair", ["1, line * 999", "1, [{1: line.encode() * 999}]", "line * 999, 1"])
+def test_what_waits_for_combine_counts_by_its_size(run, tmp_path, monkeypatch, pair):
+    monkeypatch.setattr(command, "MIB", 1)
+    (tmp_path / "x").write_text("a\n" * 100)
+    job = f"""
+def map(line):
+    yield {pair}
+def reduce(key, values):
+    first, *others = values
+    assert len(others) < 12
+    yield key, first
+combine = reduce
+"""
+    assert run(job, tmp_path / "x", memory_mib=10_000)[0]["records"] == 1
+
+
+def test_a_value_that_cannot_be_sent_is_named_before_combine(run, tmp_path):
+    (tmp_path / "x").write_text("a\nbad\n")
+    job = WORDS.replace("word, 1", "word, {1} if word == 'bad' else 1") + "combine = reduce\n"
+    assert "x, the line at byte 2)" in failure(run, job, tmp_path / "x")
+    assert lines_of(run(job, tmp_path / "x", skip=1)[1]) == ["a\t1"]

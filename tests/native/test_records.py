@@ -216,6 +216,16 @@ def test_joined_keys_are_those_that_every_input_has(runs, data):
         assert [group[0] for group in each.Merger(pieces).joined(inputs, count)] == [group[0] for group in wanted]
 
 
+def test_groups_weigh_what_they_hold(twin):
+    groups = twin.Groups()
+    groups.add([("a", 1), ("k" * 96, None), (1, b"v" * 480), (2, [1.0, {"a": "v" * 48}]), (3, bytearray(48))])
+    with pytest.raises(TypeError, match="a set cannot be sent"):
+        groups.feed(lambda item: [("a", "v" * 480), ("a", [{1}])], [0], 0, 99, None, True)
+    assert groups.weight == 1 + 3 + 11 + 7 + 2
+    groups.clear()
+    assert groups.weight == 0
+
+
 def test_groups_tell_keys_apart_that_python_does_not(twin):
     groups = twin.Groups()
     groups.add([(1, "a"), (True, "b"), (1.0, "c"), ("1", "d"), (1, "e"), ([1], "f"), ((1,), "g"), (b"1", "h")])

@@ -25,9 +25,10 @@ machine.  Equal keys keep the order in which they came.
         clear()                  forget all
         len(), size              records, and about how many bytes of memory they take
 
-    class Groups()               pairs gathered by key, for a `combine`: `add`, `feed` (its limit counts values),
+    class Groups()               pairs gathered by key, for a `combine`: `add`, `feed` (its limit is a weight),
                                  `clear`, `len()` (keys), `values` (how many); iteration over (key, [values]) takes
                                  them out, in the order in which the keys came
+        weight                   1 for each pair, for each item in a value, and for each `VALUE_BYTES` of a text or key
 
     class Merger(pieces, by_value=False, unique=False)   merges sorted pieces; holds their buffers
         iteration                (key, values) for each key, ascending; `values` is an iterator, good until the next
@@ -53,10 +54,11 @@ except ImportError:
     _kernel = records_plain  # type: ignore[misc]
 
 COMPILED = _kernel is not records_plain
+VALUE_BYTES = records_plain.VALUE_BYTES
 Groups = _kernel.Groups
 Merger = _kernel.Merger
 Records = _kernel.Records
 compare = _kernel.compare
 pack = _kernel.pack
 
-__all__ = ["COMPILED", "Groups", "Merger", "Records", "compare", "pack"]
+__all__ = ["COMPILED", "VALUE_BYTES", "Groups", "Merger", "Records", "compare", "pack"]

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from typing_extensions import Buffer
 
 DEPTH_MAX = 100
+VALUE_BYTES = 48  # about what a small value takes that waits in `Groups`
 REF_BYTES = 32  # of memory that each record takes beside its own bytes
 
 
@@ -247,26 +248,40 @@ class Records(_Collector):
         return data
 
 
+def _surplus(value: Any, depth: int) -> int:
+    """For how many more small values this one counts."""
+    if value is None or isinstance(value, int | float):
+        return 0
+    if isinstance(value, str | bytes):
+        return len(value) // VALUE_BYTES
+    if depth < DEPTH_MAX and isinstance(value, tuple | list | dict):
+        return sum(1 + _surplus(each, depth + 1) for each in (value.items() if isinstance(value, dict) else value))
+    return len(pack(value)) // VALUE_BYTES
+
+
 class Groups(_Collector):
     def __init__(self) -> None:
         self.clear()
 
     def clear(self) -> None:
         self._groups: dict[Any, tuple[Any, list[Any]]] = {}
-        self.values = 0
+        self.values = self.weight = 0
 
     def __len__(self) -> int:
         return len(self._groups)
 
     def _full(self, limit: int) -> bool:
-        return self.values >= limit
+        return self.weight >= limit
 
     def _made(self, key: Any, value: Any) -> Any:
-        return key if type(key) is str else pack(key)  # Python takes 1, 1.0 and True for one key
+        name = key if type(key) is str else pack(key)  # Python takes 1, 1.0 and True for one key
+        return name, 1 + _surplus(value, 0) + len(name) // VALUE_BYTES
 
     def _take(self, key: Any, value: Any) -> None:
-        self._groups.setdefault(self._made(key, value), (key, []))[1].append(value)
+        name, weight = self._made(key, value)
+        self._groups.setdefault(name, (key, []))[1].append(value)
         self.values += 1
+        self.weight += weight
 
     def __iter__(self) -> Iterator[tuple[Any, list[Any]]]:
         groups = self._groups

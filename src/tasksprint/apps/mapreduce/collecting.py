@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from tasksprint.apps.mapreduce.functions import Columns, Pairs, Stage
 from tasksprint.apps.mapreduce.writing import Output
-from tasksprint.native.records import Groups, Merger, Records
+from tasksprint.native.records import VALUE_BYTES, Groups, Merger, Records
 from tasksprint.sdk import File
 
 if TYPE_CHECKING:
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 MAP_FROM_BYTES = 1 << 20  # larger parts are mapped into memory, smaller ones read ...
 READ_ALL_BYTES = 16 << 20  # ... and smaller ones too, where all together would take more memory than this
 READ_BYTES = 1 << 20
-VALUE_BYTES = 48  # about what a value takes that waits for `combine`
 
 
 class Collected:
@@ -71,7 +70,7 @@ class Collected:
     def _combined(self) -> None:
         """Combine what is held; move it on where that did not make it much less."""
         self._combine_into(self._groups, iter(self._groups))  # which takes out what was there
-        if self._groups.values * VALUE_BYTES * 2 >= self._memory:
+        if self._groups.weight * VALUE_BYTES * 2 >= self._memory:
             for key, values in self._groups:
                 self._records.add([(key, value) for value in values])
                 self._spill_if_full()
