@@ -12,6 +12,7 @@ from tasksprint.limits import ID_CHARS, NAME_CHARS
 
 BROWSER = "browser"  # the label of a client in a page that anybody may have opened
 ONLY = "only:"  # a client with the label `only:gpu` keeps itself for tasks that ask for `gpu`
+MARKER = ".tasksprint-result"  # the file that tells a folder of results from a folder of the user's
 
 _CONTROL = {code: "?" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
 _ID = re.compile(f"[0-9A-Za-z][0-9A-Za-z_-]{{0,{ID_CHARS - 1}}}")

@@ -9,6 +9,7 @@ from tests.apps.test_mapreduce import WORDS, failure, lines_of, run  # noqa: F40
 
 from tasksprint.apps.mapreduce import command, programs, reading
 from tasksprint.apps.mapreduce.collecting import Collected
+from tasksprint.storage.publish import publish
 
 ITEMS = "def map(item):\n    yield str(item), None\n"
 
@@ -125,3 +126,9 @@ def test_a_value_that_cannot_be_sent_is_named_before_combine(run, tmp_path):
     job = WORDS.replace("word, 1", "word, {1} if word == 'bad' else 1") + "combine = reduce\n"
     assert "x, the line at byte 2)" in failure(run, job, tmp_path / "x")
     assert lines_of(run(job, tmp_path / "x", skip=1)[1]) == ["a\t1"]
+
+
+def test_the_output_of_one_job_is_the_input_of_another(run, tmp_path):
+    (tmp_path / "x").write_text("a\n")
+    publish(tmp_path / "out", {"part-00000.txt": tmp_path / "x"})
+    assert run("sort", tmp_path / "out")[1] == [b"a\n"]

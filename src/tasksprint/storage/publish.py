@@ -16,12 +16,12 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from tasksprint.names import MARKER
 from tasksprint.storage import disk
 from tasksprint.storage.errors import NotOurs, StorageError
 from tasksprint.storage.programs import ProgramError, check_name
 
 SYNCS_AT_ONCE = 16
-MARKER = ".tasksprint-result"
 _MARK = b"made by tasksprint: this folder is replaced by the next result of that name\n"
 
 

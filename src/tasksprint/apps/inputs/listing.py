@@ -10,6 +10,8 @@ import stat
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from tasksprint.names import MARKER
+
 
 class InputError(ValueError):
     """The input cannot be counted; the text says which, why, and what to do."""
@@ -53,7 +55,7 @@ def walked(folder: str) -> Iterator[tuple[Any, Any, int, str]]:
         try:
             if each.is_dir(follow_symlinks=False):
                 yield from walked(each.path)
-            elif each.is_file():
+            elif each.is_file() and each.name != MARKER:
                 yield entry(each.path, each.stat())
         except OSError as error:
             raise InputError(f"cannot read {each.path}: {reason(error)}") from None
@@ -77,5 +79,3 @@ def encoded(path: str) -> Any:
 
 def reason(error: OSError) -> str:
     return (error.strerror or str(error)).lower()
-
-
