@@ -132,3 +132,8 @@ def test_the_output_of_one_job_is_the_input_of_another(run, tmp_path):
     (tmp_path / "x").write_text("a\n")
     publish(tmp_path / "out", {"part-00000.txt": tmp_path / "x"})
     assert run("sort", tmp_path / "out")[1] == [b"a\n"]
+
+
+def test_parquet_is_not_named_as_if_it_were_packed(run, tmp_path):
+    with pytest.raises(command.InputError, match="leave out --compress"):
+        run("sort", tmp_path, output_format="parquet", compression="gz")

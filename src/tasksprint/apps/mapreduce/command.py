@@ -67,6 +67,8 @@ def arguments(
     """
     if not paths:
         raise InputError("nothing to read: name a file, a folder or a pattern")
+    if compression and output_format == "parquet":
+        raise InputError("Parquet is compressed already: leave out --compress")
     text = json.dumps(options or {})
     if job:
         found = functions.load(job, json.loads(text))

@@ -44,7 +44,7 @@ class Output:
     """Takes pairs; a context, which ends the file."""
 
     def __init__(self, path: Path, form: str, compression: str = "") -> None:
-        self._file = opened_output(path, compression if form != "parquet" else "")
+        self._file = opened_output(path, compression)
         self._files: list[Any] = [self._file]  # in the order in which they are closed
         self._lines = Lines(self._file.write) if form == "text" else None
         self._write: Callable[[Any, Any], Any]
