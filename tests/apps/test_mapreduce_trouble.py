@@ -2,12 +2,13 @@
 # ruff: noqa: F811
 
 import gzip
+import struct
 
 import psutil
 import pytest
 from tests.apps.test_mapreduce import WORDS, failure, lines_of, run  # noqa: F401
 
-from tasksprint.apps.mapreduce import command, programs, reading
+from tasksprint.apps.mapreduce import collecting, command, programs, reading
 from tasksprint.apps.mapreduce.collecting import Collected
 from tasksprint.storage.publish import publish
 
@@ -137,3 +138,16 @@ def test_the_output_of_one_job_is_the_input_of_another(run, tmp_path):
 def test_parquet_is_not_named_as_if_it_were_packed(run, tmp_path):
     with pytest.raises(command.InputError, match="leave out --compress"):
         run("sort", tmp_path, output_format="parquet", compression="gz")
+
+
+def test_a_reduce_takes_more_pieces_than_it_may_open(tmp_path, monkeypatch):
+    monkeypatch.setattr(collecting, "MAP_FROM_BYTES", 0)
+    monkeypatch.setattr("resource.getrlimit", lambda kind: (20, 20))
+    pieces = [tmp_path / str(number) for number in range(30)]
+    for number, piece in enumerate(pieces):
+        piece.write_bytes(b"-%02d" % number + struct.pack("<4Q", 0, 1, 3, 3))
+    before = psutil.Process().num_fds()
+    parts = collecting.parts_of(pieces, range(1, 3), 3, tmp_path)
+    assert psutil.Process().num_fds() <= before + 1
+    assert parts == [tuple(b"%02d" % number for number in range(30)), (b"",) * 30]
+    assert collecting.parts_of(pieces, range(2, 3), 3, tmp_path) == [(b"",) * 30]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import mmap
 import os
+import resource
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import pairwise
@@ -108,19 +109,13 @@ class Collected:
         self._records.clear()
         self._runs.append(ends)
 
-    def _map_runs(self) -> None:
-        path = self._folder / "runs"
-        with path.open("rb") as file:
-            self._spilled = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
-        path.unlink()  # the mapping keeps the content
-
     def finish(self, together: int) -> Iterator[str | None]:
         """The names of files with everything, each with so many parts (see `parts_of`); None for an empty one."""
         if self._combine is not None:
             self._combine_into(self._records, self._groups)
         if self._runs:
             self._spill()
-            self._map_runs()
+            self._spilled = _mapped_and_removed(self._folder / "runs")
         parts = self._records.parts
         limit = min(READ_BYTES, max(READ_BYTES >> 8, self._records.size // parts))
         for first in range(0, parts, together):
@@ -148,12 +143,29 @@ class Collected:
         return self._merged[1].read()
 
 
-def parts_of(pieces: Sequence[File], places: range, together: int) -> list[tuple[Buffer, ...]]:
+def parts_of(pieces: Sequence[File], places: range, together: int, folder: Path) -> list[tuple[Buffer, ...]]:
     """For each of these parts its records, from every file.  `together`: how many parts a file has."""
     most = min(MAP_FROM_BYTES, READ_ALL_BYTES // max(1, len(pieces)))
     first = places.start % together
-    found = [_parts_of(piece, range(first, first + len(places)), together, most) for piece in pieces]
+    each = (_parts_of(piece, range(first, first + len(places)), together, most) for piece in pieces)
+    files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    found = _in_one_file(each, folder / "pieces") if 0 < files < 2 * len(pieces) else list(each)
     return list(zip(*found, strict=True)) if found else [()] * len(places)
+
+
+def _in_one_file(pieces: Iterable[list[memoryview]], path: Path) -> list[list[memoryview]]:
+    """Copies of their parts, for a process that may not keep so many files open."""
+    with path.open("wb") as file:
+        places = [[(file.tell(), file.write(part)) for part in parts] for parts in pieces]
+    data = _mapped_and_removed(path)
+    return [[data[begin : begin + size] for begin, size in parts] for parts in places]
+
+
+def _mapped_and_removed(path: Path) -> memoryview:
+    with path.open("rb") as file:
+        data = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) if path.stat().st_size else b"")
+    path.unlink()  # the mapping keeps the content
+    return data
 
 
 def _parts_of(piece: File, places: range, together: int, most: int) -> list[memoryview]:

@@ -129,7 +129,7 @@ class MapReduceNode(Node):
         inputs = [number for number, count in enumerate(maps) for _ in range(count)]
         found = [number for number, piece in zip(inputs, pieces, strict=False) if piece is not None]
         outputs, records = {}, []
-        parts = parts_of([piece for piece in pieces if piece is not None], range(*places), together)
+        parts = parts_of([piece for piece in pieces if piece is not None], range(*places), together, self.folder)
         for place, part in enumerate(parts, places[0]):
             name = self._output_name(job, place, last)
             outputs[f"output-{place}"] = File(name)
