@@ -504,6 +504,7 @@ cdef class Records(Collector):
 
 cdef enum:
     VALUE_BYTES = 48
+    KEY_WEIGHT = 2
 
 
 cdef Py_ssize_t surplus(object value, int depth) except -1:
@@ -584,6 +585,7 @@ cdef class Groups(Collector):
             more += len(name) // VALUE_BYTES
         if number == next_number:
             self.keys.append(key)
+            more += KEY_WEIGHT
         if number < 0 or grouped_add(&self.grouped, <uint32_t> number, <void *> value):
             raise MemoryError("no memory for more values")
         Py_INCREF(value)

@@ -221,7 +221,7 @@ def test_groups_weigh_what_they_hold(twin):
     groups.add([("a", 1), ("k" * 96, None), (1, b"v" * 480), (2, [1.0, {"a": "v" * 48}]), (3, bytearray(48))])
     with pytest.raises(TypeError, match="a set cannot be sent"):
         groups.feed(lambda item: [("a", "v" * 480), ("a", [{1}])], [0], 0, 99, None, True)
-    assert groups.weight == 1 + 3 + 11 + 7 + 2
+    assert groups.weight == 1 + 3 + 11 + 7 + 2 + 2 * len(groups)
     groups.clear()
     assert groups.weight == 0
 
@@ -271,7 +271,7 @@ def test_feeding_asks_for_relief_at_the_limit_and_names_what_failed(twin, kind):
     several = [(letter, None) for letter in "abcdefgh"]
     for whole, wanted in ((False, 4), (True, 8)):
         collected.clear()
-        collected.feed(lambda item: iter(several), [0], 0, 4 if kind == "Groups" else 4 * 36, relief, whole)
+        collected.feed(lambda item: iter(several), [0], 0, 4 * 3 if kind == "Groups" else 4 * 36, relief, whole)
         assert relieved[0] == wanted
         relieved.clear()
     for whole, left in ((True, 2), (False, 3)):

@@ -28,7 +28,8 @@ machine.  Equal keys keep the order in which they came.
     class Groups()               pairs gathered by key, for a `combine`: `add`, `feed` (its limit is a weight),
                                  `clear`, `len()` (keys), `values` (how many); iteration over (key, [values]) takes
                                  them out, in the order in which the keys came
-        weight                   1 for each pair, for each item in a value, and for each `VALUE_BYTES` of a text or key
+        weight                   1 for each pair, for each item in a value, and for each `VALUE_BYTES` of a text or key;
+                                 2 for each different key
 
     class Merger(pieces, by_value=False, unique=False)   merges sorted pieces; holds their buffers
         iteration                (key, values) for each key, ascending; `values` is an iterator, good until the next

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 DEPTH_MAX = 100
 VALUE_BYTES = 48  # about what a small value takes that waits in `Groups`
+KEY_WEIGHT = 2  # a key and its place in the table take as much as so many of these
 REF_BYTES = 32  # of memory that each record takes beside its own bytes
 
 
@@ -279,9 +280,9 @@ class Groups(_Collector):
 
     def _take(self, key: Any, value: Any) -> None:
         name, weight = self._made(key, value)
+        self.weight += weight if name in self._groups else weight + KEY_WEIGHT
         self._groups.setdefault(name, (key, []))[1].append(value)
         self.values += 1
-        self.weight += weight
 
     def __iter__(self) -> Iterator[tuple[Any, list[Any]]]:
         groups = self._groups
