@@ -67,8 +67,7 @@ def arguments(
     """
     if not paths:
         raise InputError("nothing to read: name a file, a folder or a pattern")
-    if compression and output_format == "parquet":
-        raise InputError("Parquet is compressed already: leave out --compress")
+    _check_output(output_format, compression, by_programs=not job)
     text = json.dumps(options or {})
     if job:
         found = functions.load(job, json.loads(text))
@@ -77,8 +76,6 @@ def arguments(
         if skip and found[0].blocks:
             raise InputError(f"{job}: no record can be skipped in map_blocks: use map or map_batch")
         stages = [_described(stage) for stage in found]
-    elif output_format in ("msgpack", "parquet"):
-        raise InputError(f"programs write lines, not {output_format}: leave out --output-format")
     else:
         stages = [{"reduce": bool(reducer), "joins": False, "sort_outputs": False}]
     inputs = [grouped(_listed(path)) for path in paths]
@@ -107,6 +104,13 @@ def arguments(
         count = sum(len(entries) for listing in inputs for _, entries in listing)
         raise InputError(f"the list of {count:,} files takes {size >> 10:,} KiB: join small files into larger ones")
     return args
+
+
+def _check_output(form: str, compression: str, *, by_programs: bool) -> None:
+    if compression and form == "parquet":
+        raise InputError("Parquet is compressed already: leave out --compress")
+    if by_programs and form in ("msgpack", "parquet"):
+        raise InputError(f"programs write lines, not {form}: leave out --output-format")
 
 
 def _described(stage: Stage) -> dict[str, bool]:
