@@ -37,14 +37,14 @@ def hang():
 
 
 def damage_pieces():
-    """Counts of 1 become 2: these are still sorted records."""
+    """Counts become no MessagePack: a file that was just hashed is hashed again only when its task fails."""
     for folder, _, names in os.walk(asked["folder"] / "data"):
         for name in names:
             try:
                 with open(os.path.join(folder, name), "r+b") as file:
                     data = file.read()
                     if data[:1] == b"\x92" and data[2:6] == b"word":
-                        os.pwrite(file.fileno(), data.replace(b"\x01\x92", b"\x02\x92"), 0)
+                        os.pwrite(file.fileno(), data.replace(b"\x01\x92", b"\xc1\x92"), 0)
                         (asked["folder"] / "damaged").touch()
             except OSError:  # files come and go
                 pass
