@@ -11,11 +11,16 @@
 
 #define SHORT_TEXT 15 /* bytes; the last one of `high` holds the length */
 #define FIRST_SLOTS 1024
+#define LATE 16 /* short texts whose slots are on their way into the cache */
 
 typedef struct {
     uint64_t low, high;
     uint32_t number, used;
 } Slot;
+
+typedef struct {
+    uint64_t low, high;
+} Text;
 
 typedef struct {
     Slot *slots;
@@ -58,9 +63,25 @@ static inline void short_key(const uint8_t *text, size_t length, uint64_t *low, 
     *high |= (uint64_t)length << 56;
 }
 
-static inline Slot *slot_of(const Grouped *grouped, uint64_t low, uint64_t high) {
+static inline size_t place_of(const Grouped *grouped, uint64_t low, uint64_t high) {
     unsigned __int128 product = (unsigned __int128)(low ^ 0x9E3779B97F4A7C15u) * (high ^ 0xC2B2AE3D27D4EB4Fu);
-    size_t place = (size_t)((uint64_t)product ^ (uint64_t)(product >> 64)) & (grouped->room - 1);
+    return (size_t)((uint64_t)product ^ (uint64_t)(product >> 64)) & (grouped->room - 1);
+}
+
+/* A short text that `grouped_number` will be asked for soon. */
+static inline Text grouped_announce(const Grouped *grouped, const uint8_t *bytes, size_t length) {
+    Text text;
+    short_key(bytes, length, &text.low, &text.high);
+    if (grouped->room) {
+        const Slot *slot = &grouped->slots[place_of(grouped, text.low, text.high)];
+        __builtin_prefetch(slot);
+        __builtin_prefetch(slot + 1); /* a slot may end in the next line of the cache */
+    }
+    return text;
+}
+
+static inline Slot *slot_of(const Grouped *grouped, uint64_t low, uint64_t high) {
+    size_t place = place_of(grouped, low, high);
     while (grouped->slots[place].used && (grouped->slots[place].low != low || grouped->slots[place].high != high))
         place = (place + 1) & (grouped->room - 1);
     return &grouped->slots[place];
@@ -79,13 +100,11 @@ static int grouped_grow(Grouped *grouped) {
 }
 
 /* The number of a short text; `next` where it is new.  -1: no memory. */
-static int64_t grouped_number(Grouped *grouped, const uint8_t *text, size_t length, uint32_t next) {
-    uint64_t low, high;
+static int64_t grouped_number(Grouped *grouped, Text text, uint32_t next) {
     if (2 * grouped->used >= grouped->room && grouped_grow(grouped)) return -1;
-    short_key(text, length, &low, &high);
-    Slot *slot = slot_of(grouped, low, high);
+    Slot *slot = slot_of(grouped, text.low, text.high);
     if (!slot->used) {
-        *slot = (Slot){low, high, next, 1};
+        *slot = (Slot){text.low, text.high, next, 1};
         grouped->used++;
     }
     return slot->number;

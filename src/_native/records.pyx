@@ -110,13 +110,19 @@ cdef extern from "records_join.h" nogil:
 
 cdef extern from "groups.h" nogil:
     const Py_ssize_t SHORT_TEXT
+    enum: LATE
+
+    ctypedef struct Text:
+        uint64_t low, high
 
     ctypedef struct Grouped:
         void **values
+        uint32_t *numbers
         size_t count
 
     void grouped_free(Grouped *grouped)
-    int64_t grouped_number(Grouped *grouped, const uint8_t *text, size_t length, uint32_t next)
+    Text grouped_announce(const Grouped *grouped, const uint8_t *text, size_t length)
+    int64_t grouped_number(Grouped *grouped, Text text, uint32_t next)
     int grouped_add(Grouped *grouped, uint32_t number, void *value)
     int grouped_gather(Grouped *grouped, size_t *ends, size_t keys)
 
@@ -341,7 +347,7 @@ cdef class Collector:
         self.at, self.relief, self.limit = start, relief, 0 if whole else limit
         try:
             while self.at < len(items):
-                before = self.used()
+                before = self.used() if whole else 0
                 try:
                     self.add(function(items[self.at]))
                 except BaseException:
@@ -527,8 +533,13 @@ cdef class Groups(Collector):
     cdef Grouped grouped
     cdef list keys  # by their numbers
     cdef dict others  # the numbers of keys that are no short texts
+    # The keys of the last values have no numbers yet.  To wait for the table took a fifth of a word count's time.
+    cdef Py_ssize_t late
+    cdef Text late_texts[LATE]
+    cdef list late_keys
 
     def __init__(self):
+        self.late_keys = [None] * LATE
         self.clear()
 
     def clear(self):
@@ -537,7 +548,7 @@ cdef class Groups(Collector):
             Py_DECREF(<object> self.grouped.values[i])
         grouped_free(&self.grouped)
         self.keys, self.others = [], {}
-        self.surplus = 0
+        self.surplus = self.late = 0
 
     def __dealloc__(self):
         cdef size_t i
@@ -546,6 +557,7 @@ cdef class Groups(Collector):
         grouped_free(&self.grouped)
 
     def __len__(self):
+        self.number_late()
         return len(self.keys)
 
     @property
@@ -554,16 +566,21 @@ cdef class Groups(Collector):
 
     @property
     def weight(self):
+        self.number_late()
         return self.grouped.count + self.surplus
 
     cdef bint full(self, Py_ssize_t limit):
+        if <Py_ssize_t> self.grouped.count + self.surplus + self.late * KEY_WEIGHT >= limit:
+            self.number_late()
         return <Py_ssize_t> self.grouped.count + self.surplus >= limit
 
     cdef size_t used(self):
+        self.number_late()
         self.surplus_before = self.surplus
         return self.grouped.count
 
     cdef cut(self, size_t used):
+        self.number_late()
         self.surplus = self.surplus_before
         while self.grouped.count > used:  # a key without values is passed over at the end
             self.grouped.count -= 1
@@ -572,27 +589,48 @@ cdef class Groups(Collector):
     cdef int take(self, object key, object value) except -1:
         cdef Py_ssize_t size
         cdef const char *text = NULL
-        cdef uint32_t next_number = <uint32_t> PyList_GET_SIZE(self.keys)
-        cdef int64_t number
+        cdef uint32_t number = 0
         cdef Py_ssize_t more = 0 if type(value) is int else surplus(value, 0)
         if type(key) is str:
             text = utf8(key, &size)
-        if text is not NULL and size <= SHORT_TEXT:
-            number = grouped_number(&self.grouped, <const uint8_t *> text, size, next_number)
-        else:  # by its bytes: Python takes 1, 1.0 and True for one key
+        cdef bint is_short = text is not NULL and size <= SHORT_TEXT
+        if not is_short or self.late == LATE:
+            self.number_late()  # keys get their numbers in the order in which they came
+        if not is_short:  # by its bytes: Python takes 1, 1.0 and True for one key
             name = key if type(key) is str else pack(key)
-            number = self.others.setdefault(name, next_number)
+            number = self.others.setdefault(name, PyList_GET_SIZE(self.keys))
             more += len(name) // VALUE_BYTES
-        if number == next_number:
-            self.keys.append(key)
-            more += KEY_WEIGHT
-        if number < 0 or grouped_add(&self.grouped, <uint32_t> number, <void *> value):
+            self.note(key, number)
+        if grouped_add(&self.grouped, number, <void *> value):
             raise MemoryError("no memory for more values")
         Py_INCREF(value)
         self.surplus += more
+        if is_short:
+            self.late_texts[self.late] = grouped_announce(&self.grouped, <const uint8_t *> text, size)
+            self.late_keys[self.late] = key
+            self.late += 1
+        return 0
+
+    cdef int number_late(self) except -1:
+        cdef Py_ssize_t i
+        cdef int64_t number
+        for i in range(self.late):
+            number = grouped_number(&self.grouped, self.late_texts[i], <uint32_t> PyList_GET_SIZE(self.keys))
+            if number < 0:
+                raise MemoryError("no memory for more keys")
+            self.note(self.late_keys[i], number)
+            self.grouped.numbers[self.grouped.count - self.late + i] = <uint32_t> number
+        self.late = 0
+        return 0
+
+    cdef inline int note(self, object key, int64_t number) except -1:
+        if number == PyList_GET_SIZE(self.keys):
+            self.keys.append(key)
+            self.surplus += KEY_WEIGHT
         return 0
 
     def __iter__(self):
+        self.number_late()
         cdef Gathered gathered = Gathered()
         gathered.grouped, gathered.keys = self.grouped, self.keys
         memset(&self.grouped, 0, sizeof(Grouped))
