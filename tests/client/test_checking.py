@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import threading
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,6 +15,7 @@ import pytest
 from tasksprint import limits
 from tasksprint.client.checking import Checking
 from tasksprint.client.effects import Serve
+from tasksprint.client.inputs import node_inputs
 from tasksprint.client.serving import Serving
 from tasksprint.storage.shelf import digest_file, is_whole
 from tasksprint.wire import messages as wire
@@ -69,6 +71,14 @@ def test_a_task_that_has_read_a_damaged_file_runs_again(client: Client) -> None:
     assert client.went_on == 2
     client.core.inputs_lost.assert_called_once_with(TASK, [path], client.now)
     assert client.core.node_done.call_count == 3, "the node is free each time"
+
+
+def test_a_fresh_file_is_hashed_when_somebody_wrote_to_it_before_the_task(client: Client) -> None:
+    path = flip(client.piece)
+    os.utime(path, ns=(1, 1))  # the clock of files moves in steps of milliseconds
+    node_inputs([mock.Mock(key="out", piece=client.piece)])
+    client.ends()
+    client.core.inputs_lost.assert_called_once_with(TASK, [path], client.now)
 
 
 def test_a_task_that_has_failed_may_owe_it_to_its_inputs(client: Client) -> None:

@@ -4,7 +4,7 @@ Another client hashes what it gets.  What stays on this machine would only be re
 
 - when the task has ended that has read it.  Its bytes are in memory then, and no node waits for them.  A task that has
   failed may owe this to its inputs.  Else a file is left out that was hashed a short time ago: it has been in memory
-  since then, and the disk has had no part in it;
+  since then, and the disk has had no part in it.  But one that somebody wrote to before the task began is hashed;
 - when another client wants to link the file, after the same time; or says that what it got was damaged.
 
 A result with such a file is lost, like one whose file is gone: the task that made it runs again, and the one that has

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Callable, Iterator, Sequence
 
@@ -9,7 +10,7 @@ from tasksprint.client.effects import Input
 from tasksprint.wire import node_talk
 from tasksprint.wire.results import Piece
 
-STEP_INPUTS = 2_000  # some milliseconds
+STEP_INPUTS = 1_000  # some milliseconds
 
 
 def node_inputs(inputs: Sequence[Input], before: int = 0) -> list[node_talk.Input]:
@@ -23,7 +24,12 @@ def node_inputs(inputs: Sequence[Input], before: int = 0) -> list[node_talk.Inpu
 def _node_input(each: Input) -> node_talk.Input:
     piece = each.piece
     if piece.is_file:
-        return node_talk.InputFile(each.key, os.path.abspath(str(piece.path)))
+        path = os.path.abspath(str(piece.path))
+        # Looked at before the task: one that writes into its own input would else run again for ever.
+        with contextlib.suppress(OSError):  # the task fails then, and its inputs are checked
+            if piece.changed_ns and os.stat(path).st_mtime_ns != piece.changed_ns:
+                piece.hashed_ms = 0  # `checking` hashes it when the task has ended
+        return node_talk.InputFile(each.key, path)
     return node_talk.InputValue(each.key, piece.read())
 
 

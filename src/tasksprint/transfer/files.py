@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from pathlib import Path
 
@@ -13,7 +14,11 @@ from tasksprint.wire.results import Piece
 
 
 def piece_of(message: wire.Piece, file: Path) -> Piece:
-    return Piece(message.size, message.digest, True, path=file, checksum=message.checksum)
+    """The file that has come, whole."""
+    piece = Piece(message.size, message.digest, True, path=file, checksum=message.checksum)
+    with contextlib.suppress(OSError):  # it has gone with its job
+        piece.changed_ns = os.stat(file).st_mtime_ns
+    return piece
 
 
 def written(message: wire.Piece, file: Path) -> Piece:
