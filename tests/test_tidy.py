@@ -20,7 +20,7 @@ BANNED = {"utils", "util", "helpers", "helper", "common", "manager", "misc"}
 
 # Longer than the rule, each for a reason.
 LONG_FILES: dict[str, str] = {"src/tasksprint/paxos/replica.py": "it puts the roles together"}
-LONG_FUNCTIONS: dict[str, str] = {}
+LONG_FUNCTIONS = {"src/tasksprint/view/world.py:World.__init__": "the fields of the state, one a line, and no logic"}
 
 # Where statements stand in a statement.
 BLOCKS = ("body", "orelse", "handlers", "finalbody", "cases")

@@ -192,6 +192,7 @@ PROGRAMS_SPARE: Final = 8  # packed programs that no job uses
 PROGRESS_ROWS: Final = 1_000  # tasks whose progress goes with one sign of life
 PROGRESS_KEPT: Final = 10_000  # ... and of which a leader remembers it
 JOBS_KEPT: Final = 100  # ended jobs in the replicated state; of others one is told from ENDED_JOBS_BYTES
+JOB_IDS_KEPT: Final = 10_000  # of jobs that have left that state within MESSAGE_MS: their submitters may try again
 
 # --- how they hang together -----------------------------------------------------------------------
 assert CLIENT_TIMEOUT_MIN_MS <= CLIENT_TIMEOUT_MS <= CLIENT_TIMEOUT_MAX_MS
@@ -206,6 +207,7 @@ assert ELECTION_MS < CLIENT_TIMEOUT_MIN_MS
 assert CLIENT_SWITCH_MS + ALIVE_MS + TICK_IDLE_MS < CLIENT_TIMEOUT_MIN_MS * (100 - DRIFT_PERCENT) // 100 - STOP_MS, (
     "tasks with side effects survive a change of coordinator"
 )
+assert SUBMIT_MS < OWN_CLUSTER_MS < MESSAGE_MS, "a job is known for as long as its submitter tries again"
 assert LINK_ASK_MS < LINK_SILENT_MS < CONNECT_MS
 assert DIAL_AGAIN_MS < ELECTION_MS, "a network that is back is found before the next election"
 assert SCHEDULER_PART_BYTES + 2 * SLOT_BYTES < OPERATION_BYTES, "a part of an answer, and the action that ends it"

@@ -16,6 +16,7 @@ from tasksprint.view.operations import (
     Fail,
     FailJob,
     Finish,
+    JobSpec,
     KillTask,
     NewRules,
     ProgramChunk,
@@ -295,6 +296,19 @@ def test_ended_jobs_are_remembered_for_a_while() -> None:
     assert stage.machine.job_number("job-2") is None
     assert stage.machine.job_number("job-3") == 4
     assert len(stage.machine.status_jobs()) == limits.JOBS_KEPT
+
+
+def test_a_job_that_has_just_left_the_state_does_not_run_a_second_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tasksprint.view.jobs.JOBS_KEPT", 1)
+    monkeypatch.setattr("tasksprint.view.jobs.JOB_IDS_KEPT", 2)
+    stage = ViewHarness()
+    stage.apply(NewRules(2))
+    spec = JobSpec("test", ["s"], ["n"], b"{}", 0)
+    for name in "abcd":
+        stage.apply(Submit(name, spec), CancelJob(name))
+    stage.apply(Submit("b", spec))
+    assert stage.machine.job_number("b") is None
+    assert list(Machine.restore(stage.machine.snapshot()).world.left) == ["b", "c"]
 
 
 # --- saves and restarts -------------------------------------------------------------------------------

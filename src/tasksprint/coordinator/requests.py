@@ -352,6 +352,8 @@ def why_in_vain(machine: Machine, message: wire.JobRequest | wire.OtherRequest, 
         return machine.why_not_drained(message.client) if message.begins else ""
     if isinstance(message, wire.KeepRuleRequest):
         return ""
+    if isinstance(message, wire.CancelRequest) and message.job_id in machine.world.left:
+        return ""  # it has ended, perhaps by an earlier try of this request
     error = no_such_job(machine, message.job_id)
     if isinstance(message, wire.RemoveRequest):
         return "" if error else f"job {message.job_id} runs: `tasksprint cancel` ends it, then it can be removed"

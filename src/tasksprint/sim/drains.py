@@ -11,6 +11,7 @@ from tasksprint.sim.world import MS_US, World
 from tasksprint.wire.messages import DrainClient
 
 STREAM = 0xD7CD
+LOOK_US = 200 * MS_US
 
 
 class Surroundings(Protocol):
@@ -30,6 +31,18 @@ class Drains:
     def begin(self) -> None:
         if self.dice.chance(self.per_mille):
             self._repeat(self.dice.between(1_000, 5_000) * MS_US)
+            self._leave_one()
+
+    def _leader(self) -> SimulatedCoordinator | None:
+        return next((host for host in self.cluster.coordinators.values() if host.leads), None)
+
+    def _leave_one(self) -> None:
+        """Where all clients are drained, jobs wait and say why.  When the faults are over, somebody reads that."""
+        self.world.after(LOOK_US, self._leave_one)
+        if self.cluster.faults.over and (leader := self._leader()) is not None:
+            state = leader.core.machine.world
+            if state.silence and all(name in state.draining for name in state.silence):
+                leader.loop.outside(self._ask, leader, next(iter(state.silence)), False)
 
     def _repeat(self, mean_us: int) -> None:
         self.world.after(self.dice.exponential(mean_us), self._fire, mean_us)
@@ -37,7 +50,7 @@ class Drains:
     def _fire(self, mean_us: int) -> None:
         if self.cluster.faults.over:
             return
-        leader = next((host for host in self.cluster.coordinators.values() if host.leads), None)
+        leader = self._leader()
         client = self.cluster.clients[self.dice.between(0, len(self.cluster.clients) - 1)]
         if leader is not None and client.running:
             self.world.note(f"drain {client.name}")

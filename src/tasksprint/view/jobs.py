@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import hashlib
+from itertools import islice
 
 from tasksprint.limits import (
     ENDED_STATE_BYTES,
     ERROR_BYTES,
     FINISHING_MS,
+    JOB_IDS_KEPT,
     JOBS_KEPT,
+    MESSAGE_MS,
     MIB,
     NAME_CHARS,
     PROGRAM_BYTES,
@@ -110,7 +113,7 @@ def drop_programs(world: World) -> None:
 
 
 def submit(world: World, operation: Submit) -> None:
-    if operation.job_id in world.numbers:
+    if operation.job_id in world.numbers or operation.job_id in world.left:
         return  # the submitter tries again: it is the same job
     number = world.next_job
     world.next_job += 1
@@ -349,7 +352,19 @@ def ended(world: World, job: JobState) -> None:
     world.ended_bytes += size_of_ended(job)
     drop_programs(world)
     while len(world.ended) > JOBS_KEPT or world.ended_bytes > ENDED_STATE_BYTES:
-        forget(world, next(iter(world.ended)))
+        oldest = world.jobs[next(iter(world.ended))]
+        forget(world, oldest.number)
+        if world.rules.keeps_ids and not oldest.spec.caller:  # a caller may use its name again
+            keep_id(world, oldest.job_id)
+
+
+def keep_id(world: World, job_id: str) -> None:
+    """Its submitter may have got no answer yet.  If he tries again, the job must not run a second time."""
+    left = world.left
+    left[job_id] = world.time_ms
+    for name, when_ms in list(islice(left.items(), 2)):  # two go for one that comes
+        if len(left) > JOB_IDS_KEPT or when_ms < world.time_ms - MESSAGE_MS:
+            del left[name]
 
 
 def forget(world: World, number: int) -> None:

@@ -50,6 +50,7 @@ class Rules:
     hurries_last: int = False  # slow tasks near the end of a phase get a second attempt (second_attempts.py)
     blames_clients: int = False  # one that fails at what others can do is paused for the job (pauses.py)
     in_slices: int = False  # what happens to very many tasks goes on over several entries (world.Backlog)
+    keeps_ids: int = False  # a job that has just left the state is not submitted a second time (World.left)
 
 
 class UnknownRules(Exception):
@@ -92,4 +93,5 @@ RULES = Rulebook({
     "hurries_last": {1: False, 2: True},
     "blames_clients": {1: False, 2: True},
     "in_slices": {1: False, 2: True},
+    "keeps_ids": {1: False, 2: True},
 })  # fmt: skip

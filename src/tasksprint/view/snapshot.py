@@ -77,6 +77,7 @@ class Head(Struct, array_like=True):
     telling: list[tuple[tuple[int, int], list[tuple[int, Supply]]]] = []
     failing: list[tuple[tuple[int, int], int]] = []
     releasing: dict[int, list[int]] = {}
+    left: dict[str, int] = {}
 
 
 class Clients(Struct, array_like=True):
@@ -247,7 +248,7 @@ def head(world: World) -> Head:
         world.served, world.refused, sorted(world.urgent), world.urgent_due, list(world.working),
         world.client_timeout_ms, programs, world.members, world.keep_rule, world.last_owner,
         world.utc_s, list(world.backlog.linking), world.backlog.lost, list(world.backlog.telling.items()),
-        list(world.backlog.failing.items()), world.backlog.releasing,
+        list(world.backlog.failing.items()), world.backlog.releasing, world.left,
     )  # fmt: skip
 
 
@@ -291,6 +292,7 @@ def read_head(world: World, head: Head) -> None:
     world.utc_s, world.backlog.linking, world.backlog.lost = head.utc_s, dict.fromkeys(head.linking), head.lost
     world.backlog.telling, world.backlog.failing = dict(head.telling), dict(head.failing)
     world.backlog.releasing = head.releasing
+    world.left = head.left
     world.digests.append((head.index, head.digest))
     for name, expected, complete, ended in head.programs:
         world.programs[name] = Program([], expected, complete, ended)

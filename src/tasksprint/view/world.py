@@ -120,6 +120,7 @@ class World:
         self.jobs: dict[int, JobState] = {}
         self.numbers: dict[str, int] = {}  # job id → number
         self.ended: dict[int, None] = {}  # jobs that are over, the oldest first
+        self.left: dict[str, int] = {}  # ids of those that have left `jobs` of late → when; the oldest first
         self.ended_count = 0
         self.programs: dict[str, Program] = {}
         self.known: dict[bytes, Any] = {}  # identity of a task → what it gave (cache.Known), the latest used last
