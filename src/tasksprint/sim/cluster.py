@@ -290,8 +290,7 @@ class Cluster:
         self.keeping.remove_all(self, self.clients, lambda: self.shadow, self._until)
         self._until(lambda: self._converged(healed), self.converge_us, "the healed coordinators do not converge")
         self._until(lambda: not self.coordinator_changes.staying(), self.converge_us, "a removed coordinator runs on")
-        # Of two coordinators, nobody can say which is wrong.
-        is_right = lambda: len(self.truth.voters) == 2 or self.disk_faults.wrong.isdisjoint(self.truth.voters)  # noqa: E731
+        is_right = lambda: self.disk_faults.is_settled(self.truth.voters)  # noqa: E731
         self._until(is_right, self.converge_us, "a coordinator goes on with wrong memory")
         self._wait(lambda: not leftovers(self), HEARD_US)
         for submitter in self.submitters:

@@ -76,6 +76,8 @@ class WatchedCore(Coordinator):
             self.host.world.fail(Beyond())
             return
         wrong.discard(self.host.voter)
+        if wrong:
+            self.host.cluster.disk_faults.no_witnesses.add(self.host.voter)
         self.host.watch.tell("restored", self.host, index, self.machine.digest)
 
 

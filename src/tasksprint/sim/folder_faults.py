@@ -7,6 +7,7 @@ stop, and no other may; its next life gets everything from the others.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.sim.disk_faults import DiskFaults
@@ -34,6 +35,7 @@ class FolderFaults(DiskFaults):
         super().__init__(*arguments)
         self.dice = World(self.world.seed)  # of its own: a run without these faults is what it would be anyway
         self.wrong: set[int] = set()  # coordinators whose memory is wrong
+        self.no_witnesses: set[int] = set()  # ... and those that took another's snapshot meanwhile
         self.were_wrong: set[int] = set()  # ... or may be again, with the next start: its snapshot may be wrong, too
         self._damaged: set[int] = set()  # coordinators whose next start will find damage, or nothing
 
@@ -95,6 +97,11 @@ class FolderFaults(DiskFaults):
         """A life that began with an old state may be right after all."""
         if seat.voter in self.wrong and seat.core.machine.digest_at(index) == seat.cluster.shadow.digest_at(index):
             self.wrong.discard(seat.voter)
+
+    def is_settled(self, voters: Collection[int]) -> bool:
+        """No voter has wrong memory, or no majority has computed a state of its own that could say so."""
+        witnesses = set(voters) - self.wrong - self.no_witnesses
+        return self.wrong.isdisjoint(voters) or len(witnesses) <= len(voters) // 2
 
     def _flip(self) -> None:
         if self.faults.over:
