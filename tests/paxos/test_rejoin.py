@@ -257,6 +257,14 @@ def test_an_old_copy_of_a_time_alone_begins_no_second_cluster() -> None:
     assert one.rejoining.waits_for == [3]
 
 
+def test_who_was_left_alone_and_has_lost_its_journal_begins_no_second_cluster() -> None:
+    left = founders((1, 2)).without(2)
+    one = Replica(1, left, TIMING, 3, 0, disk=7, known=left)
+    one.tick(10 * PATIENCE_MS)
+    assert one.role == "rejoining"
+    assert "its journal is lost" in one.rejoining.why()
+
+
 def test_a_copy_of_a_cluster_of_one_goes_on_after_a_moment() -> None:
     cluster = Cluster(1)
     cluster.start(1)

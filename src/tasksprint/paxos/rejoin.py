@@ -79,7 +79,7 @@ class Rejoining:
         self._answers: dict[int, RejoinReply] = {}
         self._speakers: set[int] = set()
         self._known = known
-        self.is_over = disk == 0 or (trusted and not self.others)
+        self.is_over = disk == 0 or (trusted and not self.others and not self._has_lost_all)
         self.life = 0 if self.is_over else Dice(seed ^ disk).below(1 << 31) + 1
         self._election = election
         self._trusted = trusted
@@ -109,6 +109,14 @@ class Rejoining:
         return sorted(voters - {self._id})
 
     @property
+    def _has_lost_all(self) -> bool:
+        """We know of no other voter, and our journal is empty; but a log has changed the table of members.
+
+        That is no first start.  The cluster may live on with members that we do not know.
+        """
+        return not self.others and self.acceptor.is_empty and self._known.number > 1
+
+    @property
     def waits_for(self) -> list[int]:
         """The others that must answer before we vote."""
         return [] if self.is_over else [other for other in self.others if other not in self._answers]
@@ -121,6 +129,9 @@ class Rejoining:
         return f"does not vote yet: {reason}"
 
     def _reason(self) -> str:
+        if self._has_lost_all:
+            remedy = "`tasksprint restore` a backup, or empty the data folder to begin without any job"
+            return f"its journal is lost, and it knows no other coordinator that has one; {remedy}"
         if not self.others:
             return "its data folder is a copy and may be old; it waits a moment for others that it does not know"
         missing = names(self.waits_for)
@@ -201,7 +212,7 @@ class Rejoining:
     def _may_join(self, answers: list[RejoinReply], now_ms: int) -> bool:
         everybody = self._is_everybody()
         waited = now_ms - self._began_ms >= self._patience_ms
-        if not self.others and not waited:
+        if not self.others and (not waited or self._has_lost_all):
             return False  # the copy may be of a time when we were alone: then somebody speaks to us
         if self.acceptor.is_empty:
             if self._found(answers, everybody):
