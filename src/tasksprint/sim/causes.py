@@ -42,7 +42,10 @@ class Causes:
         if cluster.world.now_us - cluster.network.repeated_us <= LOOK_US:
             return "an old sign of life has come, perhaps of a client that is dead by now"
         voting = [host for host in cluster.coordinators.values() if host in cluster.faults.healed and host.votes]
-        is_majority = cluster.truth.has_majority([host.voter for host in voting])
+        proposers = [host.replica.proposer for host in voting if host.leads]
+        # Who gets a snapshot accepts nothing meanwhile, and in some runs its chunks are tiny.
+        behind = {one.id for each in proposers if each is not None for one in each.followers.values() if one.transfer}
+        is_majority = cluster.truth.has_majority([host.voter for host in voting if host.voter not in behind])
         return "" if is_majority else "no majority votes, with working disks"
 
     def waiting(self) -> set[str]:

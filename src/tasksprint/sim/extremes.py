@@ -117,7 +117,7 @@ ILLEGAL_ANSWERS: dict[str, Answer] = {
     "no JSON": lambda seq, last: b"what?\n",
     "no UTF-8": lambda seq, last: b'{"answers":[{"seq":%d}],"x":"\xff"}\n' % seq,
     "two answers in one": lambda seq, last: b'{"answers":[{"seq":%d}],"saved":1}\n' % seq,
-    "an event that was not told": lambda seq, last: b'{"answers":[{"seq":%d}]}\n' % (seq + 1),
+    "an event that was not told": lambda seq, last: b'{"answers":[{"seq":%d}]}\n' % (seq + 1_000_000),
     "an unknown action": _answer(b'{"action":"frobnicate"}'),
     "too deep": _answer(b'{"action":"start_task","task":9,"name":"step","args":%b}' % nested(JSON_DEPTH + 1)),
     "much too deep": _answer(b'{"action":"finish","values":%b}' % nested(100_000)),

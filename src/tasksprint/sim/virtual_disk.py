@@ -372,10 +372,10 @@ class VirtualDisk(Disk):
         return had
 
     def _damage(self, prefix: str, damage: Callable[[File], bool]) -> bool:
-        files = [  # not what was put aside in a folder of its own
+        files = [  # not what was put aside in a folder of its own, nor what has no name yet: nobody reads them
             file
             for path, file in self._files.items()
-            if path.name.startswith(prefix) and path.parent.parent not in self._folders
+            if path.name.startswith(prefix) and path.suffix != TEMPORARY and path.parent.parent not in self._folders
         ]
         return bool(files) and damage(files[self.world.between(0, len(files) - 1)])
 
