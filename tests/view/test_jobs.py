@@ -302,7 +302,7 @@ def test_a_job_that_has_just_left_the_state_does_not_run_a_second_time(monkeypat
     monkeypatch.setattr("tasksprint.view.jobs.JOBS_KEPT", 1)
     monkeypatch.setattr("tasksprint.view.jobs.JOB_IDS_KEPT", 2)
     stage = ViewHarness()
-    stage.apply(NewRules(2))
+    stage.apply(NewRules(3))
     spec = JobSpec("test", ["s"], ["n"], b"{}", 0)
     for name in "abcd":
         stage.apply(Submit(name, spec), CancelJob(name))

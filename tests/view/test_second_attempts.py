@@ -65,17 +65,20 @@ def test_some_tasks_get_none(changes: dict[str, Any]) -> None:
     assert fast.numbers() == []
 
 
-def test_a_phase_that_has_only_begun_has_no_slow_tasks() -> None:
+@pytest.mark.parametrize(
+    ("rules", "tasks", "done", "seconds"),
+    [(3, 2, 1, 1), (3, 3, 2, 1), (3, 8, 6, 2), (3, 1, 0, 0), (3, 2, 0, 0), (3, 3, 1, 0), (2, 2, 1, 0), (2, 3, 2, 0)],
+)
+def test_most_of_a_phase_must_be_done(rules: int, tasks: int, done: int, seconds: int) -> None:
     stage = ViewHarness()
-    stage.apply(NewRules(RULES.newest))
-    slow, fast = stage.join("a", slots=1), stage.join("b", slots=2)
-    job = stage.submit()
-    stage.start(job, task(1, name="map"), task(2, name="map"))
+    stage.apply(NewRules(rules))
+    slow = stage.join("a", slots=tasks)
+    stage.start(stage.submit(), *[task(number + 1, name="map") for number in range(tasks)])
+    fast = stage.join("b", slots=2)
+    for number in slow.numbers()[:done]:
+        slow.done(number)
     stage.tick("a", "b", times=5 * LONG)
-    assert sorted(slow.numbers() + fast.numbers()) == [1, 2]
-    fast.done(*fast.numbers())
-    stage.tick("a", "b", times=5 * LONG)
-    assert fast.numbers() == []
+    assert len(fast.numbers()) == stage.job().second_attempts == seconds
 
 
 def test_both_attempts_may_be_lost() -> None:

@@ -51,6 +51,7 @@ class Rules:
     blames_clients: int = False  # one that fails at what others can do is paused for the job (pauses.py)
     in_slices: int = False  # what happens to very many tasks goes on over several entries (world.Backlog)
     keeps_ids: int = False  # a job that has just left the state is not submitted a second time (World.left)
+    hurries_few: int = False  # all tasks but one are most of a phase, also of two or three (second_attempts.py)
 
 
 class UnknownRules(Exception):
@@ -93,5 +94,6 @@ RULES = Rulebook({
     "hurries_last": {1: False, 2: True},
     "blames_clients": {1: False, 2: True},
     "in_slices": {1: False, 2: True},
-    "keeps_ids": {1: False, 2: True},
+    "keeps_ids": {1: False, 3: True},
+    "hurries_few": {1: False, 3: True},
 })  # fmt: skip

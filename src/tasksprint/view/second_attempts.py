@@ -6,6 +6,7 @@ the other one is cancelled.
 
 Complications:
 
+- Most tasks are three quarters, or all but one.  The only task of its name is never slow: there is none to compare.
 - Nobody knows when a node has begun a task.  So the time counts from when a core was first seen free for it.
 - The functions of a caller may do what their caller does not say, so they get no second attempt unless a client dies.
   Neither do tasks with side effects, those that several clients run anyway, and those beside the slots.
@@ -38,7 +39,7 @@ def look_around(world: World) -> None:
             continue
         for name in list(islice(job.open, TASKS_PER_TICK)):
             task = job.tasks[name]
-            if may_have_second(job, task) and is_slow(world, job, task.attempts[0]):
+            if may_have_second(world, job, task) and is_slow(world, job, task.attempts[0]):
                 begin_second(world, job, task)
 
 
@@ -47,14 +48,18 @@ def has_idle_core(world: World) -> bool:
     return client is not None and client.ready < client.slots
 
 
-def may_have_second(job: JobState, task: Task) -> bool:
+def may_have_second(world: World, job: JobState, task: Task) -> bool:
     spec = task.spec
     if task.state is not OPEN or len(task.attempts) != 1 or task.attempts[0].kind != READY:
         return False
     if spec.side_effects or spec.replicas > 1 or spec.quorum > 1:
         return False
     counts = job.stages.get(spec.name)
-    return counts is not None and counts[DONE] * 4 >= counts[STARTED] * 3
+    if counts is None:
+        return False
+    if world.rules.hurries_few and 0 < counts[DONE] == counts[STARTED] - 1:
+        return True
+    return counts[DONE] * 4 >= counts[STARTED] * 3
 
 
 def is_slow(world: World, job: JobState, attempt: Attempt) -> bool:
