@@ -164,6 +164,19 @@ def test_parquet(run, tmp_path):  # noqa: F811
     assert sorted(tuple(row.values()) for row in rows) == [(str(size), 30) for size in range(10)]
 
 
+@pytest.mark.parametrize("rows", [2, 9], ids=["at a later pair", "at the end"])
+@pytest.mark.parametrize(
+    ("pair", "key"), [("line, 1", r"'a\udcff'"), ("line[0], [line]", "'a'"), ("{'n': line}, None", r"{'n': 'a\udcff'}")]
+)
+def test_parquet_names_the_key_that_has_no_utf8(run, tmp_path, monkeypatch, rows, pair, key):  # noqa: F811
+    pytest.importorskip("pyarrow")
+    monkeypatch.setattr("tasksprint.apps.mapreduce.writing.ROWS", rows)
+    (tmp_path / "x").write_bytes(b"x\ny\na\xff\nb\n")
+    said = failure(run, f"def map(line):\n    yield {pair}\n", tmp_path / "x", output_format="parquet", skip=1)
+    assert f"the pair with the key {key} has bytes that are no UTF-8" in said
+    assert "pyarrow" not in said and "cannot be written" not in said and "at byte" not in said
+
+
 def test_zstd(run, tmp_path):  # noqa: F811
     zstandard = pytest.importorskip("zstandard")
     packed = zstandard.ZstdCompressor().compress("\n".join(map(json.dumps, ROWS)).encode())

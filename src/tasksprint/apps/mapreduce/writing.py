@@ -62,7 +62,7 @@ class Output:
         elif form == "parquet":
             self._rows: list[dict[str, Any]] = []
             self._writer: Any = None
-            self._write, self._end = self._row, self._table_ended
+            self._write, self._end = self._row, self._rows_written
         else:
             self._write = lambda key, value: self._file.write(b"\x92" + pack(key) + pack(value))
 
@@ -86,6 +86,8 @@ class Output:
         for key, value in list(pairs_of(pairs)) if whole else pairs_of(pairs):
             try:
                 self._write(key, value)
+            except Unwritable:  # it names a pair that came earlier
+                raise
             except Exception as error:
                 raise Unwritable(f"the pair ({key!r:.100}, {value!r:.100}) cannot be written: {error}") from error
             count += 1
@@ -128,15 +130,29 @@ class Output:
             from pyarrow import parquet
         except ModuleNotFoundError:
             raise TaskFailed("Parquet needs the package pyarrow on every client: pip install pyarrow") from None
-        table = pyarrow.Table.from_pylist(self._rows, schema=self._writer.schema if self._writer else None)
+        try:
+            table = pyarrow.Table.from_pylist(self._rows, schema=self._writer.schema if self._writer else None)
+        except UnicodeError:
+            for row in filter(_lacks_utf8, self._rows):
+                key = row["key"] if row.keys() == {"key", "value"} else row
+                raise Unwritable(
+                    f"the pair with the key {key!r:.200} has bytes that are no UTF-8, which Parquet refuses in a text: "
+                    "give text.encode(errors='surrogateescape'), or choose another --output-format"
+                ) from None
+            raise
         if self._writer is None:
             self._writer = parquet.ParquetWriter(self._file, table.schema)
+            self._files.insert(0, self._writer)
         self._writer.write_table(table)
         self._rows = []
 
-    def _table_ended(self) -> None:
-        self._rows_written()
-        self._writer.close()
+
+def _lacks_utf8(value: Any) -> bool:
+    if isinstance(value, str):
+        return not value.isascii() and any("\ud800" <= letter <= "\udfff" for letter in value)
+    if isinstance(value, dict):
+        return any(map(_lacks_utf8, value.items()))
+    return isinstance(value, list | tuple) and any(map(_lacks_utf8, value))
 
 
 def _fields(value: Any) -> list[Any]:
