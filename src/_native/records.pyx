@@ -17,6 +17,7 @@ from libc.string cimport memchr, memcpy, memset
 from operator import index
 
 from tasksprint.native.lines_plain import refuse_pair
+from tasksprint.native.many_values import LIST_BYTES, STRETCH_BYTES, ManyValues
 
 
 cdef extern from "Python.h":
@@ -63,6 +64,7 @@ cdef extern from "records.h" nogil:
     void parts_prepare()
     uint32_t part_of(const uint8_t *bytes, size_t length, uint32_t parts)
     const uint8_t *take_head(const uint8_t *at, const uint8_t *end, Head *head)
+    const uint8_t *skip_value(const uint8_t *at, const uint8_t *end)
     uint64_t prefix_of(const uint8_t *at, const uint8_t *end)
     int compare_values(const uint8_t **a, const uint8_t *a_end, const uint8_t **b, const uint8_t *b_end, int depth)
     uint8_t *put_text_head(uint8_t *out, size_t length)
@@ -97,13 +99,14 @@ cdef extern from "records_join.h" nogil:
     ctypedef struct Noted:
         const uint8_t *at
         const uint8_t *end
-        uint32_t input
+        size_t bytes
+        uint32_t input, values
 
     ctypedef struct Join:
         uint32_t *inputs
         uint32_t last
         Noted *noted
-        size_t count
+        size_t count, stretch_bytes
 
     int join_next(Join *join, Merger_ *merger)
 
@@ -823,12 +826,42 @@ cdef class Values:
         return self.merger.next_value()
 
 
+cdef list values_of(const Noted *noted, size_t count):
+    cdef list values = []
+    cdef const uint8_t *at
+    cdef size_t i
+    for i in range(count):
+        at = noted[i].at
+        values.append(taken(&at, noted[i].end, 0))
+        while at < noted[i].end:
+            at = skip_value(at + 1, noted[i].end)  # the key: the merger has found it whole
+            values.append(taken(&at, noted[i].end, 0))
+    return values
+
+
+@cython.final
+@cython.internal
+cdef class Stretches:
+    """What `ManyValues` reads from."""
+
+    cdef Merger merger  # it holds the pieces
+    cdef bytes notes
+
+    def read(self, size_t number):
+        cdef Noted noted
+        if number >= len(self.notes) // sizeof(Noted):
+            raise IndexError(number)
+        memcpy(&noted, PyBytes_AS_STRING(self.notes) + number * sizeof(Noted), sizeof(Noted))
+        return values_of(&noted, 1)
+
+
 @cython.final
 cdef class Joined:
     """(key, values of the first input, ...) for each key that every input has."""
 
     cdef Merger merger
     cdef Join join
+    cdef size_t list_bytes
 
     def __init__(self, Merger merger, inputs, uint32_t count):
         cdef size_t i
@@ -836,6 +869,7 @@ cdef class Joined:
         if len(inputs) != merger.held or count == 0:
             raise ValueError(f"{merger.held} pieces of {count} inputs, and the inputs of {len(inputs)}")
         self.join.last = count - 1
+        self.list_bytes, self.join.stretch_bytes = LIST_BYTES, STRETCH_BYTES
         self.join.inputs = <uint32_t *> PyMem_Malloc((merger.held + 1) * sizeof(uint32_t))
         if self.join.inputs is NULL:
             raise MemoryError()
@@ -851,8 +885,7 @@ cdef class Joined:
 
     def __next__(self):
         cdef int outcome
-        cdef size_t i
-        cdef const uint8_t *at
+        cdef size_t i, first = 0, size = 0
         self.merger.pass_over()
         with nogil:
             outcome = join_next(&self.join, &self.merger.merger)
@@ -862,11 +895,23 @@ cdef class Joined:
             self.merger.refuse()
         if outcome == JOIN_NO_MEMORY:
             raise MemoryError("no memory for the values of a key")
-        sides = [[] for _ in range(self.join.last)]
+        sides = []
         for i in range(self.join.count):
-            at = self.join.noted[i].at
-            (<list> sides[self.join.noted[i].input]).append(taken(&at, self.join.noted[i].end, 0))
+            size += self.join.noted[i].bytes
+            if i + 1 == self.join.count or self.join.noted[i + 1].input != self.join.noted[i].input:
+                sides.append(self.side(self.join.noted + first, i + 1 - first, size))
+                first, size = i + 1, 0
         return (self.merger.next_key(), *sides, Values(self.merger))
+
+    cdef object side(self, const Noted *noted, size_t count, size_t size):
+        cdef Stretches stretches
+        cdef size_t i
+        if size <= self.list_bytes:
+            return values_of(noted, count)
+        stretches = Stretches()
+        stretches.merger = self.merger
+        stretches.notes = PyBytes_FromStringAndSize(<const char *> noted, count * sizeof(Noted))
+        return ManyValues([noted[i].values for i in range(count)], stretches.read)
 
 
 # ---- single values -----------------------------------------------------------------------------------

@@ -1,25 +1,35 @@
 /* Keys that records of every input have.
 
    The merged pieces belong to inputs, in their order, so the records of a key come input by input.  Values of all but
-   the last input are noted where they stand, in their pieces.  A key that an input lacks costs no more than its merge. */
+   the last input are noted where they stand, in their pieces: one note for a stretch of records that follow each
+   other.  A key that an input lacks costs no more than its merge. */
 #ifndef TASKSPRINT_RECORDS_JOIN_H
 #define TASKSPRINT_RECORDS_JOIN_H
 
 #include "records.h"
 
 typedef struct {
-    const uint8_t *at, *end;
-    uint32_t input;
+    const uint8_t *at, *end; /* from the first record's value to the last record's end */
+    size_t bytes;            /* of the whole records */
+    uint32_t input, values;
 } Noted;
 
 typedef struct {
     uint32_t *inputs; /* of each piece, ascending from 0 */
     uint32_t last;    /* the last input */
     Noted *noted;
-    size_t count, room;
+    size_t count, room, stretch_bytes;
 } Join;
 
 static int join_note(Join *join, const Cursor *cursor, uint32_t input) {
+    size_t bytes = (size_t)(cursor->next - cursor->at);
+    Noted *last = join->count ? &join->noted[join->count - 1] : NULL;
+    if (last && last->end == cursor->at && last->input == input && last->bytes < join->stretch_bytes) {
+        last->end = cursor->next;
+        last->bytes += bytes;
+        last->values++;
+        return 0;
+    }
     if (join->count == join->room) {
         size_t room = join->room ? 2 * join->room : 64;
         Noted *noted = (Noted *)realloc(join->noted, room * sizeof(Noted));
@@ -27,7 +37,7 @@ static int join_note(Join *join, const Cursor *cursor, uint32_t input) {
         join->noted = noted;
         join->room = room;
     }
-    join->noted[join->count++] = (Noted){cursor->value, cursor->next, input};
+    join->noted[join->count++] = (Noted){cursor->value, cursor->next, bytes, input, 1};
     return 0;
 }
 

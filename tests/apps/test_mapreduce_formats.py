@@ -177,6 +177,14 @@ def test_parquet_names_the_key_that_has_no_utf8(run, tmp_path, monkeypatch, rows
     assert "pyarrow" not in said and "cannot be written" not in said and "at byte" not in said
 
 
+def test_very_many_values_of_a_join_are_columns_like_few(run, tmp_path):  # noqa: F811
+    (tmp_path / "x").write_text(f"k\t{'v' * 999}\n" * 1_100)
+    (tmp_path / "y").write_text("k\n")
+    job = "key_column = 1\ndef join_inputs(key, first, second):\n    yield key, first\n"
+    (line,) = lines_of(run(job, tmp_path / "x", tmp_path / "y", output_format="csv")[1])
+    assert set(line.split(",")) == {"k", "v" * 999}
+
+
 def test_zstd(run, tmp_path):  # noqa: F811
     zstandard = pytest.importorskip("zstandard")
     packed = zstandard.ZstdCompressor().compress("\n".join(map(json.dumps, ROWS)).encode())

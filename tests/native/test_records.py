@@ -3,6 +3,7 @@
 import io
 import math
 import random
+import tracemalloc
 import zlib
 from functools import cmp_to_key
 from itertools import pairwise
@@ -214,6 +215,38 @@ def test_joined_keys_are_those_that_every_input_has(runs, data):
         found = each.Merger(pieces).joined(inputs, count)
         assert [(*group, list(last)) for *group, last in found] == wanted
         assert [group[0] for group in each.Merger(pieces).joined(inputs, count)] == [group[0] for group in wanted]
+
+
+def piece_of(pairs):
+    return b"".join(map(records.pack, pairs))
+
+
+def test_very_many_values_of_a_joined_key_are_read_like_a_list(twin):
+    many = [f"{number:0999}" for number in range(1_500)]
+    runs = [["few"], many[:700], many[700:], ["some"], ["more"], ["last"]]
+    pieces = [piece_of([("a", 1), *(("hot", value) for value in run), ("z", 2)]) for run in runs]
+    before, (_, few, found, some, _), behind = twin.Merger(pieces).joined([0, 1, 1, 2, 2, 3], 4)
+    del pieces  # the values keep them
+    assert (before[2], few, some, behind[2]) == ([1, 1], ["few"], ["some", "more"], [2, 2])
+    assert type(few) is type(some) is type(behind[2]) is list is not type(found)
+    assert list(found) == list(found) == found == many
+    assert found != many[:-1] and found != many[::-1]
+    assert [found[place] for place in range(-len(found), len(found))] == many * 2
+    assert (found[900:5:-7], str(found)) == (many[900:5:-7], str(many))
+    for place in (1_500, -1_501):
+        with pytest.raises(IndexError):
+            found[place]
+
+
+def test_a_hot_key_of_a_join_is_not_held(twin):
+    groups = twin.Merger([piece_of([("hot", "v" * 999)]) * 4_000] * 2).joined([0, 1], 2)
+    tracemalloc.start()
+    try:
+        _, *sides = next(groups)
+        assert [sum(map(len, side)) for side in sides] == [999 * 4_000] * 2
+        assert tracemalloc.get_traced_memory()[1] < 2_000_000
+    finally:
+        tracemalloc.stop()
 
 
 def test_groups_weigh_what_they_hold(twin):

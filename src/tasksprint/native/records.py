@@ -35,7 +35,8 @@ machine.  Equal keys keep the order in which they came.
         iteration                (key, values) for each key, ascending; `values` is an iterator, good until the next
                                  key is asked for
         joined(inputs, count)    or: iteration over (key, [values of input 0], ..., values of the last one) for the keys
-                                 that all `count` inputs have.  `inputs`: of each piece, ascending.  Not with `by_value`
+                                 that all `count` inputs have.  `inputs`: of each piece, ascending.  Not with
+                                 `by_value`.  Records of more than `LIST_BYTES` give `ManyValues` instead of a list
         read(limit=1 MiB) -> bytes    or: the next merged records; b"" at the end
         lines(limit=1 MiB) -> bytes   or: the same as lines `key TAB value`; ValueError at a record that is not two
                                  texts (or a text and None), which is still to be read

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import msgpack
 
 from tasksprint.native.lines_plain import pairs_of
+from tasksprint.native.many_values import LIST_BYTES, STRETCH_BYTES, ManyValues
 
 if TYPE_CHECKING:
     from typing_extensions import Buffer
@@ -290,11 +291,38 @@ class Groups(_Collector):
         return iter(groups.values())
 
 
+class _Side:
+    """The values that one input of a join has for a key."""
+
+    def __init__(self, pieces: Sequence[bytes]) -> None:
+        self._pieces, self.size = pieces, 0
+        self._few: list[Any] = []
+        self._stretches: list[tuple[int, int, int, int]] = []  # piece, begin, end, how many records
+
+    def note(self, value: Any, piece: int, offset: int, size: int) -> None:
+        self.size += size
+        if self.size <= LIST_BYTES:
+            self._few.append(value)
+        begin, count = offset, 0
+        if self._stretches and self._stretches[-1][0] == piece and offset - self._stretches[-1][1] < STRETCH_BYTES:
+            _, begin, _, count = self._stretches.pop()
+        self._stretches.append((piece, begin, offset + size, count + 1))
+
+    def values(self) -> Sequence[Any]:
+        return self._few if self.size <= LIST_BYTES else ManyValues(map(itemgetter(3), self._stretches), self._read)
+
+    def _read(self, stretch: int) -> list[Any]:
+        piece, begin, end, count = self._stretches[stretch]
+        array = b"\xdd" + count.to_bytes(4, "big") + self._pieces[piece][begin:end]
+        return [value for _, value in _unpacked(array)]
+
+
 class Merger:
     def __init__(self, pieces: Iterable[Buffer], by_value: bool = False, unique: bool = False) -> None:
         self._by_value = by_value or unique
+        self._pieces = [bytes(piece) for piece in pieces]
         self._merged: Iterator[Any] = heapq.merge(
-            *(self._records(number, bytes(piece)) for number, piece in enumerate(pieces)), key=self._place
+            *(self._records(number, piece) for number, piece in enumerate(self._pieces)), key=self._place
         )
         if unique:
             self._merged = (next(equal) for _, equal in groupby(self._merged, key=itemgetter(3)))
@@ -319,7 +347,7 @@ class Merger:
             if piece[offset] != 0x92:
                 _refuse(number, "not an array of two", offset)
             end = unpacker.tell()
-            found = (_Order(record[0]), _Order(record[1]), record, piece[offset:end], number)
+            found = (_Order(record[0]), _Order(record[1]), record, piece[offset:end], number, offset)
             if before is not None and self._place(found) < self._place(before):
                 _refuse(number, "not in ascending order", offset)
             yield found
@@ -335,11 +363,15 @@ class Merger:
 
     def joined(self, inputs: Sequence[int], count: int) -> Iterator[tuple[Any, ...]]:
         for _, group in self._groups:
-            sides: list[list[Any]] = [[] for _ in range(count)]
-            for _, _, record, _, piece in group:
-                sides[inputs[piece]].append(record[1])
-            if all(sides):
-                yield record[0], *sides[:-1], iter(sides[-1])
+            sides = [_Side(self._pieces) for _ in range(count - 1)]
+            for found in group:
+                _, _, (key, value), packed, piece, offset = found
+                if inputs[piece] == count - 1:
+                    if all(side.size for side in sides):
+                        last = (record[2][1] for record in _with(found, group))
+                        yield key, *(side.values() for side in sides), last
+                    break
+                sides[inputs[piece]].note(value, piece, offset, len(packed))
 
     def _next(self, limit: int, shown: Callable[[Any], bytes | None]) -> bytes:
         data, size = b"", 0

@@ -15,6 +15,7 @@ from typing import IO, Any
 
 from tasksprint.apps.mapreduce.functions import Pairs
 from tasksprint.native.lines import Lines, pairs_of
+from tasksprint.native.many_values import ManyValues
 from tasksprint.native.records import Merger, pack
 from tasksprint.sdk import TaskFailed
 
@@ -158,4 +159,4 @@ def _lacks_utf8(value: Any) -> bool:
 def _fields(value: Any) -> list[Any]:
     if value is None:
         return []
-    return list(value) if isinstance(value, list | tuple) else [value]
+    return list(value) if isinstance(value, list | tuple | ManyValues) else [value]
