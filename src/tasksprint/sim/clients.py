@@ -228,7 +228,10 @@ class SimulatedClient(Host):
                 digit = data[digits[-1]] - ord("0")
                 data[digits[-1]] = ord("0") + (digit + 1) % 10  # it stays a number, and no later damage mends it
                 with self.cluster.behaviour.writing():
-                    piece.path.write_bytes(data)
+                    # A new file: another client may have linked the old one, and has it in memory for all it knows.
+                    other = piece.path.with_name(f"{piece.path.name}.damaged")
+                    other.write_bytes(data)
+                    other.replace(piece.path)
                 os.utime(piece.path, ns=(status.st_atime_ns, status.st_mtime_ns))
                 piece.hashed_ms = 0  # it has left the memory since
 
