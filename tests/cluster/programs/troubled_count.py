@@ -63,6 +63,9 @@ def map(line):
     if line == "word-last":
         reach("map")
     yield line, 1
+    if line == "poison":
+        (asked["folder"] / "poisoned").touch()
+        raise ValueError("this record is poisoned")
 
 
 def reduce(word, counts):
