@@ -62,7 +62,11 @@ class FolderFaults(DiskFaults):
             kind, prefix = 3, SNAPSHOT
         elif "short journals" in self.world.about:
             kind, prefix = 4, PREFIX
-        if kind == 4:
+        if kind == 4 and prefix == SNAPSHOT:
+            if disk.cut_short(prefix):  # nothing is lost where no journal names this snapshot yet
+                self.world.note(f"snapshot cut short {seat.name}")
+                self._damaged.add(seat.voter)
+        elif kind == 4:
             if disk.cut_short(prefix):  # of a journal, what is left may be read: it may always have been so short
                 self._damaged.add(seat.voter)
                 seat.journal.replaced()
