@@ -280,7 +280,7 @@ def timed(command: list[str], folder: Path) -> Cost:
 
 def same(folder: Path) -> bool:
     """The output files together have the peer's lines."""
-    compare = "cat ours/* | sort | cmp - peer || { sort -o peer peer; cat ours/* | sort | cmp - peer; }"
+    compare = "cat ours/* | cmp - peer || { sort -o peer peer; cat ours/* | sort | cmp - peer; }"
     return subprocess.run(["sh", "-c", compare], cwd=folder, capture_output=True, env=ENVIRONMENT).returncode == 0
 
 

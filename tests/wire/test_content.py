@@ -8,7 +8,7 @@ from hashlib import blake2b, sha256
 import pytest
 
 from tasksprint.limits import LEAF_BYTES
-from tasksprint.wire.content import Digest, Leaves, piece_digest
+from tasksprint.wire.content import Checksum, Digest, Leaves, piece_checksum, piece_digest
 
 SIZES = [0, 1, 1_000, LEAF_BYTES - 1, LEAF_BYTES, LEAF_BYTES + 1, 2 * LEAF_BYTES, 5 * LEAF_BYTES, 7 * LEAF_BYTES + 9]
 
@@ -38,3 +38,11 @@ def test_it_is_the_same_bit_by_bit(size: int) -> None:
             at += len(part)
         digest.add(leaves.end())
     assert digest.value() == piece_digest(content)
+
+
+@pytest.mark.parametrize("size", SIZES)
+def test_the_checksum_is_the_same_at_once_and_leaf_by_leaf(size: int) -> None:
+    content, checksum = random.Random(size).randbytes(size), Checksum()
+    for at in range(0, size, LEAF_BYTES):
+        checksum.add(checksum.of_leaves(content[at : at + LEAF_BYTES], LEAF_BYTES))
+    assert checksum.value() == piece_checksum(content) != piece_checksum(content + b"\0")

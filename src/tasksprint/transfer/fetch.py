@@ -389,6 +389,8 @@ class Fetcher:
         elif len(message.data) < message.size:
             self._begin_large(supplier, wanted, wanted.file, message)
         else:
+            if message.size >= limits.LEAF_BYTES // 2 and supplier.link is not None:
+                supplier.link.expect_large()
             self._whole(supplier, wanted, message, files.written(message, wanted.file))
 
     def _whole(self, supplier: Supplier, wanted: Wanted, header: wire.Piece, piece: Piece) -> None:

@@ -6,19 +6,18 @@ import contextlib
 import os
 from pathlib import Path
 
-from tasksprint.transfer.large import Output
 from tasksprint.transfer.plan import Damaged
 from tasksprint.wire import messages as wire
 from tasksprint.wire.content import piece_checksum, piece_digest
 from tasksprint.wire.results import Piece
 
 
-def piece_of(message: wire.Piece, file: Path) -> Piece:
+def piece_of(message: wire.Piece, file: Path, changed_ns: int = 0) -> Piece:
     """The file that has come, whole."""
-    piece = Piece(message.size, message.digest, True, path=file, checksum=message.checksum)
-    with contextlib.suppress(OSError):  # it has gone with its job
-        piece.changed_ns = os.stat(file).st_mtime_ns
-    return piece
+    if not changed_ns:
+        with contextlib.suppress(OSError):  # it has gone with its job
+            changed_ns = os.stat(file).st_mtime_ns
+    return Piece(message.size, message.digest, True, path=file, changed_ns=changed_ns, checksum=message.checksum)
 
 
 def written(message: wire.Piece, file: Path) -> Piece:
@@ -29,19 +28,26 @@ def written(message: wire.Piece, file: Path) -> Piece:
     found = piece_checksum(data) if message.checksum else piece_digest(data)
     if found != (message.checksum or message.digest):
         raise Damaged(f"the {message.size} bytes that came have another digest than was announced")
-    _write(file, data)
-    return piece_of(message, file)
+    return piece_of(message, file, _write(file, data))
 
 
-def _write(file: Path, data: bytes) -> None:
+def _write(file: Path, data: bytes) -> int:
+    """Returns its time of change."""
     try:
-        Output(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o666)).write(0, data)
+        descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o666)
     except FileNotFoundError:  # it is the first one of its folder
         file.parent.mkdir(parents=True)
-        _write(file, data)
+        return _write(file, data)
+    try:
+        done = 0
+        while done < len(data):
+            done += os.pwrite(descriptor, data[done:], done)
+        return os.fstat(descriptor).st_mtime_ns
     except OSError:
         file.unlink(missing_ok=True)
         raise
+    finally:
+        os.close(descriptor)
 
 
 def linked(message: wire.Piece, file: Path) -> bool:

@@ -37,7 +37,9 @@ def checksums(data: Buffer, size: int) -> bytes:
     return b"".join([xxh3_128_digest(view[at : at + size]) for at in range(0, len(view), size)])
 
 
-def piece_checksum(content: Buffer) -> bytes:
+def piece_checksum(content: bytes) -> bytes:
+    if 0 < len(content) <= LEAF_BYTES:
+        return xxh3_128_digest(xxh3_128_digest(content))
     return xxh3_128_digest(checksums(content, LEAF_BYTES))
 
 
