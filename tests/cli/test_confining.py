@@ -7,16 +7,18 @@ from pathlib import Path
 import pytest
 
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.confining import confined, default_user
+from tasksprint.cli.confining import confined, default_user, tell_of_root
 
 
 @pytest.mark.parametrize("exists", [True, False])
 def test_root_changes_its_user_or_says_how_it_could(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, exists: bool
 ) -> None:
+    caplog.set_level("INFO")
     monkeypatch.setattr("os.geteuid", lambda: 0)
     monkeypatch.setattr("tasksprint.programs.other_user.exists", lambda name: exists)
     assert default_user(owned=False) == ("tasksprint" if exists else None)
+    tell_of_root(is_chosen=exists)
     assert ("nodes run as root" in caplog.text) is not exists
 
 

@@ -111,7 +111,8 @@ def test_leftovers() -> None:
     state = SimpleNamespace(state="running")
     shadow = SimpleNamespace(job={1: state}.get, job_number={"one": 1}.get)
     held = ["one"]
-    client = SimpleNamespace(name="client a", jobs=lambda: held, has_named_all=True)
+    agent = SimpleNamespace(shelf=SimpleNamespace(disk=7, memory=0))
+    client = SimpleNamespace(name="client a", jobs=lambda: held, has_named_all=True, running=True, agent=agent)
     cluster = SimpleNamespace(clients=[client], shadow=shadow)
     Leftovers().finish(cluster)
     state.state = "done"
@@ -124,6 +125,10 @@ def test_leftovers() -> None:
     held.pop()
     client.has_named_all = False
     with fails("leftovers"):
+        Leftovers().finish(cluster)
+    client.has_named_all = True
+    held.clear()
+    with fails("leftovers"):  # its shelf still counts bytes
         Leftovers().finish(cluster)
 
 

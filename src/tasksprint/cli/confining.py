@@ -92,10 +92,11 @@ def default_user(*, owned: bool) -> str | None:
     """For a client of root; a cluster that a command makes for itself stays with the command's user."""
     from tasksprint.programs.other_user import exists
 
-    if os.geteuid() != 0 or owned:
-        return None
-    if exists(DEFAULT_USER):
-        return DEFAULT_USER
     # Not `nobody`: other services of this machine are that user too, and could read all results.
-    _logger.warning("nodes run as root: `useradd --system %(user)s` or --run-as changes that", {"user": DEFAULT_USER})
-    return None
+    return DEFAULT_USER if os.geteuid() == 0 and not owned and exists(DEFAULT_USER) else None
+
+
+def tell_of_root(*, is_chosen: bool) -> None:
+    """When a client has joined: an error before that is its only line."""
+    if os.geteuid() == 0 and not is_chosen:
+        _logger.info("nodes run as root: `useradd --system %(user)s` or --run-as changes that", {"user": DEFAULT_USER})

@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from tasksprint.cli import garbage
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.confining import confined, default_user, run_as_option, sandbox_option
+from tasksprint.cli.confining import confined, default_user, run_as_option, sandbox_option, tell_of_root
 from tasksprint.cli.daemon_log import log_options, name_log
 from tasksprint.cli.ending import end_on_errors, raise_files_limit, show_stalls
 from tasksprint.cli.joining import address_options, join_option, parse_listen, reached_address, read_token
@@ -298,6 +298,7 @@ def client(
     config = Config(cluster, secret, addresses, place, where, *what, disk=budget)
 
     def announce(agent: Agent) -> str:
+        tell_of_root(is_chosen=owned or user is not None)
         address = agent.server.reached_at(agent.config.advertise)
         return json.dumps({"client": agent.id, "address": address, "slots": agent.config.slots})
 

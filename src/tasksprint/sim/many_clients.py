@@ -156,11 +156,12 @@ class LightClient(Host):
             on_messages=self._messages, on_closed=lambda link, reason: self._closed(dial.number)
         )
         try:
-            self.link = await connect_once(dial.address, "client", self.identity, handlers)
+            link = await connect_once(dial.address, "client", self.identity, handlers)
         except LinkError:
             self._closed(dial.number)
             return
         if self.session.connected(dial.number, self.now_ms()):
+            self.link = link
             self.session.resume() if self.session.incarnation else self.session.register([], [])
         self._perform()
 
@@ -169,6 +170,8 @@ class LightClient(Host):
         self._perform()
 
     def _messages(self, link: Link, payloads: list[bytes]) -> None:
+        if link is not self.link or not self.session.link_up:
+            return
         self.session.fresh(self.now_ms())
         for payload in payloads:
             match wire.decode_from_coordinator(payload):
