@@ -1,4 +1,4 @@
-"""What a caller is told of a result that nobody gives him."""
+"""What a caller is told of a result that nobody gives him, and how long he offers his own data."""
 
 from __future__ import annotations
 
@@ -11,9 +11,12 @@ import pytest
 
 from tasksprint.submitter.calls import Calls
 from tasksprint.submitter.errors import SubmitterError
+from tasksprint.submitter.giving import Giving
 from tasksprint.transfer.fetch import Wanted
 from tasksprint.transport import Identity
 from tasksprint.view.operations import JobSpec
+from tasksprint.wire.messages import CallsWanted
+from tasksprint.wire.results import Piece
 
 
 class Unreachable:
@@ -52,5 +55,18 @@ def test_nobody_waits_for_ever(
         with pytest.raises(SubmitterError, match=reason):
             await calls.piece(5, "value")
         assert fetcher.asked[:2] == asked
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(("attempt", "is_offered"), [(1, False), (2, True)])
+def test_late_news_that_data_has_arrived_does_not_end_the_offer_after_its_loss(attempt: int, is_offered: bool) -> None:
+    async def story() -> None:
+        giving = Giving(Identity(b"secret", "cluster", "command", "me"))
+        giving.pieces[5] = Piece(1, b"", True)
+        assert giving.ask("job", CallsWanted(1, 5, attempt, "a:1"))
+        giving.ended(5)
+        assert giving.busy == is_offered
+        giving.close()
 
     asyncio.run(story())

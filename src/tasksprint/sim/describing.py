@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from tasksprint.sim.coordinators import SimulatedCoordinator
 from tasksprint.sim.submitters import SimulatedSubmitter
-from tasksprint.view import Machine
+from tasksprint.view import JobState, Machine
 
 
 def describe(
@@ -19,7 +19,13 @@ def describe(
         else f"{host.name}: {'starting' if host.running else 'down'}"
         for host in coordinators
     ]
-    return "; ".join(parts + [describe_job(submitter, shadow) for submitter in submitters if submitter.outcome is None])
+    parts += [describe_job(submitter, shadow) for submitter in submitters if submitter.outcome is None]
+    parts += [f"{job.spec.name}: {waits(job, shadow)}" for job in shadow.running_jobs() if job.spec.caller]
+    return "; ".join(parts)
+
+
+def waits(job: JobState, shadow: Machine) -> str:
+    return " / ".join(shadow.why(job.number, task) for task in list(job.open)[:3])
 
 
 def describe_job(submitter: SimulatedSubmitter, shadow: Machine) -> str:
@@ -27,8 +33,7 @@ def describe_job(submitter: SimulatedSubmitter, shadow: Machine) -> str:
     job = shadow.job(number) if number is not None else None
     if job is None:
         return f"{submitter.name}: not submitted"
-    waits = [shadow.why(job.number, task) for task in list(job.open)[:3]]
     return (
         f"{submitter.name} ({submitter.plan.spec.name}): {job.state}, {job.done} of {job.started} done, event"
-        f" {job.decided} of {job.last_event} decided, generation {job.generation}; {' / '.join(waits)}"
+        f" {job.decided} of {job.last_event} decided, generation {job.generation}; {waits(job, shadow)}"
     )

@@ -314,7 +314,7 @@ class Calls:
             self._heard = news.heard
             self._ends += news.ends
             for end in news.ends if self._giving.busy else ():
-                self._giving.given(end.task)
+                self._giving.ended(end.task)
             if not self._untold_bytes:
                 self._loop.call_later(HEARD_MS / 1000, self._tell_heard)
             self._untold_bytes += size

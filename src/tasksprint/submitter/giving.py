@@ -49,7 +49,7 @@ class Giving:
         if wanted.task not in self.pieces:
             return False
         self._job_id = job_id
-        self.given(wanted.task)
+        self._withdraw(wanted.task)
         client = self._clients.setdefault(wanted.address, _Client(wanted.address))
         client.wanted[wanted.task] = wanted.attempt
         if client.link is not None:
@@ -58,14 +58,19 @@ class Giving:
             client.dialling = asyncio.get_running_loop().create_task(self._dial(client))
         return True
 
-    def given(self, task: int) -> None:
-        """The cluster has the data."""
+    def ended(self, task: int) -> None:
+        """The task has ended.  This news may be late: a later attempt may ask for data that was lost since then."""
+        for client in self._clients.values():
+            if client.wanted.get(task) == 1:
+                del client.wanted[task]
+
+    def _withdraw(self, task: int) -> None:
         for client in self._clients.values():
             client.wanted.pop(task, None)
 
     def forget(self, task: int) -> None:
         """Nobody will ask for it again."""
-        self.given(task)
+        self._withdraw(task)
         piece = self.pieces.pop(task, None)
         if piece is not None and piece.path is not None:
             piece.path.unlink(missing_ok=True)
