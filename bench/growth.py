@@ -45,7 +45,7 @@ IDLE_S = 20
 TOLD = 8  # processes
 REPEATED = 10  # the small sizes together have at least a tenth of the large one's units, or so many runs
 ARGUMENT_BYTES = 900 * KIB
-TURN_MAX_MS = 50  # a longer turn is told with the place where it was
+TURN_MAX_MS = 25  # a longer turn is told with the place where it was; the goal is twice this
 
 
 class Watched(LocalCluster):
@@ -90,6 +90,13 @@ class Line:
     rows: list[dict[str, Any]] = field(default_factory=list)
 
 
+def spec_of(shape: str, **arguments: Any) -> JobSpec:
+    words = ["@python", "-m", "tasksprint.sdk"]
+    where = str(HERE / "growth_jobs.py")
+    text = json.dumps({"shape": shape, **arguments}).encode()
+    return JobSpec(shape, [*words, f"{where}:Jobs", "scheduler"], [*words, f"{where}:Work", "node"], text, 0)
+
+
 class Bench:
     def __init__(self, cluster: Watched) -> None:
         self.cluster = cluster
@@ -125,11 +132,12 @@ class Bench:
         return {"files": files, "mib": round(blocks * 512 / MIB)}
 
     async def run(self, shape: str, **arguments: Any) -> Used:
-        words = ["@python", "-m", "tasksprint.sdk"]
-        where = str(HERE / "growth_jobs.py")
-        text = json.dumps({"shape": shape, **arguments}).encode()
-        spec = JobSpec(shape, [*words, f"{where}:Jobs", "scheduler"], [*words, f"{where}:Work", "node"], text, 0)
-        return await self.used(self.ended(self.asking, spec))
+        return await self.used(self.ended(self.asking, spec_of(shape, **arguments)))
+
+    async def started(self, job_id: str) -> int:
+        """How many tasks the job has."""
+        said = await self.asking.answer(lambda request: StatusRequest(request, f"job:{job_id}"))
+        return int(json.loads(said)["started"])
 
     async def run_small(self, count: int) -> Used:
         """So many jobs of one task, AT_ONCE at a time."""
@@ -251,11 +259,16 @@ async def idle_clients(bench: Bench, line: Line) -> dict[str, Any]:
 
 
 async def restart(bench: Bench, line: Line) -> dict[str, Any]:
-    """How long after all coordinators were killed the cluster has done another job."""
+    """All coordinators are killed while so many tasks are open: how long until the cluster has done another job."""
     seconds = []
     for count in (line.small, line.large):
-        await bench.run("independent", count=count)
+        job_id = new_job_id()
+        await submit(bench.asking, job_id, spec_of("waiting", count=count))
+        async with asyncio.timeout(LIMIT_S):
+            while await bench.started(job_id) < count:  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
         seconds.append(await bench.killed_s())
+        assert await bench.started(job_id) == count, "the restart has lost tasks"
     return {
         "small_us": round(seconds[0] * 1e6),
         "large_us": round(seconds[1] * 1e6),

@@ -26,6 +26,11 @@ class Jobs(Scheduler):
             self.start_task("echo", {"value": value}, keys=["value"])
         self.left, self.expected = count, count * (count - 1) // 2
 
+    def waiting(self, count: int) -> None:
+        """No client has the label, so all tasks stay open."""
+        for value in range(count):
+            self.start_task("echo", {"value": value}, labels=["absent"])
+
     def layers(self, count: int, width: int = 100) -> None:
         """Each task needs two of the layer before."""
         before: list[Task] = []

@@ -66,9 +66,14 @@ class TimedLoop(VirtualLoop):
 
     spent_s = 0.0
     longest_s = 0.0
+    _began_s = 0.0
+
+    def running_time(self) -> float:
+        """Virtual time, and what this turn has taken so far: by this clock turns are broken off as real ones are."""
+        return self.time() + time.thread_time() - self._began_s
 
     def _turn(self) -> None:
-        began = time.thread_time()
+        began = self._began_s = time.thread_time()
         super()._turn()
         turn_s = time.thread_time() - began
         self.spent_s += turn_s
@@ -80,11 +85,13 @@ class StartAll:
 
     async def run(self, process: Process) -> int:
         await process.line()
-        await process.write(b'{"ready":{"version":1,"ordered":false,"save":false}}\n')
+        await process.write(b'{"ready":{"version":1,"ordered":false,"save":true}}\n')
         left = -1
         while line := await process.line():
             message = msgspec.json.decode(line)
             events = message.get("events", [])
+            if message.get("save"):
+                await process.write(b'{"saved":%d}\n' % left)
             if not events:
                 continue
             if left < 0:
@@ -111,7 +118,8 @@ class Leader(Host):
         self.disk.start(self.loop)
         processes = VirtualProcesses(self.loop, self.name, StartAll(), Behaviour(self.world), lambda: 0)
         config = Config(NAME, SECRET, 1, founders([1], {1: ADDRESS}), self.folder)
-        self.server = CoordinatorServer(config, disk=self.disk, processes=processes, clock=self.loop.time)
+        assert isinstance(self.loop, TimedLoop)
+        self.server = CoordinatorServer(config, disk=self.disk, processes=processes, clock=self.loop.running_time)
         self.serve(self.server)
 
 

@@ -39,6 +39,7 @@ from tasksprint.view.world import World
 # --- programs ---------------------------------------------------------------------------------------
 
 TOO_LARGE = f"its files, packed, take more than {PROGRAM_BYTES // MIB} MiB: name large files by their paths instead"
+FREED_WORDS = 200  # of what one client holds: more are freed later, for there may be a thousand clients
 PINNED_PER_ENTRY = 1_000  # outputs
 STOPPED_PER_ENTRY = 1_000  # tasks
 NOT_YET_USED = 1 << 62  # Program.ended of a program that is being put, or whose submit is to come
@@ -324,6 +325,9 @@ def leave_client(world: World, job: JobState, name: str) -> None:
     for number, attempt in client.attempts.pop(job.number, {}).items():
         world.count(client, job, attempt.kind, -1)
         client.args_bytes -= len(job.tasks[number].args)
+    held = client.holds.get(job.number)
+    if held is not None and len(held.words) > FREED_WORDS:
+        world.rubbish.append({job.number: held})  # not its words: a snapshot may still read them
     for table in (client.holds, client.vital, client.uses, client.avoids, client.pauses, client.misfits):
         table.pop(job.number, None)
     if client.told.pop(job.number, 0) is None and client.alive:

@@ -13,6 +13,7 @@ Complications:
   have reached its task through the table before.
 - Arguments that are large are pieces of their own.  They never change, so they are written once.
 - A restart unpacks nothing.  What the lanes must know of a task stands in front of its page, a byte for each.
+  Of tasks that need labels, memory or several cores, the first fields are read (`special`).
 
 Nothing that the view decides depends on which tasks are packed.
 """
@@ -20,13 +21,17 @@ Nothing that the view decides depends on which tasks are packed.
 from __future__ import annotations
 
 import struct
+from collections import defaultdict
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
 
+from tasksprint import codec
 from tasksprint.pieces import Piece
+from tasksprint.view import dependencies
 from tasksprint.view.lanes import ANY, BESIDE, need_of, room_of
 from tasksprint.view.records import ASIDE, OPEN, READY, WAITING, Need, Task
 from tasksprint.view.world import Corrupt
@@ -45,6 +50,20 @@ _head = struct.Struct("<I")  # how many places the page has; a byte for each fol
 _ends = struct.Struct("<II")
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Task).decode
+_fields = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+_inputs = lru_cache(1)(msgspec.msgpack.Decoder(tuple[int, ...]).decode)
+INPUTS = Task.__struct_fields__.index("inputs")
+
+
+def unpack_long(packed: bytes) -> Task:
+    """In a shuffle a thousand tasks are unpacked in a row, with the same thousand inputs.  These are read once."""
+    fields = _fields(packed)
+    if len(fields) <= INPUTS:
+        return _decode(packed)
+    inputs, fields[INPUTS] = bytes(fields[INPUTS]), msgspec.Raw(_encode(()))
+    task = _decode(_encode(fields))
+    task.inputs = _inputs(inputs)
+    return task
 
 
 def code_of(task: Task) -> int:
@@ -76,6 +95,40 @@ def packed_at(page: Piece, place: int) -> bytes:
     start, end = _ends.unpack_from(data, table + 4 * place)
     base = table + 4 * (count + 1)
     return data[base + start : base + end]
+
+
+class Outline(msgspec.Struct, array_like=True, gc=False):
+    """The first fields of a packed task, which tell its lane."""
+
+    number: int
+    spec: msgspec.Raw
+    args: msgspec.Raw
+    prerequisites: msgspec.Raw
+    seed: int
+    state: int
+    inputs: tuple[int, ...]
+    missing: int
+
+
+assert Task.__struct_fields__[: len(Outline.__struct_fields__)] == Outline.__struct_fields__
+_outlines = msgspec.msgpack.Decoder(list[Outline]).decode
+
+
+def special(page: Piece) -> list[list[int]]:
+    """The page's SPECIAL tasks, in groups that belong to one lane.  To unpack them all takes ten times as long."""
+    found = codes(page)
+    if found.count(SPECIAL) == len(found):  # they lie in a row, and lack only the head of an array
+        packed = struct.pack(">BH", 0xDC, len(found)) + page.data[_head.size + 5 * len(found) + 4 :]
+    else:
+        packed = codec.array([packed_at(page, place) for place, code in enumerate(found) if code == SPECIAL])
+    groups: list[list[int]] = []
+    known: dict[tuple[bytes, bool], list[int]] = defaultdict(list)
+    for task in _outlines(packed):
+        if len(task.inputs) >= dependencies.SHARED_INPUTS:  # another task may count for it
+            groups.append([task.number])
+        else:
+            known[bytes(task.spec), not task.missing].append(task.number)
+    return [*groups, *known.values()]
 
 
 def make_page(rows: list[tuple[int, bytes]]) -> Piece:
@@ -191,7 +244,7 @@ class TaskTable(dict[int, Task]):
 
     def _unpack(self, number: int, packed: bytes) -> Task:
         try:
-            task = _decode(packed)
+            task = _decode(packed) if len(packed) < LARGE_BYTES else unpack_long(packed)
         except msgspec.DecodeError as error:
             raise Corrupt(f"task {number} of a snapshot of the view cannot be read: {error}") from error
         large = self.large.get(number)

@@ -24,7 +24,7 @@ from tasksprint.members import Members
 from tasksprint.pieces import Piece, Pieces
 from tasksprint.view import jobs, kept, pages, pauses, sharing
 from tasksprint.view.cache import Known, size_of
-from tasksprint.view.lanes import enqueue
+from tasksprint.view.lanes import need_of, room_of
 from tasksprint.view.numbers import Numbers, Results
 from tasksprint.view.operations import Ballot, JobSpec
 from tasksprint.view.pages import TaskTable
@@ -36,7 +36,8 @@ CLIENTS_SLICE = 100
 EVENTS_SLICE = 256  # events in a piece ...
 CHECKPOINTS_SLICE = 64  # in a piece, of CHECKPOINT_BYTES each
 EVENTS_BYTES = MIB  # ... unless they are large
-HOLDS_SLICE = 1_000  # words, of 64 results each
+HOLDS_SLICE = 4_000  # words, of 64 results each
+HOLDS_PIECE = 40  # a piece takes as long as so many words
 
 Row = tuple[str, int, int]  # what a piece is (see `read_piece`), of which job, and which of its kind
 
@@ -205,21 +206,25 @@ class Writer:
             bare = [replace(client, attempts={}, holds={}, floor=0, log=None, keeps={}) for client in some]
             attempts = [{job: list(here) for job, here in client.attempts.items()} for client in some]
             made.append(Piece(_encode(Clients(bare, attempts))))
-        held = [
-            (number, Holds(client.id, dict(client.holds[number].words), dict(client.holds[number].later)))
-            for client in world.clients.values()
-            for number in sorted(client.holds)
-        ]
-        return self._known(made, held)
+        # With a thousand clients each result takes a word of its own.  So nothing is copied here: see `to_change`.
+        clients = world.clients.values()
+        world.unsaved = {(client.id, job): client.holds[job] for client in clients for job in sorted(client.holds)}
+        return self._known(made, world.unsaved)
 
-    def _known(self, clients: list[Piece], held: list[tuple[int, Holds]]) -> Iterator[None]:
+    def _known(self, clients: list[Piece], unsaved: dict[tuple[str, int], Results]) -> Iterator[None]:
         for place, piece in enumerate(clients):
             self._add(("clients", 0, place), piece)
-        for number, holds in held:
-            for place, some in enumerate(slices(holds.words.items(), HOLDS_SLICE)):
-                part = Holds(holds.client, dict(some), {} if place else holds.later)
-                self._add(("holds", number, place), Piece(_encode(part)))
-                yield
+        words = 0  # in this slice
+        for client, job in list(unsaved):
+            held = unsaved.pop((client, job))
+            parts = [held.words] if len(held.words) <= HOLDS_SLICE else slices(held.words.copy().items(), HOLDS_SLICE)
+            for place, some in enumerate(parts if held else ()):
+                part = Holds(client, dict(some), {} if place else held.later)
+                self._add(("holds", job, place), Piece(_encode(part)))
+                words += len(some) + HOLDS_PIECE
+                if words >= HOLDS_SLICE:
+                    words = 0
+                    yield
 
 
 def slices(items: Iterable[Any], size: int) -> Iterator[list[Any]]:
@@ -377,11 +382,10 @@ def rebuild(world: World) -> None:
         if job.stopping:
             world.backlog.stopping[job.number] = None
         if isinstance(job.tasks, TaskTable):
-            special: list[int] = []
             for page, piece in job.tasks.pages.items():
-                special += enqueue_page(world, job, page * pages.PAGE_TASKS, pages.codes(piece))
-            for number in special:
-                enqueue(world, job, job.tasks[number])
+                enqueue_page(world, job, page * pages.PAGE_TASKS, piece)
+    for lane in world.lanes.values():
+        heapify(lane)
     heapify(world.timers)
     known = (world.clients[name] for name in (*world.silence, *world.dead))
     world.pauses = [(end, client.id) for client in known for end in pauses.ends(client) if world.time_ms < end]
@@ -391,12 +395,9 @@ def rebuild(world: World) -> None:
     sharing.rebuild(world)
 
 
-def enqueue_page(world: World, job: JobState, first: int, codes: bytes) -> list[int]:
-    """Open tasks of the page go to their lanes.  Pages come in order, so a lane that is only added to is a heap.
-
-    Returns those of which only their records tell where they belong.
-    """
-    special: list[int] = []
+def enqueue_page(world: World, job: JobState, first: int, page: Piece) -> None:
+    """Open tasks of the page go to the ends of their lanes."""
+    codes = pages.codes(page)
     for code in set(codes):
         numbers: Iterable[int] = range(first, first + len(codes))
         if codes.count(code) < len(codes):
@@ -404,7 +405,9 @@ def enqueue_page(world: World, job: JobState, first: int, codes: bytes) -> list[
         if code in pages.PLAIN:
             kind, need = pages.PLAIN[code]
             world.lanes.setdefault((kind, job.number, need), []).extend(numbers)
-        elif code == pages.SPECIAL:
-            special += numbers
+    for group in pages.special(page) if pages.SPECIAL in codes else ():
+        task = job.tasks[group[0]]
+        room = room_of(task, job.counting(task))
+        if room is not None:
+            world.lanes.setdefault((room, job.number, need_of(task)), []).extend(group)
     job.open.add_bits(first, int(codes.translate(IS_OPEN)[::-1], 2))
-    return special

@@ -43,9 +43,17 @@ def where(world: World, job: JobState, task: Task) -> Supply:
     return Supply.COMING if task.attempts else Supply.NOBODY
 
 
+def to_change(world: World, job: JobState, client: Client) -> Results | None:
+    """What the client holds of the job.  A snapshot that has not come to it yet gets a copy first."""
+    held = client.holds.get(job.number)
+    if world.unsaved and held is not None and world.unsaved.get((client.id, job.number)) is held:
+        world.unsaved[client.id, job.number] = Results(held.words.copy(), held.later.copy())
+    return held
+
+
 def hold(world: World, job: JobState, task: Task, client: Client, attempt: int) -> None:
     """The client has the recorded result."""
-    held = client.holds.get(job.number)
+    held = to_change(world, job, client)
     if held is None:
         held = client.holds[job.number] = Results()
     held.hold(task.number, attempt)
@@ -61,7 +69,7 @@ def hold(world: World, job: JobState, task: Task, client: Client, attempt: int) 
 
 def unhold(world: World, job: JobState, task: Task, client: Client) -> None:
     """The client has it no more."""
-    held = client.holds.get(job.number)
+    held = to_change(world, job, client)
     if held is not None:
         held.drop(task.number)
     be_vital_no_more(client, job, task)

@@ -12,7 +12,7 @@ from typing import Any
 
 from tasksprint.limits import CHANGES_KEPT, CLIENT_TIMEOUT_MS
 from tasksprint.members import Members
-from tasksprint.view.numbers import Numbers
+from tasksprint.view.numbers import Numbers, Results
 from tasksprint.view.operations import Ballot
 from tasksprint.view.part import AnyChange
 from tasksprint.view.records import (
@@ -26,7 +26,6 @@ from tasksprint.view.records import (
     Program,
     Room,
     Supply,
-    Task,
     TaskSpec,
 )
 from tasksprint.view.rules import FIRST, RULES, Rulebook
@@ -162,7 +161,8 @@ class World:
         self.changed = Changed()
         self.news: deque[News] = deque(maxlen=NEWS_KEPT)  # of clients, since the last Begin: for the leader's log
         self.digests: deque[tuple[int, bytes]] = deque(maxlen=DIGESTS_KEPT)
-        self.rubbish: list[dict[int, Task]] = []  # freed a little at a time: a million records at once is a pause
+        self.unsaved: dict[tuple[str, int], Results] = {}  # (client, job) → what it holds, until a snapshot has it
+        self.rubbish: list[dict[int, Any]] = []  # freed a little at a time: a million records at once is a pause
 
     def note(self, *outcome: int | str | bytes) -> None:
         self.outcomes.append(outcome)
