@@ -88,3 +88,13 @@ def make_entry(members: Members) -> bytes:
 def read_entry(data: bytes) -> Members | None:
     """The table that this entry of the log names; None: it is any other entry."""
     return _entry.decode(data)[0] if data[2:10] == MARK else None
+
+
+def first_table(last: Members, decided: Members, *, is_original: bool) -> Members:
+    """The table from which a coordinator's log goes on, of the two that it has written down beside its journal.
+
+    One that was not decided may never be: it counts where the log has it.  Where the journal is lost or a copy, its
+    newcomers count, too, or we might believe to be alone and begin another cluster.  A removal never counts so: we
+    would tell a member that it was removed, and would not ask it what we have forgotten.
+    """
+    return decided if is_original or any(last.has_lost(member.id) for member in decided.table) else last

@@ -10,13 +10,10 @@ from tests.sim.seeds import find, known
 from tasksprint.sim.planting import planted
 from tasksprint.sim.plants import PLANTS
 
-# Found too, but only in rare situations: by command (`tasksprint sim --plant NAME --seeds 1000`), not with each change.
-RARE = {"change-by-new-leader", "two-changes-at-once"}
-
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("plant", sorted(set(PLANTS) - RARE))
+@pytest.mark.parametrize("plant", sorted(PLANTS))
 def test_the_planted_bug_is_found(plant: str) -> None:
     found = find(plant)
     assert found is not None
@@ -27,7 +24,6 @@ def test_there_are_enough_plants_and_each_says_what_it_breaks() -> None:
     assert len(PLANTS) >= 25
     assert all(len(what) > 20 for what in PLANTS.values())
     assert known().keys() <= set(PLANTS)
-    assert set(PLANTS) > RARE
 
 
 def test_a_plant_is_in_force_only_for_a_while() -> None:

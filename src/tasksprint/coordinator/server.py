@@ -33,7 +33,7 @@ from tasksprint.coordinator.recent import Recent
 from tasksprint.coordinator.records import Records
 from tasksprint.coordinator.room import FolderGone, Room
 from tasksprint.coordinator.starts import Starts
-from tasksprint.members import Members
+from tasksprint.members import Members, first_table
 from tasksprint.paxos import AnyRecord
 from tasksprint.paxos.messages import Resigned
 from tasksprint.programs.processes import Processes, SystemProcesses
@@ -168,9 +168,10 @@ class CoordinatorServer:
         await self.server.listen(*(self.config.listen or parse_address(self.config.address)))
         records = [_records.decode(record) for record in self.journal.records]
         config, journal = self.config, self.journal
+        members = first_table(config.members, config.decided or config.members, is_original=journal.is_original)
         try:
             self.core = self.make_core(
-                config.id, self._first_members(), secrets.randbits(32), self.now_ms(), records=records,
+                config.id, members, secrets.randbits(32), self.now_ms(), records=records,
                 snapshot=journal.snapshot, tick_ms=config.tick_ms, client_timeout_ms=config.client_timeout_ms,
                 disk=journal.number, trusted=journal.is_original, rulebook=config.rulebook,
             )  # fmt: skip
@@ -184,15 +185,6 @@ class CoordinatorServer:
         self.loop.call_later(limits.WAIT_TOLD_MS / 1_000, self._tell_wait)
         self.loop.call_later(ADDRESSES_S, self._note_addresses)
         self.ready.set_result(None)
-
-    def _first_members(self) -> Members:
-        """Those from which our log goes on.
-
-        A table that was not decided may never be: it counts where our log has it.  Where the journal is lost, it counts
-        too, or we might believe to be alone and begin another cluster.
-        """
-        decided = self.config.decided
-        return self.config.members if decided is None or not self.journal.is_original else decided
 
     async def close(self) -> None:
         self.turns.close()

@@ -157,6 +157,7 @@ class Agreement:
     def elected(self, seat: Seat) -> None:
         self.world.counters.hit("election")
         self.faults.elected(seat)
+        self.member_changes.elected(seat)
         self.world.note(f"leader {seat.voter} {seat.replica.ballot}")
 
     # --- liveness: invariant 20 ----------------------------------------------------------------------

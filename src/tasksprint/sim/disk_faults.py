@@ -74,6 +74,10 @@ class DiskFaults:
     def is_harmless(self, seat: Any) -> bool:
         """Whether a majority of the others' disks is whole."""
         whole = [other.voter for other in self.seats if other is not seat and not self.is_behind(other)]
+        if seat.voter not in self.truth.voters and any(
+            other.voter not in (*whole, *self.truth.voters) for other in self.seats if other is not seat
+        ):
+            return False  # two that were removed may be all of an earlier table: nobody could tell them that it is old
         return self.truth.has_majority(whole)
 
     def replaced(self, seat: Any, what: str, records: list[bytes]) -> None:

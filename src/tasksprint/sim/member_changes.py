@@ -52,6 +52,27 @@ class MemberChanges:
             seat.happen(seat.life, self._ask, (seat,))
         self._repeat(mean_us)
 
+    def elected(self, leader: Seat) -> None:
+        """A new leader is asked at once or soon, as the network splits: two sides may each believe to be a majority."""
+        if self.happen and self.world.has("changes in a split", self.dice.chance(100)):
+            wait_us = 0 if self.dice.chance(500) else self.dice.between(10, 300) * MS_US
+            self.world.after(wait_us, leader.happen, leader.life, self._shrink, (leader,))
+
+    def _shrink(self, leader: Seat) -> None:
+        """The leader loses its links to some, and is asked to remove each of them."""
+        if self.arena.faults.over or not leader.leads:
+            return
+        others = [seat for seat in self.arena.seats.values() if seat is not leader]
+        far = [seat for seat in others if self.dice.chance(700)]
+        near = [leader, *[seat for seat in others if seat not in far]]
+        pairs = [(one.name, other.name) for one in near for other in far]
+        self.arena.faults.cut_for(pairs + [pair[::-1] for pair in pairs], self.dice.between(500, 2_500) * MS_US)
+        self.dice.random.shuffle(far)
+        for seat in far:
+            members = leader.replica.membership.last
+            if members.get(seat.voter) is not None:
+                self._propose(leader, members.without(seat.voter))
+
     def _ask(self, leader: Seat) -> None:
         members = leader.replica.membership.last
         some = members.table[self.dice.between(0, len(members.table) - 1)]

@@ -15,7 +15,7 @@ from tasksprint.sim.planting import CLUSTER, in_agreement, plant
     "two-changes-at-once",
     "a leader changes the members while its last change is not decided",
     "members change",
-    "isolate leader",
+    "changes in a split",
 )
 def two_changes_at_once(patch: Patch) -> None:
     patch.set(membership, "is_settled", lambda proposer: proposer.acceptor.decided > proposer.first_length)
@@ -26,6 +26,7 @@ def two_changes_at_once(patch: Patch) -> None:
     "a leader changes the members before it has decided anything",
     "members change",
     "crash leader",
+    "changes in a split",
 )
 def change_by_new_leader(patch: Patch) -> None:
     patch.set(membership, "is_settled", lambda proposer: proposer.acceptor.decided >= proposer.configuration.index)

@@ -14,7 +14,7 @@ import msgspec
 
 from tasksprint import limits
 from tasksprint.codec import digest, pack
-from tasksprint.members import Members, read_entry
+from tasksprint.members import Members, first_table, read_entry
 from tasksprint.paxos import Output, Replica, Timing
 from tasksprint.paxos.messages import AcceptSync, AnyRecord, Promise, Snapshotted
 from tasksprint.pieces import Pieces, in_pieces
@@ -81,7 +81,7 @@ class Seat(Process):
         self.asked = JournalModel()  # the journal with all that was asked of the disk, synced or not
         self.peers: dict[int, Seat] = {}
         self._receivers: dict[int, _Receiver] = {}
-        self.members = members
+        self.members = self._decided = members
         self._replica: Replica
         self.ledger = Ledger(members)
         self.pending: dict[int, bytes] = {}
@@ -112,7 +112,8 @@ class Seat(Process):
         self._durable = 0
         life = self.life
         self.disk.start(lambda number: self.happen(life, self._written, (number,)))
-        self.ledger = Ledger.restore(platter.snapshot[1]) if platter.snapshot else Ledger(self.members)
+        first = first_table(self.members, self._decided, is_original=platter.trusted and bool(platter.records))
+        self.ledger = Ledger.restore(platter.snapshot[1]) if platter.snapshot else Ledger(first)
         self._compacted = self.ledger.index
         self._replica = Replica(
             self.voter,
@@ -124,7 +125,7 @@ class Seat(Process):
             snapshot=platter.snapshot,
             disk=platter.disk,
             trusted=platter.trusted,
-            known=self.members,
+            known=first,
         )
         if platter.snapshot:
             self.watch.tell("restored", self, self.ledger.index, self.ledger.digest)
@@ -145,7 +146,7 @@ class Seat(Process):
         if self.replica.is_leader and self.disk.oldest_unsynced_us() > limits.DISK_SLOW_MS * MS_US:
             self.world.counters.hit("leader resigned")
             self.replica.resign(self.now_ms())
-        self.members = self.replica.membership.last
+        self.members, self._decided = self.replica.membership.last, self.replica.membership.decided
         self._perform(self.replica.take())
         age = self.ledger.index - self._compacted
         if age >= self.arena.compact_every or (age and self.world.chance(self.arena.compact_anytime)):
