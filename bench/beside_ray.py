@@ -5,9 +5,9 @@
 
 Each round starts one of the two, measures, and stops it before the other's turn.  Ours: three coordinators with their
 journals on the disk of `--folder`, a client, two nodes; a round trip is a decision that the scheduler takes and hears
-the end of, both of them durable at a majority.  Ray's: `ray.get(f.remote(i))` from the driver, two workers, nothing
-durable.  Ray looks for its address by asking the outside, so it is run in a network of its own that has the loopback
-alone, where the system lets us (`unshare`).
+the end of, in a chain: each task begins when its decision and the end of the one before are durable at a majority.
+Ray's: `ray.get(f.remote(i))` from the driver, two workers, nothing durable.  Ray looks for its address by asking the
+outside, so it is run in a network of its own that has the loopback alone, where the system lets us (`unshare`).
 """
 
 from __future__ import annotations

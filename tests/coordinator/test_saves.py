@@ -77,3 +77,15 @@ def test_a_state_that_is_too_large_is_not_logged() -> None:
     bench.copies.saved(JOB, bench.copy.copy, b"x" * (limits.SAVE_BYTES + 1), BALLOT)
     assert not bench.take()
     assert not bench.copy.can_save
+
+
+def test_the_limit_for_a_scheduler_that_cannot_be_saved_holds_while_it_is_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tasksprint.coordinator.scheduler_copy.EVENTS_WITHOUT_SAVE", 5)
+    bench = CopiesHarness(events=6)
+    bench.say((1, []))
+    bench.say((7, start(1)))
+    bench.lead(idle=False)
+    bench.join()
+    bench.say((8, start(2)))
+    bench.apply(*bench.propose(idle=True))
+    assert "cannot be saved and has seen 7 events" in bench.job.error

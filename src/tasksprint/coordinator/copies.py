@@ -345,7 +345,7 @@ class Copies:
         if state is not None and state.saved[0] > copy.fed:  # the leader's copy was saved; what we lack is not kept
             self.restarted(job)
             return
-        if state is not None and self.leading and self._is_save_due(copy, state):  # under load there is no idle moment
+        if state is not None and self.leading and copy.is_save_due(state):  # under load there is no idle moment
             self._save(copy, state)
             return
         events = self.machine.events(job, copy.fed, FEED_EVENTS, FEED_BYTES)
@@ -421,6 +421,8 @@ class Copies:
         if copy.state in ("parted", "stopped"):
             self._give_up(copy, ballot)
             return
+        if idle and copy.state == "good":  # also while it decides all the time: its events pile up then, too
+            self._limit_unsaved(copy, state, ballot)
         if copy.state != "good" or job in self.in_flight or self.machine.is_linking(job):
             return
         decide = self._next_decide(copy, state, ballot, idle)
@@ -428,9 +430,8 @@ class Copies:
             self.in_flight.add(job)
             self.operations.append(decide)
         elif idle:
-            if copy.fed == copy.answered and not copy.saving and self._is_save_due(copy, state):
+            if copy.fed == copy.answered and not copy.saving and copy.is_save_due(state):
                 self._save(copy, state)
-            self._limit_unsaved(copy, state, ballot)
             if state.ordered and is_idle(state) and job not in self.in_flight:
                 self.in_flight.add(job)
                 self.operations.append(FailJob(ballot, job, NEVER_FINISHED))
@@ -462,13 +463,6 @@ class Copies:
         if reached <= state.decided or not (someone_waits or idle):
             return None
         return Decide(ballot, job, generation, reached, 0, False, copy.ordered, answers)
-
-    def _is_save_due(self, copy: Copy, state: JobState) -> bool:
-        # A copy behind the log can only be fed: its state would be saved at an event that the log has passed, and
-        # while we wait for a save the copy gets no events, so it would never catch up.
-        if copy.answered < state.decided:
-            return False
-        return copy.can_save and copy.answered - max(state.saved[0], copy.asked) >= limits.SAVE_EVERY_EVENTS
 
     def _save(self, copy: Copy, state: JobState) -> None:
         """Ask for the state as soon as all that the copy knows is decided."""

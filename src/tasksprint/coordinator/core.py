@@ -28,8 +28,6 @@ import json
 from collections import deque
 from collections.abc import Callable, Iterable
 
-from msgspec.structs import astuple
-
 from tasksprint import limits
 from tasksprint.coordinator import effects
 from tasksprint.coordinator.admission import Refused, check, why_refused
@@ -37,6 +35,7 @@ from tasksprint.coordinator.callers import Callers
 from tasksprint.coordinator.compaction import Compaction
 from tasksprint.coordinator.copies import Copies
 from tasksprint.coordinator.divergence import Divergence
+from tasksprint.coordinator.early import EarlyEvent
 from tasksprint.coordinator.effects import Effect
 from tasksprint.coordinator.feeding import Unfed
 from tasksprint.coordinator.membership import KnownMembers
@@ -45,24 +44,14 @@ from tasksprint.coordinator.pending import Pending
 from tasksprint.coordinator.progress import Progress
 from tasksprint.coordinator.reads import Reads
 from tasksprint.coordinator.requests import LOGGED, Waiting, operation_of, program_part, read, why_in_vain
+from tasksprint.coordinator.sessions import Sessions
 from tasksprint.coordinator.ticks import Ticks
 from tasksprint.members import Members
 from tasksprint.paxos import NOTHING, Output, Replica, Timing, history
 from tasksprint.paxos.messages import AnyRecord
 from tasksprint.pieces import Pieces
 from tasksprint.view import RULES, Changed, Machine, Raised, Rulebook, UnknownRules, broken_sessions, mended
-from tasksprint.view.operations import (
-    AnyAction,
-    AnyOperation,
-    Begin,
-    Leave,
-    Offer,
-    ProgramChunk,
-    Register,
-    Reports,
-    Submit,
-    pack_entry,
-)
+from tasksprint.view.operations import AnyAction, AnyOperation, Begin, ProgramChunk, Submit, pack_entry
 from tasksprint.wire import messages as wire
 
 TIMING = Timing(limits.HEARTBEAT_MS, limits.ELECTION_MS)
@@ -113,7 +102,8 @@ class Coordinator:
         self._unfed = Unfed(self.copies.feed)
         self.divergence = Divergence(id)
         self.membership = KnownMembers(self.replica, self.copies, self.divergence)
-        self._offered: dict[tuple[str, int], int] = {}  # session → last sequence of reports offered under our ballot
+        self._early = EarlyEvent(self.copies)
+        self._sessions = Sessions(self, self._pending, self._early)
         self._reads = Reads()
         self._outbox = Outbox()
         self._compaction = Compaction()
@@ -187,6 +177,8 @@ class Coordinator:
     ) -> None:
         self._now(now_ms)
         self.copies.answered(job, copy, answers, seq, more)
+        if job == self._early.job:
+            self._pending.is_held = False
         if self.leading:
             self.copies.propose(job, self.replica.ballot, idle=False)
 
@@ -215,53 +207,13 @@ class Coordinator:
         else:
             try:
                 check(message)
-                if not isinstance(message, wire.OfSession) or self._known(link, message.client, message.incarnation):
+                lives = self._sessions.lives
+                if not isinstance(message, wire.OfSession) or lives(link, message.client, message.incarnation):
                     self._HANDLERS[type(message)](self, link, message)
             except Exception as error:  # it ends this request, and nothing else
                 if not isinstance(error, Refused):
                     self._effects.append(effects.Defect(f"{type(message).__name__} was refused", error))
                 self._send(link, wire.Answer(getattr(message, "request", 0), why_refused(error), b""))
-
-    def _register(self, link: int, message: wire.RegisterClient) -> None:
-        state = self.machine.client(message.client)
-        if state is not None and state.alive and state.nonce == message.nonce:
-            self._send(link, wire.Registered(state.nonce, state.incarnation, state.timeout_ms))
-            return
-        known = self.waiting.registering.get(message.client)
-        if known is None or known[1] != message.nonce:
-            self._offer(Register(*astuple(message)))  # its fields are the message's
-        self.waiting.registering[message.client] = (link, message.nonce)
-
-    def _offer_results(self, link: int, message: wire.OfferResults) -> None:
-        told = wire.Offered(message.incarnation, message.part)
-        self._offer(Offer(message.client, message.incarnation, message.held), lambda: self._send(link, told))
-
-    def _known(self, link: int, client: str, incarnation: int) -> bool:
-        """Whether the client's session lives; a dead one is told to register anew."""
-        state = self.machine.client(client)
-        if state is not None and state.alive and state.incarnation == incarnation:
-            self.ticks.heard.setdefault(client, None)
-            return True
-        self.waiting.refuse(link, wire.Unregistered(client, incarnation))
-        return False
-
-    def _alive(self, link: int, message: wire.Alive) -> None:
-        self.ticks.heard[message.client] = message
-        self.progress.hear(message.client, message.progress, message.starting)
-
-    def _reports(self, link: int, message: wire.SendReports) -> None:
-        state = self.machine.client(message.client)
-        assert state is not None
-        session = (message.client, message.incarnation)
-        offered = max(self._offered.get(session, 0), state.acked)
-        if message.sequence != offered + 1:
-            return  # a retry of what is in flight or done, or from beyond a gap: the acknowledgement will tell
-        self._offer(Reports(message.client, message.incarnation, message.sequence, message.reports))
-        self._offered[session] = message.sequence
-
-    def _leave(self, link: int, message: wire.LeaveCluster) -> None:
-        gone = wire.Unregistered(message.client, message.incarnation)
-        self._offer(Leave(message.client, message.incarnation), lambda: self.waiting.refuse(link, gone))
 
     def _put_program(self, link: int, message: wire.PutProgram) -> None:
         chunk = ProgramChunk(message.hash, message.part, message.parts, message.data)
@@ -287,12 +239,12 @@ class Coordinator:
         wire.ChangeMembers: lambda self, *what: self.membership.ask(*what, self.machine.rules, self.now_ms),
         wire.OpenCalls: lambda self, *what: self.waiting.callers.open(*what),
         wire.SendCalls: lambda self, *what: self.waiting.callers.calls(*what),
-        wire.RegisterClient: _register,
-        wire.OfferResults: _offer_results,
+        wire.RegisterClient: lambda self, *what: self._sessions.register(*what),
+        wire.OfferResults: lambda self, *what: self._sessions.offer_results(*what),
         wire.Poll: lambda self, *what: self.waiting.poll(self.machine, *what, self.now_ms),
-        wire.Alive: _alive,
-        wire.SendReports: _reports,
-        wire.LeaveCluster: _leave,
+        wire.Alive: lambda self, *what: self._sessions.alive(*what),
+        wire.SendReports: lambda self, *what: self._sessions.reports(*what),
+        wire.LeaveCluster: lambda self, *what: self._sessions.leave(*what),
         wire.PutProgram: _put_program,
         wire.SubmitJob: _submit,
         wire.WatchJob: lambda self, *what: self.waiting.watch(self.machine, *what, self.now_ms),
@@ -354,7 +306,8 @@ class Coordinator:
     def _stop_leading(self) -> None:
         self.leading = False
         self._pending.clear()
-        self._offered.clear()
+        self._sessions.offered.clear()
+        self._early.take_back()
         self.ticks.heard.clear()
         self.copies.leadership(False)
         self.copies.operations.clear()
@@ -393,6 +346,7 @@ class Coordinator:
         """An operation raised: see `view.mending`.  With a snapshot soon, no restart meets it again."""
         self._effects.append(effects.Defect(str(raised), raised.__cause__))
         self.machine = mended(*history(self.replica, index), self.machine.rulebook)
+        self._early.take_back()
         self.copies.replace_machine(self.machine)
         for end in broken_sessions(self.machine, data) if self.leading else ():
             self._offer(end)
@@ -451,7 +405,7 @@ class Coordinator:
         """One round of: propose, take what Paxos says.  True when another one may bring more."""
         self._follow_role()
         for operation in self.copies.operations:
-            self._offer(operation)
+            self._offer(self._early.guarded(operation))
         self.copies.operations.clear()
         if self._pending.waiting and self.leading:
             self._pending.propose(self.replica, self.now_ms)

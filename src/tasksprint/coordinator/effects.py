@@ -94,6 +94,7 @@ class FeedScheduler(Wish, frozen=True, gc=False):
     job: int
     copy: int
     events: list[Event]
+    is_early: bool = False  # the one event is not logged yet (early.py)
 
 
 class ResumeScheduler(Wish, frozen=True, gc=False):

@@ -15,6 +15,7 @@ from tasksprint.paxos import Replica
 from tasksprint.view.operations import AnyOperation, pack
 
 SLOT_FILL_BYTES = 32 * limits.KIB  # a slot is closed when the next operation would pass this: it is applied in one go
+SLOT_OPERATIONS = 128  # ... or when it has so many: the reports of as many clients take about 8 ms
 
 
 @dataclass(slots=True)
@@ -24,6 +25,7 @@ class Pending:
     waiting: deque[tuple[bytes, Callable[[], None] | None]] = field(default_factory=deque)
     size: int = 0
     since_ms: int = 0
+    is_held: bool = False  # what waits expects a decision to join it (early.py)
     proposed: dict[int, list[Callable[[], None]]] = field(default_factory=dict)  # by index of the log
 
     def add(self, operation: AnyOperation, after: Callable[[], None] | None, now_ms: int) -> None:
@@ -37,10 +39,16 @@ class Pending:
         self.waiting.append((packed, after))
         self.size += size
 
+    def hold(self, after: Callable[[], None]) -> None:
+        """The last operation waits as if a slot were in flight; `after` is called when it is applied."""
+        self.waiting[-1] = (self.waiting[-1][0], after)
+        self.is_held = True
+
     def is_due(self, in_flight: int, now_ms: int) -> bool:
         if not self.waiting:
             return False
-        return not in_flight or self.size >= SLOT_FILL_BYTES or now_ms - self.since_ms >= limits.GATHER_MS
+        gathers = in_flight or self.is_held
+        return not gathers or self.size >= SLOT_FILL_BYTES or now_ms - self.since_ms >= limits.GATHER_MS
 
     def slot(self, now_ms: int) -> tuple[bytes, list[Callable[[], None]]]:
         """The next slot, and what to call when it is applied."""
@@ -53,7 +61,10 @@ class Pending:
             size += len(packed)
             if after is not None:
                 callbacks.append(after)
+            if len(operations) == SLOT_OPERATIONS:
+                break
         self.size -= size
+        self.is_held = False
         self.since_ms = now_ms
         return codec.array(operations), callbacks
 
@@ -77,3 +88,4 @@ class Pending:
         self.proposed.clear()
         self.waiting.clear()
         self.size = 0
+        self.is_held = False

@@ -41,7 +41,7 @@ KEPT_BYTES = 16  # of each word of a Keep or Suppliers, which names up to 64 res
 ANSWER_BYTES = limits.FRAME_BYTES - limits.KIB
 OUTPUTS_PER_UPDATE = 1_000  # each has two names and some addresses
 
-Answer = Registered | Unregistered | NotLeader | View | JobUpdate | wire.Answer
+Answer = Registered | Unregistered | wire.Offered | NotLeader | View | JobUpdate | wire.Answer
 
 
 @dataclass(slots=True)

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, field
 
+from tasksprint import limits
 from tasksprint.limits import EVENTS_WITHOUT_SAVE, EVENTS_WITHOUT_SAVE_BYTES
+from tasksprint.view import JobState
 from tasksprint.view.operations import AnyAction, StartTask
 
 UNSAVED_WARNING = 0.2  # of what a scheduler that cannot be saved may see
@@ -65,6 +67,18 @@ class Copy:
     def complete(self) -> int:
         """The last event whose answer is here whole."""
         return self.partial_seq - 1 if self.partial_seq else self.answered
+
+    @property
+    def is_idle(self) -> bool:
+        """It waits for events, and all its actions are decided."""
+        return self.state == "good" and self.fed == self.answered and not (self.saving or self.paused or self.chunks)
+
+    def is_save_due(self, job: JobState) -> bool:
+        # A copy behind the log can only be fed: its state would be saved at an event that the log has passed, and
+        # while we wait for a save the copy gets no events, so it would never catch up.
+        if self.answered < job.decided:
+            return False
+        return self.can_save and self.answered - max(job.saved[0], self.asked) >= limits.SAVE_EVERY_EVENTS
 
     def reached(self, generation: int) -> int:
         """The last event that it has coped with, for a leader whose own copy has failed; -1: it does not run."""

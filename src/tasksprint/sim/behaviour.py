@@ -49,6 +49,7 @@ class Behaviour:
         self.hangs: Callable[[str, Any], None] = lambda job_id, scheduler: None  # it answers no more
         self._not_kept: Counter[str] = Counter()  # machine → results that its client has not heard of
         self._crashes: Counter[tuple[str, str]] = Counter()  # (machine, job) → crashes of its scheduler
+        self.early: set[tuple[str, str, int]] = set()  # (machine, job id, event) told before the log had it
         self._told: dict[tuple[str, int], tuple[bytes, bytes]] = {}  # (job, seq) → digest and beginning of the event
 
     def misbehave(self) -> None:

@@ -430,6 +430,11 @@ class Cluster:
                 self.world.counters.hit("leader change within an answer")
         self.faults.elected(host)
 
+    def told_early(self, host: SimulatedCoordinator, job_id: str, seq: int) -> None:
+        self.world.counters.hit("event told early")
+        self.behaviour.early.add((host.name, job_id, seq))
+        self.faults.told_early(host)
+
     def ran(self, client: SimulatedClient, assign: Assign) -> None:
         self.world.counters.hit("attempt run")
         if assign.attempt >= 3:

@@ -52,6 +52,7 @@ class Surroundings(Protocol):
     def processes(self, host: Host) -> Processes: ...
     def choose(self, host: SimulatedCoordinator, index: int, data: bytes) -> None: ...
     def elected(self, host: SimulatedCoordinator) -> None: ...
+    def told_early(self, host: SimulatedCoordinator, job_id: str, seq: int) -> None: ...
     def told(self, sender: str, message: FromCoordinator) -> None: ...
 
 
@@ -111,6 +112,11 @@ class WatchedServer(CoordinatorServer):
         if link is not None:
             self.host.cluster.told(link.sender, effect.message)
         super()._do_send(effect)
+
+    def _do_feed(self, effect: effects.FeedScheduler) -> None:
+        if effect.is_early:
+            self.host.cluster.told_early(self.host, self._job_ids[effect.job], effect.events[0].seq)
+        super()._do_feed(effect)
 
     def _after_round(self) -> None:
         super()._after_round()

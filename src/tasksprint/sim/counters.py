@@ -62,6 +62,8 @@ EXPECTED: dict[str, str] = {
     "disk hung": "a disk did nothing for a while",
     "stopped for wrong memory": "a coordinator whose memory was wrong found out, and stopped",
     "answer in parts": "a scheduler's answer came in parts",
+    "event told early": "the leader's scheduler was told of a task's end before the log had it",
+    "leader cut off with an early event": "the leader lost its links before the report of such an end was logged",
     "leader change within an answer": "the leader changed between two parts of one answer",
     "scheduler crashed": "a scheduler's copy died",
     "lead handed over": "a leader resigned since it could not run a scheduler",

@@ -162,6 +162,13 @@ class Faults:
         if self.fragile and not self.over and self.world.chance(400):
             self.world.after(self.world.exponential(3 * MS_US), self._hit_new_leader, target)
 
+    def told_early(self, target: Target) -> None:
+        """The leader's scheduler knows of an event that no disk has: now the log may never get it."""
+        per_mille = 300 if "cut off when early" in self.world.about else 50 if self.fragile else 0
+        if not self.over and self.world.chance(per_mille):
+            self.world.counters.hit("leader cut off with an early event")
+            self.isolate(target)
+
     def _hit_new_leader(self, target: Target) -> None:
         if self.over or not target.running:
             return

@@ -15,10 +15,12 @@ from tasksprint.client.session import Session
 from tasksprint.coordinator import copies, core, effects, feeding
 from tasksprint.coordinator.copies import Copies
 from tasksprint.coordinator.core import Coordinator
+from tasksprint.coordinator.early import EarlyEvent
 from tasksprint.coordinator.elsewhere import PROGRAM, Elsewhere
 from tasksprint.coordinator.outbox import Outbox
 from tasksprint.coordinator.requests import Waiting
 from tasksprint.coordinator.scheduler_copy import Copy
+from tasksprint.coordinator.sessions import Sessions
 from tasksprint.paxos import proposer
 from tasksprint.programs.node_process import NodeProcess
 from tasksprint.sim.patch import Patch
@@ -58,6 +60,16 @@ def event_fed_twice(patch: Patch) -> None:
     patch.wrap(Copies, "leadership", make)
 
 
+@plant("early-event-kept", "a deposed leader keeps a copy that was told what the log never got", "cut off when early")
+def early_event_kept(patch: Patch) -> None:
+    patch.set(EarlyEvent, "take_back", lambda self: setattr(self, "job", 0))
+
+
+@plant("early-behind-others", "an event is told early, though other operations come before its report")
+def early_behind_others(patch: Patch) -> None:
+    patch.set(Sessions, "_is_next", lambda self: not self._early.job)
+
+
 @plant("save-leaves-gap", "a copy behind the leader's save is fed what comes after it")
 def save_leaves_gap(patch: Patch) -> None:
     def feed(self: Copies, job: int) -> None:
@@ -74,10 +86,10 @@ def save_leaves_gap(patch: Patch) -> None:
 
 @plant("save-starves-copy", "a new leader's copy that is behind the log is not fed while a save is due", "crash leader")
 def save_starves_copy(patch: Patch) -> None:
-    def due(self: Copies, copy: Copy, state: JobState) -> bool:
+    def due(copy: Copy, state: JobState) -> bool:
         return copy.can_save and copy.answered - max(state.saved[0], copy.asked) >= limits.SAVE_EVERY_EVENTS
 
-    patch.set(Copies, "_is_save_due", due)
+    patch.set(Copy, "is_save_due", due)
     # Copies are fed few events at a time, and those of a new leader late: so one is behind, amid what is to be saved.
     patch.set(copies, "FEED_EVENTS", 5)
     patch.set(feeding, "WARM_FEED_MS", 300)
@@ -96,15 +108,14 @@ def sick_leader_fails_job(patch: Patch) -> None:
 @plant("offered-outlives-session", "the leader takes a new session's first reports for ones that it has")
 def offered_outlives_session(patch: Patch) -> None:
     def make(old: Old) -> Old:
-        def received(self: Coordinator, link: int, message: wire.SendReports) -> None:
-            known = max((n for (name, _), n in self._offered.items() if name == message.client), default=0)
+        def received(self: Sessions, link: int, message: wire.SendReports) -> None:
+            known = max((n for (name, _), n in self.offered.items() if name == message.client), default=0)
             if message.sequence > known:
                 old(self, link, message)
 
         return received
 
-    patch.wrap(Coordinator, "_reports", make)
-    patch.set(Coordinator, "_HANDLERS", {**Coordinator._HANDLERS, wire.SendReports: Coordinator._reports})
+    patch.wrap(Sessions, "reports", make)
 
 
 @plant(

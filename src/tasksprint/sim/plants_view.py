@@ -10,6 +10,7 @@ from tasksprint import limits
 from tasksprint.codec import seed64
 from tasksprint.coordinator.core import Coordinator
 from tasksprint.coordinator.pending import Pending
+from tasksprint.coordinator.sessions import Sessions
 from tasksprint.sim.patch import Patch
 from tasksprint.sim.planting import CLUSTER, plant
 from tasksprint.view import (
@@ -72,7 +73,7 @@ def dead_too_early(patch: Patch) -> None:
 
 def any_session(patch: Patch) -> None:
     """Neither the leader nor the view looks which incarnation of a client speaks."""
-    patch.set(Coordinator, "_known", lambda self, link, client, incarnation: self.machine.client(client) is not None)
+    patch.set(Sessions, "lives", lambda self, link, name, incarnation: self._core.machine.client(name) is not None)
     patch.set(reports, "session", lambda world, name, incarnation: world.clients.get(name))
 
 
@@ -94,8 +95,7 @@ def old_session_accepted(patch: Patch) -> None:
 @plant("retry-applied-twice", "reports that are sent again take effect again", "link breaks", "client from leader")
 def retry_applied_twice(patch: Patch) -> None:
     def received(self: Coordinator, link: int, message: wire.SendReports) -> None:
-        if self._known(link, message.client, message.incarnation):
-            self._offer(Reports(message.client, message.incarnation, message.sequence, message.reports))
+        self._offer(Reports(message.client, message.incarnation, message.sequence, message.reports))
 
     patch.set(Coordinator, "_HANDLERS", {**Coordinator._HANDLERS, wire.SendReports: received})
     patch.set(reports, "is_next", lambda client, sequence: sequence <= client.acked + 1)

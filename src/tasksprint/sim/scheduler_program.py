@@ -1,6 +1,7 @@
 """A simulated scheduler: it speaks the protocol of schedulers, thinks for a while, saves, restores and crashes.
 
 It also checks what it is told: each event once, in order, and the same event as every other copy of the job.
+An event that a leader tells early is checked with the next line: if the log has another one, no line may follow.
 What it decides is up to a `Decider`: a script, or a user's own scheduler.
 """
 
@@ -80,14 +81,20 @@ async def serve_scheduler(process: Process, make: Callable[[int], Decider]) -> i
 
 async def _serve(process: Process, job_id: str, decider: Decider) -> int:
     behaviour, last = process.behaviour, 0
+    unchecked: list[tuple[int, int, bytes]] = []
     while line := await process.line():
         message = _decode(line)
         if message.type == "bye":
             return 0
+        while unchecked:
+            behaviour.told(job_id, *unchecked.pop())
         if message.events:
             events = [_event(text) for text in message.events]
             for event in events:
-                behaviour.told(job_id, event.seq, last, event.line)
+                if len(events) == 1 and (process.machine, job_id, event.seq) in behaviour.early:
+                    unchecked.append((event.seq, last, event.line))
+                else:
+                    behaviour.told(job_id, event.seq, last, event.line)
                 last = event.seq
             await _think(process)
             if process.machine in behaviour.no_answer:

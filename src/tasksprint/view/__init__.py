@@ -6,10 +6,12 @@ same index, and `digest` proves it.  Nothing here walks what did not change.
 """
 
 from tasksprint.view.decisions import is_idle, rolling
+from tasksprint.view.events import event_digest
 from tasksprint.view.machine import Machine
 from tasksprint.view.mending import broken_sessions, mended
 from tasksprint.view.records import Client as ClientState
 from tasksprint.view.records import Event, JobState
+from tasksprint.view.reports import expected_event
 from tasksprint.view.rules import RULES, Rulebook, UnknownRules
 from tasksprint.view.snapshot import Writer
 from tasksprint.view.world import Changed, Corrupt, Raised
@@ -27,6 +29,8 @@ __all__ = [
     "UnknownRules",
     "Writer",
     "broken_sessions",
+    "event_digest",
+    "expected_event",
     "is_idle",
     "mended",
     "rolling",

@@ -80,6 +80,13 @@ def is_next(job: JobState, operation: Decide) -> bool:
     return operation.part == 0 or operation.seq == job.answering
 
 
+def is_founded(world: World, job: JobState, operation: Decide) -> bool:
+    """An answer to an event that was told early counts only if that very event was logged."""
+    if not operation.assumed or not world.rules.early_events:
+        return True
+    return operation.assumed == events.event_digest(job.events[operation.seq - job.last_event - 1])
+
+
 def running(world: World, operation: Decide | Save | Restart | FailJob | HandOver) -> JobState | None:
     """The job that a leader's operation is about, if it counts."""
     job = world.jobs.get(operation.job)
@@ -99,7 +106,7 @@ def decide(world: World, operation: Decide) -> None:
     job = running(world, operation)
     if job is None:
         return
-    if not is_next(job, operation):
+    if not is_next(job, operation) or not is_founded(world, job, operation):
         world.refuse("not the next decision", job)
         return
     if job.decided == 0:

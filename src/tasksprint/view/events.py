@@ -14,10 +14,20 @@ from __future__ import annotations
 
 from heapq import heappop, heappush
 
+from tasksprint import codec
+from tasksprint.view.operations import pack
 from tasksprint.view.records import OPEN, Event, JobState
 from tasksprint.view.world import World
 
 EVENT_BYTES = 64  # what an event counts for beside its values
+
+
+def size_of(values: dict[str, bytes], error: str) -> int:
+    return EVENT_BYTES + len(error) + sum(map(len, values)) + sum(map(len, values.values()))
+
+
+def event_digest(event: Event) -> bytes:
+    return codec.digest(pack(event))
 
 
 def emit(
@@ -31,9 +41,7 @@ def emit(
     client: str = "",
 ) -> None:
     """The scheduler is told."""
-    size = EVENT_BYTES + len(error)
-    if values:
-        size += sum(map(len, values)) + sum(map(len, values.values()))
+    size = size_of(values, error) if values else EVENT_BYTES + len(error)
     job.last_event += 1
     job.unanswered_bytes += size
     job.events.append(Event(job.last_event, kind, world.time_ms, task, name, values or {}, error, client, size))
@@ -50,7 +58,7 @@ def task_ended(
     if not job.ordered:
         emit(world, job, kind, task, name, values, error)
         return
-    size = EVENT_BYTES + len(error) + sum(map(len, values)) + sum(map(len, values.values()))
+    size = size_of(values, error)
     job.withheld[task] = Event(0, kind, 0, task, name, values, error, "", size)
     job.withheld_bytes += size
     release_ordered(world, job)

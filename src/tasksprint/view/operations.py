@@ -364,6 +364,7 @@ class Decide(Operation, tag="decide", frozen=True, gc=False):
     more: bool
     ordered: bool  # what the scheduler said of itself; counts in the answer to event 1
     answers: list[tuple[int, bytes]]  # (event, packed actions), events without actions left out
+    assumed: bytes = b""  # the digest of event `seq`, where the scheduler was told of it before it was logged
 
 
 class Save(Operation, tag="save", frozen=True, gc=False):

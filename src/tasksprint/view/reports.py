@@ -19,6 +19,7 @@ from tasksprint.limits import (
     WINDOW_WORK_MS,
 )
 from tasksprint.view import attempts, checkpoints, copying, jobs, kept, pauses, placement, saving, supply, tasks, votes
+from tasksprint.view.events import size_of
 from tasksprint.view.lanes import place_again
 from tasksprint.view.numbers import NO_RESULTS
 from tasksprint.view.operations import (
@@ -35,7 +36,7 @@ from tasksprint.view.operations import (
     Saved,
     Unreachable,
 )
-from tasksprint.view.records import AGAIN, DONE, Attempt, Client, JobState, Task
+from tasksprint.view.records import AGAIN, DONE, OPEN, Attempt, Client, Event, JobState, Task
 from tasksprint.view.world import World
 
 GOOD: Final = 0
@@ -97,6 +98,28 @@ def wrong_values(job: JobState, task: Task, report: Done) -> str:
     if size <= limit:
         return ""
     return f"its values have {size} bytes, the job's limit is {limit}: let other tasks fetch large pieces instead"
+
+
+def expected_event(world: World, operation: Reports) -> Event | None:
+    """The first event that these reports cause if they are applied next; None in all but the plain case.
+
+    It changes nothing.  It must ask whatever `apply` and `done` ask; the simulator checks that it is never wrong.
+    """
+    if len(operation.reports) != 1 or not world.rules.early_events or world.backlog:
+        return None
+    report = operation.reports[0]
+    client, job = session(world, operation.client, operation.incarnation), world.jobs.get(report.job)
+    if type(report) is not Done or client is None or job is None or not is_next(client, operation.sequence):
+        return None
+    if job.state != "running" or job.spec.caller or (job.ordered and report.task != job.next_end):
+        return None
+    task = job.tasks.get(report.task)
+    if task is None or task.state is not OPEN or live_attempt(task, report.attempt, client) is None:
+        return None
+    if judge_inputs(job, task, report) != GOOD or wrong_values(job, task, report) or votes.needs_votes(task, report):
+        return None
+    size = size_of(report.values, "")
+    return Event(job.last_event + 1, "task_done", world.time_ms, task.number, task.spec.name, report.values, size=size)
 
 
 # --- a batch ----------------------------------------------------------------------------------------

@@ -52,6 +52,7 @@ class Rules:
     in_slices: int = False  # what happens to very many tasks goes on over several entries (world.Backlog)
     keeps_ids: int = False  # a job that has just left the state is not submitted a second time (World.left)
     hurries_few: int = False  # all tasks but one are most of a phase, also of two or three (second_attempts.py)
+    early_events: int = False  # a decision may name the event that it has assumed (decisions.py)
 
 
 class UnknownRules(Exception):
@@ -96,4 +97,5 @@ RULES = Rulebook({
     "in_slices": {1: False, 2: True},
     "keeps_ids": {1: False, 3: True},
     "hurries_few": {1: False, 3: True},
+    "early_events": {1: False, 4: True},
 })  # fmt: skip
