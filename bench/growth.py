@@ -24,6 +24,7 @@ import tempfile
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -134,10 +135,14 @@ class Bench:
     async def run(self, shape: str, **arguments: Any) -> Used:
         return await self.used(self.ended(self.asking, spec_of(shape, **arguments)))
 
-    async def started(self, job_id: str) -> int:
-        """How many tasks the job has."""
-        said = await self.asking.answer(lambda request: StatusRequest(request, f"job:{job_id}"))
-        return int(json.loads(said)["started"])
+    async def reached(self, job_id: str, what: str, count: int) -> None:
+        """Returns when so many of the job's tasks are `started`, or `done`."""
+        async with asyncio.timeout(LIMIT_S):
+            while True:
+                said = await self.asking.answer(lambda request: StatusRequest(request, f"job:{job_id}"))
+                if json.loads(said)[what] >= count:
+                    return
+                await asyncio.sleep(0.02)
 
     async def run_small(self, count: int) -> Used:
         """So many jobs of one task, AT_ONCE at a time."""
@@ -159,8 +164,8 @@ class Bench:
         wall_s, after = time.monotonic() - began, self.processor_s()
         return Used(wall_s, {name: max(used - before.get(name, 0), 0) for name, used in after.items()})
 
-    async def ended(self, asking: Asking, spec: JobSpec) -> None:
-        job_id = new_job_id()
+    async def ended(self, asking: Asking, spec: JobSpec, job_id: str = "") -> None:
+        job_id = job_id or new_job_id()
         folder = self.cluster.folder / "outputs" / job_id  # it goes at the end: a file system may take long for that
         folder.mkdir(parents=True)
         async with asyncio.timeout(LIMIT_S):
@@ -264,16 +269,41 @@ async def restart(bench: Bench, line: Line) -> dict[str, Any]:
     for count in (line.small, line.large):
         job_id = new_job_id()
         await submit(bench.asking, job_id, spec_of("waiting", count=count))
-        async with asyncio.timeout(LIMIT_S):
-            while await bench.started(job_id) < count:  # noqa: ASYNC110
-                await asyncio.sleep(0.1)
+        await bench.reached(job_id, "started", count)
         seconds.append(await bench.killed_s())
-        assert await bench.started(job_id) == count, "the restart has lost tasks"
+        await bench.reached(job_id, "started", count)
     return {
         "small_us": round(seconds[0] * 1e6),
         "large_us": round(seconds[1] * 1e6),
         "ratio": round(seconds[1] / seconds[0], 2),
         "wall_s": round(seconds[1], 2),
+        "memory_mib": {name: [0, most] for name, most in bench.memory_mib().items()},
+    }
+
+
+async def loss(bench: Bench, line: Line) -> dict[str, Any]:
+    """Half-way through a fan-in a client stops for good.  All that it held is needed, and is made again."""
+    costs, stopped = [], []
+    try:
+        for count, name in ((line.small, "client-1"), (line.large, "client-2")):
+            job_id, spec = new_job_id(), spec_of("fan_in", count=count)
+            await submit(bench.asking, job_id, spec)
+            await bench.reached(job_id, "done", count // 2)
+            stopped.append(bench.processes()[name])
+            stopped[-1].suspend()
+            used = await bench.used(bench.ended(bench.asking, spec, job_id))
+            said = await bench.asking.answer(partial(StatusRequest, what=f"job:{job_id}"))
+            again = json.loads(said)["made_again"]
+            costs.append(used.each(count // 2 + again))
+    finally:
+        for process in stopped:
+            process.resume()
+    return {
+        "small_us": round(costs[0]),
+        "large_us": round(costs[1]),
+        "ratio": round(costs[1] / costs[0], 2),
+        "wall_s": round(used.wall_s, 1),
+        "made_again": again,
         "memory_mib": {name: [0, most] for name, most in bench.memory_mib().items()},
     }
 
@@ -298,6 +328,7 @@ LINES = {
     for line in (
         Line("independent", "task", 1_000, 100_000),
         Line("layers", "task", 1_000, 100_000),
+        Line("loss", "task", 2_000, 100_000, clients=3),
         Line("fan_in", "task", 1_000, 100_000),
         Line("fan_out", "task", 1_000, 100_000),
         Line("early_end", "task", 1_000, 100_000),
@@ -313,6 +344,7 @@ MEASURES: dict[str, Callable[[Bench, Line], Awaitable[dict[str, Any]]]] = {
     "small_jobs": small_jobs,
     "idle_clients": idle_clients,
     "restart": restart,
+    "loss": loss,
 }
 
 
@@ -346,6 +378,8 @@ def text(line: Line, row: dict[str, Any]) -> Iterator[str]:
     yield f"{'':<12}MiB: {memory}"
     if "elections" in row:
         yield f"{'':<12}{row['elections']} elections"
+    if "made_again" in row:
+        yield f"{'':<12}{row['made_again']:,} results were made again"
     if "disk" in row:
         disk = " → ".join(f"{each['files']:,} files, {each['mib']} MiB" for each in row["disk"])
         yield f"{'':<12}on disk: {disk}; all coordinators killed, back after {' → '.join(map(str, row['restart_s']))} s"

@@ -129,8 +129,8 @@ ERROR_BYTES: Final = 8 * KIB  # an error that goes through the log is cut to thi
 # --- counts ---------------------------------------------------------------------------------------
 PART_ACTIONS: Final = 1_000  # actions in one part of a scheduler's answer
 EVENTS_UNANSWERED: Final = 100_000  # of a job; above it no further task of the job is placed
-EVENTS_WITHOUT_SAVE: Final = 50_000  # seen by a scheduler that cannot save
-EVENTS_WITHOUT_SAVE_BYTES: Final = 10 * MIB
+EVENTS_WITHOUT_SAVE: Final = 1_500_000  # seen by a scheduler that cannot save: with a million tasks many cannot
+EVENTS_WITHOUT_SAVE_BYTES: Final = 128 * MIB
 SAVE_EVERY_EVENTS: Final = 5_000  # a scheduler that can save is asked to, this often
 SCHEDULER_CRASHES: Final = 3  # on the same event: the job fails
 CLIENT_DEATHS: Final = 3  # a task on which this many clients died fails

@@ -338,6 +338,9 @@ def test_random_plays_agree(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tasks, "FAILED_PER_ENTRY", 1 + seed % 3)
     monkeypatch.setattr(jobs, "STOPPED_PER_ENTRY", 1 + seed % 5)
     monkeypatch.setattr(clients, "LOST_PER_ENTRY", 1 + seed % 3)
+    monkeypatch.setattr(tasks, "FOUND_PER_ENTRY", seed % 3)
+    monkeypatch.setattr("tasksprint.view.events.ORDERED_PER_ENTRY", 1 + seed % 3)
+    monkeypatch.setattr("tasksprint.view.placement.RERUNS_AHEAD", 1 + seed % 2)
     play(seed)
 
 

@@ -10,7 +10,7 @@ from tasksprint.limits import EVENTS_WITHOUT_SAVE, EVENTS_WITHOUT_SAVE_BYTES
 from tasksprint.view import JobState
 from tasksprint.view.operations import AnyAction, StartTask
 
-UNSAVED_WARNING = 0.2  # of what a scheduler that cannot be saved may see
+UNSAVED_WARNING = 0.01  # of what a scheduler that cannot be saved may see
 
 EVERY_EVENT = 1 << 53
 
@@ -99,7 +99,8 @@ class Copy:
             seen = f"{kept} events ({self.fed_bytes} bytes)"
             return "", (
                 f"the scheduler cannot be saved and has seen {seen}, the most for such a one: "
-                "answer `save` (docs/protocol.md), or keep only plain values in its attributes"
+                "answer `save` (docs/protocol.md), or keep only plain values in its attributes, "
+                f"and at most {limits.SAVE_BYTES // limits.MIB} MiB of them"
             )
         is_news, self.warned = not self.warned, True
         text = f"{kept} events are kept for a scheduler that cannot be saved, of {EVENTS_WITHOUT_SAVE}"

@@ -95,7 +95,7 @@ class Replica:
             Accept: self._on_accept, Accepted: self._on_accepted, Heartbeat: self._on_heartbeat,
             HeartbeatReply: self._on_progress, Resigned: self._on_resigned, SnapshotChunk: self._on_chunk,
             SnapshotReply: self._on_progress, Rejoin: self._on_rejoin, RejoinReply: self._on_rejoin_reply,
-            Removed: lambda source, message, now_ms: self.membership.hear(source, message),
+            Removed: self._on_removed,
         }
         self.rejoining = Rejoining(
             self.acceptor, self.election, id, disk=disk, trusted=trusted, known=known, seed=seed, now_ms=now_ms
@@ -310,6 +310,11 @@ class Replica:
         if self.role is REJOINING:
             self.rejoining.on_answer(source, message)
             self._try_to_join(now_ms)
+
+    def _on_removed(self, source: int, message: Removed, now_ms: int) -> None:
+        self.membership.hear(source, message)
+        for voter in message.members.voters:  # only their word ends us, and our own table may not have them as voters
+            self.rejoining.meet(voter)
 
     # --- standing ---------------------------------------------------------------------------------
     def _stand(self, now_ms: int) -> None:

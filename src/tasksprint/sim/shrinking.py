@@ -51,6 +51,7 @@ from tasksprint.view import (
     decisions,
     dependencies,
     draining,
+    events,
     invariants,
     jobs,
     kept,
@@ -216,6 +217,9 @@ def shrink_steps(few: int, patch: Patch) -> None:
         (dependencies, "LINKED_PER_ENTRY"),
         (dependencies, "TOLD_PER_ENTRY"),
         (tasks, "FAILED_PER_ENTRY"),
+        (tasks, "FOUND_PER_ENTRY"),
+        (placement, "RERUNS_AHEAD"),
+        (events, "ORDERED_PER_ENTRY"),
         (jobs, "STOPPED_PER_ENTRY"),
         (view_clients, "LOST_PER_ENTRY"),
     ):

@@ -132,7 +132,11 @@ class SimulatedSubmitter(Host):
         self.cancelled = True
         asking, _ = self._session()
         await self.submitted.wait()
-        await asking.answer(lambda request: wire.CancelRequest(request, self.plan.job_id))
+        try:
+            await asking.answer(lambda request: wire.CancelRequest(request, self.plan.job_id))
+        except SubmitterError:
+            if self.outcome is None:  # else the job has ended, and may have been removed since
+                raise
         await asking.close()
 
     async def _look(self) -> None:

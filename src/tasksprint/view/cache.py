@@ -54,6 +54,7 @@ def find(world: World, task: Task) -> Known | None:
     if known is None:
         return None
     world.known[task.identity] = known  # the latest used stays longest
+    world.known_changes += 1
     return known if all(key in known.values for key in task.spec.keys) else None
 
 
@@ -63,8 +64,22 @@ def keep(world: World, task: Task, report: Done) -> None:
     before = world.known.pop(task.identity, None)
     world.known_bytes += size_of(report.values) - (size_of(before.values) if before is not None else 0)
     world.known[task.identity] = Known(report.digest, report.size, report.values)
-    while world.known_bytes > KNOWN_BYTES:
-        world.known_bytes -= size_of(world.known.pop(next(iter(world.known))).values)
+    world.known_changes += 1
+    if world.known_bytes > KNOWN_BYTES:
+        # A dictionary is slow to find its first key behind many deleted ones.  So it is seldom asked.
+        evict(world, KNOWN_BYTES - KNOWN_BYTES // 100 if world.rules.evicts_many else KNOWN_BYTES)
+
+
+def evict(world: World, size: int) -> None:
+    """Those go that were not used for the longest time, until the others take no more than this."""
+    gone = []
+    for name, known in world.known.items():
+        if world.known_bytes <= size:
+            break
+        world.known_bytes -= size_of(known.values)
+        gone.append(name)
+    for name in gone:
+        del world.known[name]
 
 
 def size_of(values: Mapping[str, bytes]) -> int:

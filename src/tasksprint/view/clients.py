@@ -7,7 +7,7 @@ from itertools import islice
 
 from tasksprint.limits import CLIENTS_REMEMBERED
 from tasksprint.names import ONLY
-from tasksprint.view import attempts, checkpoints, copying, draining, events, pauses, placement, tasks
+from tasksprint.view import attempts, checkpoints, copying, dependencies, draining, events, pauses, placement, tasks
 from tasksprint.view.lanes import ANY, need_of, tasks_wait
 from tasksprint.view.numbers import Numbers
 from tasksprint.view.operations import Held, Leave, Offer, Register
@@ -193,6 +193,8 @@ def end_holding(world: World, job: JobState, name: int) -> None:
         tasks.run_again(world, job, task)
     elif task.needed:
         world.moved[job.number, name] = None
+        if world.rules.reruns_wait:
+            dependencies.settle(world, job, task)  # it may have been found since it was missed
 
 
 # --- giving work back -----------------------------------------------------------------------------------

@@ -20,6 +20,7 @@ from tasksprint.view.records import OPEN, Event, JobState
 from tasksprint.view.world import World
 
 EVENT_BYTES = 64  # what an event counts for beside its values
+ORDERED_PER_ENTRY = 2_000  # withheld ends that are told at once
 
 
 def size_of(values: dict[str, bytes], error: str) -> int:
@@ -66,7 +67,9 @@ def task_ended(
 
 def release_ordered(world: World, job: JobState) -> None:
     """Tell the ends whose turn has come.  A killed task is passed over."""
-    while True:
+    if job.number in world.backlog.ordering:
+        return  # at the end of the entry
+    for _ in range(ORDERED_PER_ENTRY if world.rules.orders_in_slices else job.started + 1):
         event = job.withheld.pop(job.next_end, None)
         if event is not None:
             job.withheld_bytes -= event.size
@@ -76,6 +79,7 @@ def release_ordered(world: World, job: JobState) -> None:
             if task is None or task.state is OPEN:
                 return
         job.next_end += 1
+    world.backlog.ordering[job.number] = None
 
 
 def client_event(world: World, job: JobState, kind: str, client: str) -> None:

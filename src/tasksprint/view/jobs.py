@@ -20,6 +20,7 @@ from tasksprint.limits import (
 )
 from tasksprint.names import is_id
 from tasksprint.view import attempts, copying, dependencies, draining, events, kept, supply, tasks
+from tasksprint.view.lanes import FEW, drop_lanes, renew_lanes
 from tasksprint.view.numbers import Numbers
 from tasksprint.view.operations import (
     Finish,
@@ -272,8 +273,10 @@ def stop_more(world: World, job: JobState) -> None:
         tasks.kill(world, job, job.tasks[number])
     if job.stopping:
         world.backlog.stopping[job.number] = None
-    else:
-        world.backlog.stopping.pop(job.number, None)
+    elif job.number in world.backlog.stopping:
+        del world.backlog.stopping[job.number]
+        if world.rules.reruns_wait:
+            renew_lanes(world, job)
 
 
 def collected(world: World, job: JobState) -> None:
@@ -340,16 +343,20 @@ def ended(world: World, job: JobState) -> None:
     world.backlog.forget(job.number)
     if job.tasks:
         world.rubbish.append(job.tasks)
+    if len(job.events) > FEW:
+        world.rubbish.append(job.events)
     job.open, job.stopping, job.ending = Numbers(), Numbers(), None
     job.tasks, job.events, job.clients = {}, [], {}
     job.parked, job.withheld, job.timers, job.early, job.answers, job.checkpoints = {}, {}, {}, [], [], {}
     job.parked_count = job.withheld_bytes = job.unanswered_bytes = 0
     job.saved, job.saving = (job.saved[0], b""), (0, [])
-    for lane in [key for key in world.lanes if key[1] == job.number]:
-        del world.lanes[lane]
+    drop_lanes(world, job)
+    for rerun in [key for key in world.reruns if key[0] == job.number]:
+        del world.reruns[rerun]
     for key in [key for key in world.urgent if key[0] == job.number]:
         del world.urgent[key]
-    world.rooms.clear()
+    needs = {need for _, _, need in world.lanes}
+    world.rooms = {room: heap for room, heap in world.rooms.items() if room[1] in needs and room[2] != job.number}
     world.ended[job.number] = None
     world.ended_count += 1
     world.changed.over.append(job)

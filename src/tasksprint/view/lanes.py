@@ -10,11 +10,13 @@ from heapq import heappop, heappush
 
 from tasksprint.limits import EVENTS_BYTES, EVENTS_UNANSWERED
 from tasksprint.view import ballots
+from tasksprint.view.numbers import Numbers
 from tasksprint.view.records import AGAIN, ASIDE, OPEN, READY, WAITING, JobState, Lane, Need, Task
 from tasksprint.view.world import World
 
 ANY: Need = (1, (), 0)
 BESIDE: Need = (0, (), 0)  # the slots
+FEW = 2_000  # tasks
 
 
 def need_of(task: Task) -> Need:
@@ -61,17 +63,39 @@ def place_again(world: World, job: JobState, task: Task) -> None:
 
 def enqueue(world: World, job: JobState, task: Task) -> None:
     """Put an active task without a live attempt where it belongs, if it may be placed now."""
-    if task.state is AGAIN or task.shunned:
+    is_rerun = task.state is AGAIN
+    if task.shunned or (is_rerun and not world.rules.reruns_wait):
         hurry(world, job, task)
         return
     kind = room_of(task, job.counting(task))
     if kind is None:
+        return
+    if is_rerun:
+        world.reruns.setdefault((job.number, need_of(task)), Numbers()).add(task.number)
         return
     key = (kind, job.number, need_of(task))
     lane = world.lanes.get(key)
     if lane is None:
         lane = world.lanes[key] = []
     heappush(lane, task.number)
+
+
+def drop_lanes(world: World, job: JobState) -> None:
+    for key in [key for key in world.lanes if key[1] == job.number]:
+        lane = world.lanes.pop(key)
+        if len(lane) > FEW:
+            world.rubbish.append(lane)
+
+
+def renew_lanes(world: World, job: JobState) -> None:
+    """Many tasks were killed.  Where few are left, it is quicker to enter these anew than to pass over the others."""
+    if len(job.open) > FEW:
+        return
+    drop_lanes(world, job)
+    for number in job.open:
+        task = job.tasks[number]
+        if not task.attempts and not task.shunned:
+            enqueue(world, job, task)
 
 
 def waits_here(job: JobState, task: Task, kind: int) -> bool:
@@ -89,13 +113,15 @@ def first_of(world: World, key: Lane) -> Task | None:
     kind, number, _ = key
     lane = world.lanes[key]
     job = world.jobs[number]
+    is_stale = False  # then many more may be: no task is unpacked to find that it has ended
     while lane:
-        task = job.tasks.get(lane[0])
+        task = None if is_stale and lane[0] not in job.open else job.tasks.get(lane[0])
         if task is not None and waits_here(job, task, kind):
             if job.stopping or (held_back(job) and not (job.ordered and task.number == job.next_end)):
                 return None
             return task
         heappop(lane)
+        is_stale = True
     del world.lanes[key]
     return None
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from itertools import islice
 from typing import Any
 
 import msgspec
@@ -31,8 +30,8 @@ from tasksprint.view import (
     snapshot,
     status,
     supply,
-    tasks,
 )
+from tasksprint.view.backlog import free_some, go_on
 from tasksprint.view.operations import (
     Adopt,
     AnyOperation,
@@ -68,7 +67,6 @@ from tasksprint.view.world import Changed, Corrupt, News, Raised, World
 
 HOLDERS_TOLD = 3  # of an output
 OUTCOMES_AN_ENTRY = 3  # take as long as an entry that brings nothing about
-FREED_PER_ENTRY = 5_000  # records of ended jobs that are freed with each entry
 
 
 class Machine:
@@ -134,8 +132,8 @@ class Machine:
             operations = unpack_entry(data)
         except msgspec.DecodeError as error:
             raise Corrupt(f"entry {index} of the log cannot be read: {error}") from error
-        world.index = index
-        goes_on = bool(world.backlog) or not world.rules.in_slices  # what is new has had its share in this entry
+        world.index, world.found_lost = index, 0
+        was_left = bool(world.backlog) or not world.rules.in_slices  # what is new has had its share in this entry
         place = 0
         try:
             for place, operation in enumerate(operations):
@@ -150,23 +148,8 @@ class Machine:
             if self.refused and not end_blamed(world, self.refused.get((index, place), [])):
                 for number in list(world.jobs):  # placement cannot be left out: else no job would ever go on
                     fail_for(world, number, self.refused[index, place][-1])
-            for number in sorted(world.backlog.pinning):
-                jobs.pin_more(world, world.jobs[number])
-                jobs.end_doomed(world)
-            if world.backlog.lost:
-                clients.go_on_after_loss(world)
-            if world.backlog.linking and goes_on:
-                tasks.go_on_linking(world)
-            if world.backlog.telling:
-                dependencies.go_on_telling(world)
-            if world.backlog.failing:
-                tasks.go_on_failing(world)
-            if world.backlog.releasing:
-                calls.go_on_releasing(world)
-            for number in sorted(world.backlog.ending) if goes_on else ():
-                jobs.go_on_ending(world, world.jobs[number])
-            for number in sorted(world.backlog.stopping):
-                jobs.stop_more(world, world.jobs[number])
+            if world.backlog:
+                go_on(world, was_left=was_left)
             if world.doomed and world.rules.in_slices:  # by the first rules, the next operation ended them
                 jobs.end_doomed(world)
             placement.place(world)
@@ -452,15 +435,6 @@ def begin_rules(world: World, operation: NewRules) -> None:
         return
     world.rules = world.rulebook.at(operation.version)
     world.note("rules", operation.version)
-
-
-def free_some(world: World) -> None:
-    """Records of an ended job go a few at a time: a million at once would be a pause."""
-    records = world.rubbish[-1]
-    for key in list(islice(records, FREED_PER_ENTRY)):
-        del records[key]
-    if not records:
-        world.rubbish.pop()
 
 
 HANDLERS: dict[type[AnyOperation], Callable[[World, Any], None]] = {

@@ -15,7 +15,7 @@ Complications:
 - Tasks become ready where they waited for their inputs, so one client may end up with a queue and another with
   nothing.  Each tick looks at the fullest one and at the emptiest one only (`level`).
 - Tasks that are run again because somebody needs them, or because they failed, and replicas, are urgent: they bypass
-  the windows.
+  the windows.  A client may take a million needed results with it, so those wait in `World.reruns` first.
 - A task that failed at a client goes to another one if there is one (`Task.shunned`), and a client that could not run
   what it was given gets no more of it for a while (`pauses`).  Neither holds where it would leave nobody.
 - A job whose scheduler is behind gets no further tasks placed, save the one whose end an ordered scheduler waits for.
@@ -29,6 +29,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Collection
 from heapq import heapify, heappop, heappush, heapreplace
+from itertools import islice
 from typing import Final
 
 from tasksprint.limits import (
@@ -48,7 +49,9 @@ from tasksprint.view.records import ASIDE, READY, WAITING, Client, JobState, Lan
 from tasksprint.view.world import World
 
 PLACED_PER_ENTRY = 600  # tasks without inputs: about 10 ms
+RERUNS_AHEAD = 64  # at a client, beyond its window
 INPUTS_A_STEP = 4  # take as long as a task
+ATTEMPTS_A_STEP = 200  # to look at them does, too
 INPUTS_LOOKED_AT = 128  # of a task, to find out where to place it
 LOAD_SCALE = 1 << 10  # loads are compared per slot, in integers
 NOBODY: Final = -1  # in a Room, instead of a job's number: no client's pause counts
@@ -284,6 +287,9 @@ def place(world: World) -> None:
     world.placing = PLACED_PER_ENTRY
     if world.urgent and world.urgent_due:
         place_urgent(world)
+    if world.reruns:
+        for key in sorted(world.reruns):
+            place_reruns(world, key)
     if world.lanes:
         fill(world, READY)
     if world.lanes:
@@ -292,6 +298,36 @@ def place(world: World) -> None:
             pass  # an assigned task may be the supplier that another one waited for
     if world.urgent and world.urgent_due:
         place_urgent(world)
+
+
+# --- lost results -----------------------------------------------------------------------------------
+
+
+def place_reruns(world: World, key: tuple[int, Need]) -> None:
+    """Make these tasks urgent, the lowest first, as long as a client has room for them."""
+    job, waiting = world.jobs[key[0]], world.reruns[key]
+    while waiting:
+        for number in list(islice(waiting, RERUNS_AHEAD)):  # one that is placed may add those that need it
+            if world.placing <= 0:
+                return
+            task = job.tasks[number]
+            kind = room_of(task, job.counting(task))
+            if task.active and not task.attempts and kind is not None:  # else it is entered anew when it may run
+                client = anywhere(world, job, task, kind)
+                if client is None or not takes_rerun(client, job, task, kind):
+                    return
+                world.urgent[job.number, number] = None
+                attach_urgent(world, job, task)
+                world.placing -= len(client.attempts.get(job.number, ())) // ATTEMPTS_A_STEP
+            waiting.discard(number)
+            world.placing -= 1 + -(-len(task.inputs) // INPUTS_A_STEP)
+    del world.reruns[key]
+
+
+def takes_rerun(client: Client, job: JobState, task: Task, kind: int) -> bool:
+    """Attempts of later tasks take no room from it: they may wait for its result, and would wait for ever."""
+    here, most = client.attempts.get(job.number, {}), client.window + RERUNS_AHEAD
+    return len(here) < most or sum(number < task.number and one.kind == kind for number, one in here.items()) < most
 
 
 # --- urgent tasks -----------------------------------------------------------------------------------

@@ -53,6 +53,9 @@ class Rules:
     keeps_ids: int = False  # a job that has just left the state is not submitted a second time (World.left)
     hurries_few: int = False  # all tasks but one are most of a phase, also of two or three (second_attempts.py)
     early_events: int = False  # a decision may name the event that it has assumed (decisions.py)
+    reruns_wait: int = False  # very many lost results are found, and made again, some at a time (placement.py)
+    orders_in_slices: int = False  # very many withheld ends are told over several entries (events.py)
+    evicts_many: int = False  # a full cache makes room for many results at once (cache.py)
 
 
 class UnknownRules(Exception):
@@ -98,4 +101,7 @@ RULES = Rulebook({
     "keeps_ids": {1: False, 3: True},
     "hurries_few": {1: False, 3: True},
     "early_events": {1: False, 4: True},
+    "reruns_wait": {1: False, 4: True},
+    "orders_in_slices": {1: False, 4: True},
+    "evicts_many": {1: False, 4: True},
 })  # fmt: skip

@@ -28,7 +28,7 @@ from tasksprint.view.lanes import need_of, room_of
 from tasksprint.view.numbers import Numbers, Results
 from tasksprint.view.operations import Ballot, JobSpec
 from tasksprint.view.pages import TaskTable
-from tasksprint.view.records import Checkpoint, Client, Event, JobState, KeptOutputs, Lane, Program, Supply
+from tasksprint.view.records import Checkpoint, Client, Event, JobState, KeptOutputs, Lane, Need, Program, Supply
 from tasksprint.view.rules import FIRST, RULES, Rulebook, UnknownRules
 from tasksprint.view.world import Corrupt, World
 
@@ -79,6 +79,8 @@ class Head(Struct, array_like=True):
     failing: list[tuple[tuple[int, int], int]] = []
     releasing: dict[int, list[int]] = {}
     left: dict[str, int] = {}
+    ordering: list[int] = []
+    reruns: list[tuple[tuple[int, Need], Numbers]] = []
 
 
 class Clients(Struct, array_like=True):
@@ -128,7 +130,8 @@ class Writer:
             for part, data in enumerate(program.parts):
                 self._add(("program", place, part), self._same(("program", place, part), data, data))
         work = [self._job(world, job) for job in world.jobs.values()]
-        work += [self._clients(world), self._cache(list(world.known.items())), self._outputs(list(world.kept.values()))]
+        cache = self._cache(list(world.known), list(world.known.values()), world.known_changes)
+        work += [self._clients(world), cache, self._outputs(list(world.kept.values()))]
         self._work = (slice for each in work for slice in each)
 
     def advance(self, slices: int) -> Pieces | None:
@@ -189,9 +192,9 @@ class Writer:
             self._add(("withheld", job, place), Piece(_encode(some)))
             yield
 
-    def _cache(self, known: list[tuple[bytes, Known]]) -> Iterator[None]:
-        for place, some in enumerate(slices(known, EVENTS_SLICE)):
-            self._add(("known", 0, place), Piece(_encode(some)))
+    def _cache(self, names: list[bytes], known: list[Known], changes: int) -> Iterator[None]:
+        for place, some in enumerate(slices(zip(names, known, strict=True), EVENTS_SLICE)):
+            self._add(("known", 0, place), self._same(("known", place), (changes,), some))
             yield
 
     def _outputs(self, kept: list[KeptOutputs]) -> Iterator[None]:
@@ -253,7 +256,8 @@ def head(world: World) -> Head:
         world.served, world.refused, sorted(world.urgent), world.urgent_due, list(world.working),
         world.client_timeout_ms, programs, world.members, world.keep_rule, world.last_owner,
         world.utc_s, list(world.backlog.linking), world.backlog.lost, list(world.backlog.telling.items()),
-        list(world.backlog.failing.items()), world.backlog.releasing, world.left,
+        list(world.backlog.failing.items()), world.backlog.releasing, world.left, sorted(world.backlog.ordering),
+        list(world.reruns.items()),
     )  # fmt: skip
 
 
@@ -297,7 +301,7 @@ def read_head(world: World, head: Head) -> None:
     world.utc_s, world.backlog.linking, world.backlog.lost = head.utc_s, dict.fromkeys(head.linking), head.lost
     world.backlog.telling, world.backlog.failing = dict(head.telling), dict(head.failing)
     world.backlog.releasing = head.releasing
-    world.left = head.left
+    world.left, world.backlog.ordering, world.reruns = head.left, dict.fromkeys(head.ordering), dict(head.reruns)
     world.digests.append((head.index, head.digest))
     for name, expected, complete, ended in head.programs:
         world.programs[name] = Program([], expected, complete, ended)

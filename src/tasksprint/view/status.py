@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from itertools import islice
 from typing import Any
 
 from tasksprint.limits import MIB
@@ -14,6 +15,7 @@ from tasksprint.view.records import AGAIN, FAILED, GONE, KILLED, PARKED, WAITING
 from tasksprint.view.world import World
 
 PAUSES_SHOWN = 3  # in one sentence
+INPUTS_READ = 1_000  # of a task, to name one that it waits for
 NOBODY_FITS = "no live client has what it needs"
 
 
@@ -125,8 +127,9 @@ def unplaceable(world: World, job: JobState) -> list[str]:
     """Ready tasks that no live client could ever run, by what they need (the first task of each kind of need)."""
     found = []
     for kind, number, need in sorted(world.lanes):
-        runnable = any(eligible(world.clients[name], need) for name in world.silence)
-        if number == job.number and kind != WAITING and not runnable:
+        if number == job.number and kind != WAITING:
+            if any(eligible(world.clients[name], need) for name in world.silence):
+                continue
             task = lanes.first_of(world, (kind, number, need))
             if task is not None:
                 found.append(why(world, job, task.number))
@@ -214,10 +217,14 @@ def attempt_text(world: World, job: JobState, task: Task, attempt: Any, starting
 
 
 def first_missing(world: World, job: JobState, task: Task) -> str:
-    missing = [one for one in task.inputs if not supply.available(world, job, job.tasks[one])]
+    inputs = task.inputs
+    if len(inputs) > INPUTS_READ:  # to unpack a hundred thousand would be a pause
+        inputs = tuple(islice((one for one in inputs if one in job.open), 1)) or inputs[-INPUTS_READ:]
+    missing = [one for one in inputs if not supply.available(world, job, job.tasks[one])]
+    count = len(missing) if inputs is task.inputs else job.counting(task).missing
     if not missing:
-        return "its report to be looked at again"
-    more = f" and {len(missing) - 1} more prerequisites" if len(missing) > 1 else ""
+        return f"{count} of its prerequisites" if count else "its report to be looked at again"
+    more = f" and {count - 1} more prerequisites" if count > 1 else ""
     return f"prerequisite {missing[0]} ({job.tasks[missing[0]].spec.name}){more}"
 
 

@@ -14,6 +14,7 @@ from tasksprint import codec
 from tasksprint.limits import CLIENT_DEATHS, ERROR_BYTES, INTERRUPTED_KEPT, NAME_CHARS
 from tasksprint.view import attempts, cache, checkpoints, dependencies, events, pauses, placement, stages, supply
 from tasksprint.view.lanes import enqueue, place_again
+from tasksprint.view.numbers import Numbers
 from tasksprint.view.operations import Done, LongStart, StartTask, pack_prerequisites
 from tasksprint.view.part import Drop
 from tasksprint.view.records import (
@@ -39,6 +40,7 @@ from tasksprint.view.world import World
 
 READ_MAX = (1 << 63) - 1
 FAILED_PER_ENTRY = 1_000  # tasks that depend on one that has failed
+FOUND_PER_ENTRY = 300  # lost inputs of lost results: a chain of them may be a million long
 SPECS_KEPT = 1_000  # a scheduler may give each task a name of its own
 
 # --- start ------------------------------------------------------------------------------------------
@@ -102,7 +104,10 @@ def want(world: World, job: JobState, first: Task, absent: list[Task]) -> None:
     while work:
         task, absent = work.pop()
         for supplier in absent:
-            if supplier.state is DONE:
+            if supplier.state is DONE and world.rules.reruns_wait and world.found_lost >= FOUND_PER_ENTRY:
+                world.backlog.lost.setdefault(job.number, Numbers()).add(supplier.number)
+            elif supplier.state is DONE:
+                world.found_lost += 1 + len(supplier.inputs) // placement.INPUTS_A_STEP
                 mark_again(world, job, supplier)
                 work.append((supplier, dependencies.need(world, job, supplier)))
             elif not supplier.active:

@@ -23,6 +23,7 @@ from tasksprint.view.records import (
     JobState,
     KeptOutputs,
     Lane,
+    Need,
     Program,
     Room,
     Supply,
@@ -81,11 +82,12 @@ class Backlog:
     releasing: dict[int, list[int]] = field(default_factory=dict)  # job → what its caller released: see calls.py
     ending: dict[int, None] = field(default_factory=dict)  # jobs whose last decision is still to be read
     stopping: dict[int, None] = field(default_factory=dict)  # finishing jobs with tasks that are still to be killed
+    ordering: dict[int, None] = field(default_factory=dict)  # jobs with withheld ends whose turn has come
 
     def __bool__(self) -> bool:
         return any((
             self.linking, self.lost, self.pinning, self.telling, self.failing, self.releasing, self.ending,
-            self.stopping,
+            self.stopping, self.ordering,
         ))  # fmt: skip
 
     def forget(self, job: int) -> None:
@@ -95,6 +97,7 @@ class Backlog:
         self.releasing.pop(job, None)
         self.ending.pop(job, None)
         self.stopping.pop(job, None)
+        self.ordering.pop(job, None)
         for tasks_of in (self.linking, self.telling, self.failing):
             for key in [key for key in tasks_of if key[0] == job]:
                 del tasks_of[key]
@@ -123,7 +126,8 @@ class World:
         self.ended_count = 0
         self.programs: dict[str, Program] = {}
         self.known: dict[bytes, Any] = {}  # identity of a task → what it gave (cache.Known), the latest used last
-        self.known_bytes = 0
+        self.known_bytes = self.known_changes = 0  # known_changes: since this process has had it
+        self.reruns: dict[tuple[int, Need], Numbers] = {}  # by job: tasks whose lost results wait to be made again
         self.last_owner = ""  # of the task that was placed last
         self.kept: dict[int, KeptOutputs] = {}  # outputs of ended jobs, by their numbers
         self.keep_rule = (0, 0)  # (bytes that they may take, ms for which they stay); 0: without a limit
@@ -158,11 +162,12 @@ class World:
         self.moved: dict[tuple[int, int], None] = {}  # tasks whose supplier row must be told again
         self.judged: dict[tuple[int, int], None] = {}  # tasks whose parked reports must be looked at
         self.doomed: dict[int, str] = {}  # jobs that this operation fails, with the reason
+        self.found_lost = 0  # inputs of lost results that were lost, too
         self.changed = Changed()
         self.news: deque[News] = deque(maxlen=NEWS_KEPT)  # of clients, since the last Begin: for the leader's log
         self.digests: deque[tuple[int, bytes]] = deque(maxlen=DIGESTS_KEPT)
         self.unsaved: dict[tuple[str, int], Results] = {}  # (client, job) → what it holds, until a snapshot has it
-        self.rubbish: list[dict[int, Any]] = []  # freed a little at a time: a million records at once is a pause
+        self.rubbish: list[dict[int, Any] | list[Any]] = []  # freed a little at a time: a million at once is a pause
 
     def note(self, *outcome: int | str | bytes) -> None:
         self.outcomes.append(outcome)
