@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
@@ -27,8 +28,9 @@ def test_the_core_asks_for_it_and_reports_it() -> None:
     assert len(harness.told(Done)) == 1
 
 
+@dataclass
 class Link:
-    data = 7
+    data: int
 
 
 class Corner:
@@ -50,8 +52,11 @@ class Corner:
     def fetch(self, wanted: Wanted) -> None:
         self.wanted.append(wanted)
 
-    def offer(self, path: str = "") -> None:
-        self.given.offered(Link(), wire.Offer(JOB_ID, 1, 1, path, 4, b"d"))  # type: ignore[arg-type]
+    def stop(self, wanted: Wanted) -> None:
+        wanted.stopped = True
+
+    def offer(self, path: str = "", link: int = 7) -> None:
+        self.given.offered(Link(link), wire.Offer(JOB_ID, 1, 1, path, 4, b"d"))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("offer_first", [True, False])
@@ -78,6 +83,14 @@ def test_after_a_broken_link_it_waits_for_the_next_offer_and_a_full_disk_is_told
     corner.offer()
     corner.wanted[1].on_failed("disk", "it is full")
     assert corner.failed == [((JOB, 1, 1), "it is full")]
+
+
+def test_only_one_fetch_writes_the_file_however_often_it_is_offered(tmp_path: Path) -> None:
+    corner = Corner(tmp_path)
+    corner.given.take(TAKE)
+    for link in (7, 7, 8, 7):
+        corner.offer(link=link)
+    assert [(each.address, each.stopped) for each in corner.wanted] == [("caller 7", True), ("caller 8", False)]
 
 
 def test_a_file_on_this_machine_is_linked(tmp_path: Path) -> None:

@@ -35,8 +35,9 @@ class Given:
         """`folder` is that of a job; `made` takes the result, `failed` what is wrong with this client's disk."""
         self._fetcher, self._folder, self._made, self._failed = fetcher, folder, made, failed
         self._awaited: dict[Name, AttemptId] = {}
+        self._fetches: dict[Name, tuple[int, Wanted]] = {}  # under way, with the number of the link
         self._owners: dict[str, str] = {}  # by job id
-        self._offers: dict[Name, tuple[str, wire.Offer, str]] = {}  # → (where to fetch, what is offered, by whom)
+        self._offers: dict[Name, tuple[int, wire.Offer, str]] = {}  # → (the link, what is offered, by whom)
 
     def take(self, effect: TakeGiven) -> None:
         """The attempt waits from now on."""
@@ -47,12 +48,11 @@ class Given:
 
     def offered(self, link: Link, message: wire.Offer, user: str = "") -> None:
         """`user`: who may give something to his own jobs alone; the view may not have told whose job it is."""
-        source = f"caller {link.data}"
-        self._fetcher.adopt(source, link)
+        self._fetcher.adopt(f"caller {link.data}", link)
         while len(self._offers) >= OFFERS_KEPT:
             del self._offers[next(iter(self._offers))]
         name = (message.job_id, message.task, message.attempt)
-        self._offers[name] = (source, message, user)
+        self._offers[name] = (link.data, message, user)
         self._look(name)
 
     def heard(self, link: Link, message: wire.FromSupplier) -> None:
@@ -70,30 +70,37 @@ class Given:
         if name not in self._awaited or name not in self._offers:
             return
         attempt = self._awaited[name]
-        source, offer, user = self._offers.pop(name)
+        link, offer, user = self._offers.pop(name)
         job_id, task, number = name
         if user and user != self._owners[job_id]:
             return
+        # Each new leader asks the caller again.  Of two fetches into one file, the first would end on half a file.
+        if name in self._fetches:
+            if self._fetches[name][0] >= link:  # the caller has left all links but his last one
+                return
+            self._fetcher.stop(self._fetches.pop(name)[1])
         file = self._folder(job_id) / "tasks" / f"{task}.{number}" / KEY
         if offer.path and _link(Path(offer.path), file):
             self._arrived(name, attempt, Piece(offer.size, offer.digest, True, path=file))
             return
-        self._fetcher.fetch(
-            Wanted(
-                make=lambda request: wire.Fetch(request, job_id, task, number, KEY),
-                address=source,
-                on_piece=lambda digest, piece: self._arrived(name, attempt, piece),
-                on_failed=lambda kind, reason: self._not_arrived(name, attempt, kind, reason),
-                file=file,
-            )
+        wanted = Wanted(
+            make=lambda request: wire.Fetch(request, job_id, task, number, KEY),
+            address=f"caller {link}",
+            on_piece=lambda digest, piece: self._arrived(name, attempt, piece),
+            on_failed=lambda kind, reason: self._not_arrived(name, attempt, kind, reason),
+            file=file,
         )
+        self._fetches[name] = (link, wanted)
+        self._fetcher.fetch(wanted)
 
     def _arrived(self, name: Name, attempt: AttemptId, piece: Piece) -> None:
+        self._fetches.pop(name, None)
         if self._awaited.pop(name, None) is not None:
             self._made(attempt, {KEY: piece})
 
     def _not_arrived(self, name: Name, attempt: AttemptId, kind: str, reason: str) -> None:
         """After any trouble but that of our disk the caller offers it again."""
+        self._fetches.pop(name, None)
         if kind == "disk" and self._awaited.pop(name, None) is not None:
             self._failed(attempt, reason)
 

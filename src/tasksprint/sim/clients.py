@@ -52,7 +52,7 @@ class WatchedAgent(Agent):
 
     host: SimulatedClient
     has_closed = False
-    _given_up = 0  # the loop's last turn in which a link or a session was given up
+    _given_up = (0, "")  # the loop's last turn in which a link or a session was given up, and what the client did
 
     async def start(self) -> None:
         self.host.cluster.found_again(self.host, self.shelf.held)
@@ -78,9 +78,9 @@ class WatchedAgent(Agent):
 
     def _give_up_once(self, what: str) -> None:
         """However many messages of a batch say that a link or a session is over, it ends once."""
-        if self._given_up == self.host.loop.turns:
+        if self._given_up == (self.host.loop.turns, what):  # a new link may close in the turn in which it registers
             self.host.world.violate("refusals", f"{self.name} {what} a second time in one turn")
-        self._given_up = self.host.loop.turns
+        self._given_up = (self.host.loop.turns, what)
 
     def _do_run(self, effect: effects.Run) -> None:
         self.host.cluster.ran(self.host, effect.assign)
