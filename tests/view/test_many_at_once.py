@@ -84,3 +84,15 @@ def test_an_early_end_leaves_only_what_its_outputs_need_in_the_lanes(stage: View
     stage.decide(1, Finish(b"1", [(1, "out")]))
     go_on(stage)
     assert list(stage.machine.world.lanes.values()) == [[1]]
+
+
+def test_a_finish_ahead_of_a_large_graph_kills_only_what_no_output_needs(stage: ViewHarness) -> None:
+    two_chains = [task(1), task(2), *[task(number, number - 2) for number in range(3, 31)]]
+    stage.start(stage.submit(), *two_chains)
+    stage.decide(1, Finish(b"1", [(29, "out")]))
+    assert 1 in stage.job().stopping, "the first entry has not come so far"
+    restart(stage)
+    go_on(stage)
+    assert list(stage.job().open) == list(range(1, 30, 2))
+    work(stage.join("a"))
+    assert stage.job().done == 15

@@ -321,7 +321,7 @@ def play(seed: int, steps: int = STEPS) -> bytes:
     return act.stage.machine.digest
 
 
-FOUND = (2082, 3186, 4109, 4225)  # seeds that have found something
+FOUND = (2082, 3186, 4109, 4225, 6947)  # seeds that have found something
 MORE = [pytest.param(seed, marks=pytest.mark.slow) for seed in range(12, 40)]
 
 

@@ -34,9 +34,11 @@ class Rows:
     def put_many(self, rows: Suppliers) -> None:
         """They count from now on, whatever was said of these tasks before."""
         holder, held = (rows.client, rows.address), rows.held
-        for table in (self._single, self._later):
-            for task in [task for task in table if task in held]:
-                del table[task]
+        for task in [task for task in self._single if task in held]:
+            del self._single[task]
+        if self._later and not self._many.keys().isdisjoint(held.words):  # the parts of one message share no word
+            for task in [task for task in self._later if task in held]:
+                del self._later[task]
         self._later.update(held.later)
         for word, bits in held.words.items():
             holders = self._many.setdefault(word, {})

@@ -20,7 +20,7 @@ from tasksprint.limits import (
 )
 from tasksprint.names import is_id
 from tasksprint.view import attempts, copying, dependencies, draining, events, kept, supply, tasks
-from tasksprint.view.lanes import FEW, drop_lanes, renew_lanes
+from tasksprint.view.lanes import FEW, drop_lanes, place_again, renew_lanes
 from tasksprint.view.numbers import Numbers
 from tasksprint.view.operations import (
     Finish,
@@ -245,8 +245,9 @@ def stop_others(world: World, job: JobState) -> None:
         return
     kept: dict[int, None] = {}
     work = [number for number, _ in job.outputs]
-    while work:
-        number = work.pop()
+    left = STOPPED_PER_ENTRY if world.rules.stops_unwanted else dependencies.ALL
+    while work and left:  # of those that this does not reach, `stop_more` finds out
+        number, left = work.pop(), left - 1
         if number in kept or number not in job.open:
             continue
         kept[number] = None
@@ -254,7 +255,7 @@ def stop_others(world: World, job: JobState) -> None:
     job.stopping = job.open.copy()
     for number in kept:
         job.stopping.discard(number)
-    if world.rules.in_slices:
+    if world.rules.in_slices and not work:
         for name in job.clients:  # what runs ends at once; the rest is placed no more (lanes.first_of)
             stop_at(world, job, world.clients.get(name))
     stop_more(world, job)
@@ -270,13 +271,27 @@ def stop_at(world: World, job: JobState, client: Client | None) -> None:
 def stop_more(world: World, job: JobState) -> None:
     """Kill some of them, the highest first, so that each is killed before one that it depends on."""
     for number in job.stopping.take_highest(STOPPED_PER_ENTRY if world.rules.in_slices else dependencies.ALL):
-        tasks.kill(world, job, job.tasks[number])
+        if world.rules.stops_unwanted:
+            stop_unwanted(world, job, number)
+        else:
+            tasks.kill(world, job, job.tasks[number])
     if job.stopping:
         world.backlog.stopping[job.number] = None
     elif job.number in world.backlog.stopping:
         del world.backlog.stopping[job.number]
-        if world.rules.reruns_wait:
+        if world.rules.stops_unwanted:
             renew_lanes(world, job)
+
+
+def stop_unwanted(world: World, job: JobState, number: int) -> None:
+    """All higher tasks that are left serve an output.  So this one does if it is an output, or if one needs it."""
+    backlog = world.backlog
+    if job.number in backlog.pinning or (backlog.linking and any(key[0] == job.number for key in backlog.linking)):
+        job.stopping.add(number)  # that is not known yet
+    elif not (task := job.tasks[number]).wanted:
+        tasks.kill(world, job, task)
+    elif task.last_attempt:
+        place_again(world, job, task)  # `stop_at` may have ended its attempt
 
 
 def collected(world: World, job: JobState) -> None:

@@ -5,6 +5,7 @@ A dictionary takes 100 bytes for each of its numbers, and a job may have a milli
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
@@ -125,7 +126,8 @@ class Results(Numbers, array_like=True):
                 numbers.words[word] ^= both
                 if not numbers.words[word]:
                     del numbers.words[word]
-        found.later.update({task: attempt for task, attempt in self.later.items() if task in found})
+        is_all = found.words == self.words
+        found.later.update(self.later if is_all else {task: one for task, one in self.later.items() if task in found})
         return found
 
     def slices(self, size: int) -> Iterator[Results]:
@@ -133,14 +135,13 @@ class Results(Numbers, array_like=True):
 
         An attempt stays with the word of its task: a client that got the word alone would ask for the first attempt.
         """
-        later: dict[int, dict[int, int]] = {}  # by word
-        for task, attempt in self.later.items():
-            later.setdefault(task // WORD_BITS, {})[task] = attempt
+        later = sorted(self.later)
         some = Results()
         for word, bits in self.words.items():
             some.words[word] = bits
-            if word in later:
-                some.later.update(later[word])
+            if later:
+                tasks = later[bisect_left(later, word * WORD_BITS) : bisect_left(later, (word + 1) * WORD_BITS)]
+                some.later.update(zip(tasks, map(self.later.__getitem__, tasks), strict=True))
             if len(some.words) + len(some.later) >= size:
                 yield some
                 some = Results()

@@ -55,6 +55,7 @@ class Rules:
     early_events: int = False  # a decision may name the event that it has assumed (decisions.py)
     reruns_wait: int = False  # very many lost results are found, and made again, some at a time (placement.py)
     orders_in_slices: int = False  # very many withheld ends are told over several entries (events.py)
+    stops_unwanted: int = False  # a finishing job need not walk all that its outputs depend on (jobs.py)
     evicts_many: int = False  # a full cache makes room for many results at once (cache.py)
 
 
@@ -104,4 +105,5 @@ RULES = Rulebook({
     "reruns_wait": {1: False, 4: True},
     "orders_in_slices": {1: False, 4: True},
     "evicts_many": {1: False, 4: True},
+    "stops_unwanted": {1: False, 4: True},
 })  # fmt: skip

@@ -81,6 +81,7 @@ class Head(Struct, array_like=True):
     left: dict[str, int] = {}
     ordering: list[int] = []
     reruns: list[tuple[tuple[int, Need], Numbers]] = []
+    judged: list[tuple[int, int]] = []  # the backlog may leave some to the next entry
 
 
 class Clients(Struct, array_like=True):
@@ -257,7 +258,7 @@ def head(world: World) -> Head:
         world.client_timeout_ms, programs, world.members, world.keep_rule, world.last_owner,
         world.utc_s, list(world.backlog.linking), world.backlog.lost, list(world.backlog.telling.items()),
         list(world.backlog.failing.items()), world.backlog.releasing, world.left, sorted(world.backlog.ordering),
-        list(world.reruns.items()),
+        list(world.reruns.items()), list(world.judged),
     )  # fmt: skip
 
 
@@ -302,6 +303,7 @@ def read_head(world: World, head: Head) -> None:
     world.backlog.telling, world.backlog.failing = dict(head.telling), dict(head.failing)
     world.backlog.releasing = head.releasing
     world.left, world.backlog.ordering, world.reruns = head.left, dict.fromkeys(head.ordering), dict(head.reruns)
+    world.judged = dict.fromkeys(head.judged)
     world.digests.append((head.index, head.digest))
     for name, expected, complete, ended in head.programs:
         world.programs[name] = Program([], expected, complete, ended)
