@@ -10,8 +10,8 @@ from tests.coordinator.harness import CLIENT, CoreHarness
 
 from tasksprint import limits
 from tasksprint.coordinator import effects
-from tasksprint.view import machine
-from tasksprint.view.operations import HandOver, Reports
+from tasksprint.view import RULES, machine
+from tasksprint.view.operations import HandOver, NewRules, Reports
 from tasksprint.wire import messages as wire
 
 
@@ -38,6 +38,20 @@ def test_a_decision_that_a_mended_state_holds_is_no_longer_in_flight() -> None:
     harness.ready()
     harness.say((1, start(1)), (2, start(2)))
     assert harness.propose()
+
+
+def test_a_decision_that_is_in_flight_while_the_state_is_mended_fails_no_job() -> None:
+    harness = CopiesHarness(events=2)
+    harness.apply(NewRules(RULES.newest))
+    harness.say((1, []))
+    harness.say((2, start(1)))
+    first = harness.propose()
+    harness.copies.replace_machine(harness.machine)
+    harness.ready()
+    harness.say((2, start(1)), (3, start(2)))
+    harness.apply(*first, *harness.propose())
+    harness.lead()
+    assert (harness.states(), harness.job.started) == (("running", 3, 0, 1), 2)
 
 
 def test_a_leader_does_not_resign_for_a_copy_that_has_only_got_fewer_events() -> None:

@@ -28,7 +28,9 @@ class UpgradedCluster(Cluster):
         for host in self.coordinators.values():
             self.world.after(self._chance.randrange(SAFETY_US), self._install, host)
         super()._run()
-        if {self.coordinators[voter] for voter in self.truth.voters} <= set(self.faults.healed):  # else one is missing
+        members = self.shadow.members  # also those that do not vote, and may never have come
+        ids = [member.id for member in members.table] if members else self.truth.voters
+        if {self.coordinators.get(id) for id in ids} <= set(self.faults.healed):  # else one is missing
             self._until(self._is_upgraded, self.converge_us, "new rules do not begin")
             self.world.counters["new rules began"] += 1
 

@@ -134,7 +134,9 @@ class Server:
     def _crowding(self) -> Link:
         """The oldest half-open connection of the address that has most of them."""
         hosts = [host_of(link.address) for link in self._half_open]
-        (busiest, _), *_ = Counter(hosts).most_common(1)
+        (busiest, count), *_ = Counter(hosts).most_common(1)
+        if count == 1:  # many machines come at once: if the oldest went each time, none would ever finish
+            return list(self._half_open)[len(hosts) // 2]
         return next(link for link, host in zip(self._half_open, hosts, strict=True) if host == busiest)
 
     def revoke(self, tokens: Collection[str]) -> None:

@@ -87,6 +87,11 @@ def is_founded(world: World, job: JobState, operation: Decide) -> bool:
     return operation.assumed == events.event_digest(job.events[operation.seq - job.last_event - 1])
 
 
+def overlaps(world: World, job: JobState, operation: Decide) -> bool:
+    """A leader that has mended its state forgets what is in flight, and may propose it again with more."""
+    return bool(world.rules.refuses_overlap and operation.answers and operation.answers[0][0] <= job.decided)
+
+
 def running(world: World, operation: Decide | Save | Restart | FailJob | HandOver) -> JobState | None:
     """The job that a leader's operation is about, if it counts."""
     job = world.jobs.get(operation.job)
@@ -106,7 +111,7 @@ def decide(world: World, operation: Decide) -> None:
     job = running(world, operation)
     if job is None:
         return
-    if not is_next(job, operation) or not is_founded(world, job, operation):
+    if not is_next(job, operation) or not is_founded(world, job, operation) or overlaps(world, job, operation):
         world.refuse("not the next decision", job)
         return
     if job.decided == 0:

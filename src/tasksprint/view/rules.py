@@ -56,6 +56,7 @@ class Rules:
     reruns_wait: int = False  # very many lost results are found, and made again, some at a time (placement.py)
     orders_in_slices: int = False  # very many withheld ends are told over several entries (events.py)
     stops_unwanted: int = False  # a finishing job need not walk all that its outputs depend on (jobs.py)
+    refuses_overlap: int = False  # a decision that repeats decided answers fails no job (decisions.py)
     evicts_many: int = False  # a full cache makes room for many results at once (cache.py)
 
 
@@ -106,4 +107,5 @@ RULES = Rulebook({
     "orders_in_slices": {1: False, 4: True},
     "evicts_many": {1: False, 4: True},
     "stops_unwanted": {1: False, 4: True},
+    "refuses_overlap": {1: False, 4: True},
 })  # fmt: skip

@@ -52,6 +52,6 @@ class Decisions(Checker):
             return
         if isinstance(operation, Restart):
             self._places[operation.job] = (generation + 1, decided, part)
-        elif operation.seq > decided and operation.part == part:
+        elif min([operation.seq, *dict(operation.answers)]) > decided and operation.part == part:
             place = (generation, decided, part + 1) if operation.more else (generation, operation.seq, 0)
             self._places[operation.job] = place
