@@ -469,3 +469,15 @@ def test_a_bad_address_is_shown(text: str) -> None:
 def test_addresses() -> None:
     assert parse_address("127.0.0.1:7101") == ("127.0.0.1", 7101)
     assert parse_address("[::1]:1") == ("::1", 1)
+
+
+def test_of_a_crowd_of_machines_the_first_keep_their_handshakes(play: Play) -> None:
+    async def check() -> None:
+        server = Server(identity("coordinator 1"), {"peer": User().handlers}, half_open_max=4)
+        links = []
+        for number in range(10):
+            links.append(server._accept())
+            links[-1].address = f"10.0.0.{number}:1"
+        assert list(server._half_open) == [*links[:2], *links[-2:]]
+
+    play(check())

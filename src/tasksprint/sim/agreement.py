@@ -53,6 +53,7 @@ class Agreement:
     def __init__(self, world: World):
         self.world = world
         count = (3, 3, 3, 5, 5, 1)[world.between(0, 5)]
+        count = 4 if "changes in a split" in world.about else count  # two removals may leave two majorities of two
         members = founders(range(1, count + 1))
         self.truth = Truth(members.voters)
         self.watch = Watch(agreement_checkers(), world)

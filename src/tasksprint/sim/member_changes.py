@@ -55,19 +55,32 @@ class MemberChanges:
     def elected(self, leader: Seat) -> None:
         """A new leader is asked at once or soon, as the network splits: two sides may each believe to be a majority."""
         if self.happen and self.world.has("changes in a split", self.dice.chance(100)):
-            wait_us = 0 if self.dice.chance(500) else self.dice.between(10, 300) * MS_US
+            wait_us = 0 if self._rivals(leader) else self.dice.between(10, 300) * MS_US
             self.world.after(wait_us, leader.happen, leader.life, self._shrink, (leader,))
+
+    def _rivals(self, leader: Seat) -> list[Seat]:
+        """Voters whose logs have a removal that the leader's lacks."""
+        voters, seats = set(leader.replica.voters), self.arena.seats.values()
+        return [seat for seat in seats if seat.running and seat.voter in voters and set(seat.replica.voters) < voters]
 
     def _shrink(self, leader: Seat) -> None:
         """The leader loses its links to some, and is asked to remove each of them."""
         if self.arena.faults.over or not leader.leads:
             return
         others = [seat for seat in self.arena.seats.values() if seat is not leader]
-        far = [seat for seat in others if self.dice.chance(700)]
+        far, length_ms = list(others), self.dice.between(700, 1_200)  # until the others have a leader
+        self.dice.random.shuffle(far)
+        if rivals := self._rivals(leader):  # the rival keeps all whom it counts, and is removed first
+            length_ms *= 3
+            counted = rivals[0].replica.voters
+            far = [rivals[0], *[seat for seat in others if seat.voter in counted and seat is not rivals[0]]]
         near = [leader, *[seat for seat in others if seat not in far]]
         pairs = [(one.name, other.name) for one in near for other in far]
-        self.arena.faults.cut_for(pairs + [pair[::-1] for pair in pairs], self.dice.between(500, 2_500) * MS_US)
-        self.dice.random.shuffle(far)
+        self.arena.faults.cut_for(pairs + [pair[::-1] for pair in pairs], length_ms * MS_US)
+        wait_us = self.dice.between(0, 100) * MS_US  # those that are near have to catch up first
+        self.world.after(wait_us, leader.happen, leader.life, self._remove, (leader, far))
+
+    def _remove(self, leader: Seat, far: list[Seat]) -> None:
         for seat in far:
             members = leader.replica.membership.last
             if members.get(seat.voter) is not None:
