@@ -6,7 +6,8 @@ import pytest
 from tests.view.stage import FakeClient, ViewHarness, digest_of, task
 
 from tasksprint.limits import DISAGREEMENTS
-from tasksprint.view.operations import Leave, Register, Saved, StartTask
+from tasksprint.view import RULES
+from tasksprint.view.operations import Leave, NewRules, Register, Saved, StartTask
 from tasksprint.view.part import Drop
 
 LIE = {"values": {"out": b"666"}, "digest": digest_of("a lie")}
@@ -120,3 +121,16 @@ def test_a_quorum_that_cannot_be_is_refused(wrong: dict[str, object]) -> None:
     stage, _ = with_clients("a")
     stage.start(1, voted(1, **wrong))
     assert stage.job().state == "failed" or stage.ends() == [("task_failed", 1)]
+
+
+def test_a_client_whose_disk_was_full_gives_the_vote_that_nobody_else_can() -> None:
+    stage = ViewHarness()
+    stage.apply(NewRules(RULES.newest))
+    first, second = stage.join("a"), stage.join("b")
+    stage.start(stage.submit(), task(1, replicas=2, quorum=2))
+    second.failed(1, kind="disk")
+    first.done(1)
+    assert not second.numbers()
+    stage.tick("a", "b", times=15)
+    second.done(1)
+    assert stage.ends() == [("task_done", 1)]

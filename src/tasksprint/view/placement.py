@@ -372,6 +372,8 @@ def anywhere(world: World, job: JobState, task: Task, kind: int) -> Client | Non
     """
     need, shunned = need_of(task), shunned_by(world, job, task)
     taken = [attempt.client for attempt in task.attempts]
+    # Where all attempts have voted, nothing else would end the wait.
+    may_wait = any(not (world.rules.suspects_vote and attempt.voted) for attempt in task.attempts)
     rooms = [unpaused(job, kind, need, windows=False)]
     if not taken and not pauses.may_return(world, job):
         rooms.append((kind, need, NOBODY, False))
@@ -383,7 +385,7 @@ def anywhere(world: World, job: JobState, task: Task, kind: int) -> Client | Non
             client = world.clients.get(name)
             if client is None or name in taken or not belongs(world, client, room):
                 continue
-            if not (taken and pauses.is_suspect(client, job.number)):
+            if not (may_wait and pauses.is_suspect(client, job.number)):
                 return client
     return None
 

@@ -57,6 +57,7 @@ class Rules:
     orders_in_slices: int = False  # very many withheld ends are told over several entries (events.py)
     stops_unwanted: int = False  # a finishing job need not walk all that its outputs depend on (jobs.py)
     refuses_overlap: int = False  # a decision that repeats decided answers fails no job (decisions.py)
+    suspects_vote: int = False  # a client whose pause is over may give a vote that is missing (placement.py)
     evicts_many: int = False  # a full cache makes room for many results at once (cache.py)
 
 
@@ -108,4 +109,5 @@ RULES = Rulebook({
     "evicts_many": {1: False, 4: True},
     "stops_unwanted": {1: False, 4: True},
     "refuses_overlap": {1: False, 4: True},
+    "suspects_vote": {1: False, 4: True},
 })  # fmt: skip
