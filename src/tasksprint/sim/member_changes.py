@@ -54,6 +54,9 @@ class MemberChanges:
 
     def elected(self, leader: Seat) -> None:
         """A new leader is asked at once or soon, as the network splits: two sides may each believe to be a majority."""
+        about = self.world.about
+        if "members change" in about and "changes in a split" not in about:
+            return  # such a run needs many changes that are decided, and splits prevent them
         if self.happen and self.world.has("changes in a split", self.dice.chance(100)):
             wait_us = 0 if self._rivals(leader) else self.dice.between(10, 300) * MS_US
             self.world.after(wait_us, leader.happen, leader.life, self._shrink, (leader,))
