@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import json
 import os
 import re
@@ -328,7 +329,8 @@ def test_a_client_that_was_away_when_a_job_ended_lets_its_results_go_when_it_is_
     process.wait()
     standing.command("cancel", job_id)
     again, _ = standing.client("third")
-    awaited(lambda: not list((folder / "jobs").glob(f"{job_id}/[!l]*")), "its folders go")
+    # Path.glob raises when the folder goes while it looks.
+    awaited(lambda: not glob.glob(f"{job_id}/[!l]*", root_dir=folder / "jobs"), "its folders go")
     awaited(lambda: not (folder / "trash").exists(), "wholly")
     assert job_id not in held(), "and nothing of it is offered again"
     again.send_signal(signal.SIGTERM)
