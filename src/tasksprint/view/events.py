@@ -68,7 +68,7 @@ def task_ended(
 def release_ordered(world: World, job: JobState) -> None:
     """Tell the ends whose turn has come.  A killed task is passed over."""
     if job.number in world.backlog.ordering:
-        return  # at the end of the entry
+        return  # the backlog goes on with them at the end of this entry
     for _ in range(ORDERED_PER_ENTRY if world.rules.orders_in_slices else job.started + 1):
         event = job.withheld.pop(job.next_end, None)
         if event is not None:

@@ -197,6 +197,7 @@ def queues(world: World) -> Iterator[str]:
                 yield f"task {job.number}/{number} may be placed and waits in no lane"
         for task in job.tasks.values():
             waits = task.state is AGAIN and not task.attempts and not job.counting(task).missing
-            is_entered = task.number in world.reruns.get((job.number, lanes.need_of(task)), ()) if waits else True
-            if not is_entered and (job.number, task.number) not in world.urgent:
+            if not waits or (job.number, task.number) in world.urgent:
+                continue
+            if task.number not in world.reruns.get((job.number, lanes.need_of(task)), ()):
                 yield f"task {job.number}/{task.number} is to be made again and waits nowhere"

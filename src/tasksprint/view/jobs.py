@@ -246,7 +246,7 @@ def stop_others(world: World, job: JobState) -> None:
     kept: dict[int, None] = {}
     work = [number for number, _ in job.outputs]
     left = STOPPED_PER_ENTRY if world.rules.stops_unwanted else dependencies.ALL
-    while work and left:  # of those that this does not reach, `stop_more` finds out
+    while work and left:  # `stop_unwanted` decides on the tasks that this walk does not reach
         number, left = work.pop(), left - 1
         if number in kept or number not in job.open:
             continue

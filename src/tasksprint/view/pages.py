@@ -115,7 +115,7 @@ _outlines = msgspec.msgpack.Decoder(list[Outline]).decode
 
 
 def special(page: Piece) -> list[list[int]]:
-    """The page's SPECIAL tasks, in groups that belong to one lane.  To unpack them all takes ten times as long."""
+    """The page's SPECIAL tasks, in groups that belong to one lane.  Only their first fields are read."""
     found = codes(page)
     if found.count(SPECIAL) == len(found):  # they lie in a row, and lack only the head of an array
         packed = struct.pack(">BH", 0xDC, len(found)) + page.data[_head.size + 5 * len(found) + 4 :]

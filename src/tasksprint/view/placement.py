@@ -51,7 +51,7 @@ from tasksprint.view.world import World
 PLACED_PER_ENTRY = 600  # tasks without inputs: about 10 ms
 RERUNS_AHEAD = 64  # at a client, beyond its window
 INPUTS_A_STEP = 4  # take as long as a task
-ATTEMPTS_A_STEP = 200  # to look at them does, too
+ATTEMPTS_A_STEP = 200  # to count so many attempts of a client takes as long as a task
 INPUTS_LOOKED_AT = 128  # of a task, to find out where to place it
 LOAD_SCALE = 1 << 10  # loads are compared per slot, in integers
 NOBODY: Final = -1  # in a Room, instead of a job's number: no client's pause counts
@@ -227,6 +227,11 @@ def fullest(world: World) -> Client | None:
 # --- placing ----------------------------------------------------------------------------------------
 
 
+def cost_of(task: Task) -> int:
+    """How much of PLACED_PER_ENTRY the task takes."""
+    return 1 + -(-len(task.inputs) // INPUTS_A_STEP)
+
+
 def place_first(world: World, key: Lane) -> bool:
     """Place the lane's next task; False when there is none, or no room for it."""
     task = first_of(world, key) if world.placing > 0 else None
@@ -248,7 +253,7 @@ def place_first(world: World, key: Lane) -> bool:
             client = near
     heappop(world.lanes[key])
     attach(world, job, task, client, kind)
-    world.placing -= 1 + -(-len(task.inputs) // INPUTS_A_STEP)
+    world.placing -= cost_of(task)
     world.served[kind] = key
     if task.spec.replicas > 1 and kind != WAITING:
         world.urgent[number, task.number] = None
@@ -320,7 +325,7 @@ def place_reruns(world: World, key: tuple[int, Need]) -> None:
                 attach_urgent(world, job, task)
                 world.placing -= len(client.attempts.get(job.number, ())) // ATTEMPTS_A_STEP
             waiting.discard(number)
-            world.placing -= 1 + -(-len(task.inputs) // INPUTS_A_STEP)
+            world.placing -= cost_of(task)
     del world.reruns[key]
 
 

@@ -103,7 +103,7 @@ class Miner(Node):
         place, cancelled = start, False
         while place < end and len(hits) < max_hits and not (cancelled := self.cancelled):
             before = time.monotonic()
-            if seconds is not None and place > start and before - began >= seconds:  # a busy machine gets on, too
+            if seconds is not None and place > start and before - began >= seconds:  # at least one chunk is searched
                 break
             size = min(self._chunk, end - place)
             found = nonce.search(raw, place, size, limit, max_hits=max_hits - len(hits))
