@@ -32,6 +32,8 @@ from tasksprint.view.operations import (
     unpack_prerequisites,
 )
 from tasksprint.view.part import Assign, Cancel, Change, Drop, GiveBack, JobEnded, JobInfo, Keep, Supplier, Suppliers
+from tasksprint.view.records import Lane
+from tasksprint.view.world import World
 
 
 def digest_of(text: str) -> bytes:
@@ -147,6 +149,11 @@ def go_on(stage: ViewHarness, *heard: str) -> int:
         stage.tick(*heard, step_ms=1)
         entries += 1
     return entries
+
+
+def waiting(world: World) -> dict[Lane, list[int]]:
+    """The tasks of each lane that has some."""
+    return {key: numbers for key in world.lanes if (numbers := list(world.lanes.get(key) or ()))}
 
 
 def task(number: int, *inputs: int, **changes: Any) -> StartTask:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.view.stage import FakeClient, ViewHarness, go_on, task
+from tests.view.stage import FakeClient, ViewHarness, go_on, task, waiting
 
 from tasksprint.view import RULES, Machine, events, is_idle, jobs, placement, tasks
 from tasksprint.view.operations import Finish, Leave, NewRules
@@ -83,7 +83,7 @@ def test_an_early_end_leaves_only_what_its_outputs_need_in_the_lanes(stage: View
     stage.start(stage.submit(), *map(task, range(1, 31)))
     stage.decide(1, Finish(b"1", [(1, "out")]))
     go_on(stage)
-    assert list(stage.machine.world.lanes.values()) == [[1]]
+    assert list(waiting(stage.machine.world).values()) == [[1]]
 
 
 def test_a_finish_ahead_of_a_large_graph_kills_only_what_no_output_needs(stage: ViewHarness) -> None:

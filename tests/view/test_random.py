@@ -7,6 +7,8 @@ import os
 import random
 import subprocess
 import sys
+from collections.abc import Iterable
+from typing import Any
 
 import pytest
 from tests.view.stage import FakeClient, ViewHarness, digest_of, spec
@@ -44,6 +46,7 @@ from tasksprint.view.operations import (
 from tasksprint.view.records import State
 
 STEPS = 220
+FOUND = (2082, 3186, 4109, 4225, 6947)  # seeds that have found something
 
 
 class Play:
@@ -55,9 +58,16 @@ class Play:
         self.jobs = 0
         self.inputs: list[int] = []  # of the task that was started last
         self.wild = self.random.random() < 0.5  # a wild play has more accidents
+        # Sources of their own: the seeds that have found something still play the same.
+        self.needs = random.Random(f"needs {seed}") if seed % 2 and seed not in FOUND else None
+        self.releases = random.Random(f"releases {seed}") if seed % 3 == 1 and seed not in FOUND else None
 
     def chance(self, percent: float) -> bool:
         return self.random.random() * 100 < percent
+
+    def some(self, offered: Iterable[Any], percent: float) -> list[Any]:
+        """In plays whose tasks have many different needs."""
+        return [one for one in offered if self.needs is not None and self.needs.random() * 100 < percent]
 
     # --- schedulers ----------------------------------------------------------------------------------
 
@@ -100,6 +110,9 @@ class Play:
                 actions.append(SetTimer(self.random.choice("abc"), self.random.randrange(500)))
         if following > 4 and self.chance(15) and following == state.next_task:
             actions.append(Release(self.random.randrange(1, following)))
+        if self.releases is not None:
+            known = [number for number in range(1, state.next_task) if self.releases.random() < 0.3]
+            actions += map(Release, known)
         good = (State.OPEN, State.DONE, State.AGAIN)
         finished = [number for number, one in state.tasks.items() if one.state in good and not one.released]
         if finished and self.chance(4):
@@ -126,7 +139,8 @@ class Play:
             replicas=self.random.choice([1, 1, 1, 1, 2, 3]),
             retries=self.random.choice([0, 1, 3]),
             cores=self.random.choice([1, 1, 1, 1, 0, 2]),
-            labels=["gpu"] if self.chance(5) else [],
+            labels=(["gpu"] if self.chance(5) else []) + self.some(["near", "c0", "c1", "c2"], 20),
+            memory=sum(self.some(range(1, 9), 10)),
             side_effects=self.chance(10),
             cause=self.random.randrange(1, number) if number > 1 and self.chance(5) else -1,
         )
@@ -169,8 +183,8 @@ class Play:
                 state = self.stage.machine.job(job)
                 if self.chance(70):
                     running.append(Running(state.job_id if state else "?", number, assign.attempt))
-        labels = ["gpu"] if self.chance(40) else []
-        self.stage.join(name, self.random.choice([1, 2, 4]), labels, held, running)
+        labels = (["gpu"] if self.chance(40) else []) + self.some(["near"], 70)
+        self.stage.join(name, self.random.choice([1, 2, 4]), labels, held, running, sum(self.some(range(1, 9), 30)))
 
     def leave(self) -> None:
         actor = self.actor()
@@ -321,7 +335,6 @@ def play(seed: int, steps: int = STEPS) -> bytes:
     return act.stage.machine.digest
 
 
-FOUND = (2082, 3186, 4109, 4225, 6947)  # seeds that have found something
 MORE = [pytest.param(seed, marks=pytest.mark.slow) for seed in range(12, 40)]
 
 
@@ -341,6 +354,7 @@ def test_random_plays_agree(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tasks, "FOUND_PER_ENTRY", seed % 3)
     monkeypatch.setattr("tasksprint.view.events.ORDERED_PER_ENTRY", 1 + seed % 3)
     monkeypatch.setattr("tasksprint.view.placement.RERUNS_AHEAD", 1 + seed % 2)
+    monkeypatch.setattr("tasksprint.view.retiring.RETIRED_PER_ENTRY", 1 + seed % 9)
     play(seed)
 
 

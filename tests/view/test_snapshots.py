@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.view.stage import ViewHarness, go_on, task
+from tests.view.stage import ViewHarness, go_on, task, waiting
 
 from tasksprint.view import Machine
 from tasksprint.view.operations import Release
@@ -42,8 +42,6 @@ def test_a_restart_finds_the_lanes_of_tasks_with_needs_and_unpacks_few_of_them()
     stage.start(stage.submit(), task(1))
     stage.start(1, *[task(number, *[1][: number % 3], **needs[number % 4]) for number in range(2, 900)])
     world = Machine.restore(stage.machine.snapshot()).world
-    assert len(world.lanes) >= 4
-    assert {key: sorted(lane) for key, lane in world.lanes.items()} == {
-        key: sorted(lane) for key, lane in stage.machine.world.lanes.items() if lane
-    }
+    assert len(waiting(world)) >= 4
+    assert waiting(world) == waiting(stage.machine.world)
     assert sum(not one.attempts for one in dict.values(world.jobs[1].tasks)) < 50

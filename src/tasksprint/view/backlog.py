@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import islice
 
-from tasksprint.view import calls, clients, dependencies, events, jobs, tasks
+from tasksprint.view import calls, clients, dependencies, events, jobs, retiring, tasks
 from tasksprint.view.world import World
 
 FREED_PER_ENTRY = 5_000  # records of ended jobs
@@ -34,6 +34,8 @@ def go_on(world: World, *, was_left: bool) -> None:
         del backlog.ordering[number]
         if world.jobs[number].state == "running":
             events.release_ordered(world, world.jobs[number])
+    if backlog.retiring:
+        retiring.go_on(world)
 
 
 def free_some(world: World) -> None:

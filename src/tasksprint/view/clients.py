@@ -49,6 +49,7 @@ def register(world: World, operation: Register) -> None:
     world.clients.pop(client.id, None)
     world.clients[client.id] = client
     world.silence[client.id] = None
+    world.rooms.join(client)
     world.fresh[client.id] = None
     world.changed.clients.add(client.id)
     world.urgent_due = True
@@ -145,6 +146,7 @@ def end_session(world: World, client: Client, *, counts: bool) -> None:
     """
     client.alive = False
     world.silence.pop(client.id, None)
+    world.rooms.leave(client)
     world.working.pop(client.id, None)
     world.changed.clients.add(client.id)
     world.note("session ends", client.id, client.incarnation)

@@ -30,8 +30,8 @@ from bisect import bisect_right, insort
 from collections.abc import Iterator, Sequence
 
 from tasksprint.limits import NAME_CHARS, PREREQUISITES_MAX
-from tasksprint.view import supply
-from tasksprint.view.lanes import enqueue, place_again
+from tasksprint.view import retiring, supply
+from tasksprint.view.lanes import enqueue, place_again, room_of, withdraw
 from tasksprint.view.operations import cut_prerequisites, unpack_prerequisites
 from tasksprint.view.records import AGAIN, ASIDE, OPEN, READY, WAITING, Client, JobState, Sharers, Supply, Task
 from tasksprint.view.world import World
@@ -79,6 +79,7 @@ def read_more(world: World, job: JobState, task: Task, sharers: Sharers) -> str:
     if wrong:
         return wrong
     sharers.read += [number for number, _ in some]
+    retiring.keep(job, task, list(dict(some)))
     del sharers.unread[0]
     if not sharers.unread:
         task.inputs = tuple(dict.fromkeys(sharers.read))
@@ -273,6 +274,11 @@ def move(world: World, job: JobState, task: Task, first: Task, before: Supply) -
     now = task.supply
     missing = (before is HERE) - (now is HERE)
     unsupplied = (now is NOBODY) - (before is NOBODY)
+    # An input is gone.  If it is the first, the tasks wait in the wrong lane from now on.
+    leaves = (missing > 0 and not first.missing) or (unsupplied > 0 and not first.unsupplied)
+    withdrawn = sharing(job, first) if leaves and world.rules.skips_lanes else ()
+    for consumer in withdrawn:
+        withdraw(world, job, consumer, room_of(consumer, first))
     first.missing += missing
     first.unsupplied += unsupplied
     # A client knows who is making a result, and that is who has it.
@@ -285,7 +291,7 @@ def move(world: World, job: JobState, task: Task, first: Task, before: Supply) -
         return len(consumers)
     if (unsupplied < 0 or missing > 0) and not first.unsupplied:  # or it was here, and is made again by now
         return supplied(world, job, first)
-    return 0
+    return len(withdrawn)
 
 
 def supplied(world: World, job: JobState, first: Task) -> int:
@@ -305,6 +311,7 @@ def all_here(world: World, job: JobState, task: Task) -> None:
             world.count(client, job, WAITING, -1)
             attempt.kind = READY if task.spec.cores else ASIDE
             world.count(client, job, attempt.kind, 1)
+    withdraw(world, job, task, WAITING)
     place_again(world, job, task)
 
 

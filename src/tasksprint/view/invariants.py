@@ -6,15 +6,28 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from tasksprint.limits import CHANGES_KEPT, PARKED_REPORTS
-from tasksprint.view import ballots, dependencies, lanes, supply
+from tasksprint.view import ballots, dependencies, lanes, placement, retiring, supply
 from tasksprint.view.jobs import size_of_ended
-from tasksprint.view.records import AGAIN, ASIDE, DONE, OPEN, PARKED, READY, WAITING, Client, JobState, Supply, Task
+from tasksprint.view.records import (
+    AGAIN,
+    ASIDE,
+    DONE,
+    OPEN,
+    PARKED,
+    READY,
+    RETIRED,
+    WAITING,
+    Client,
+    JobState,
+    Supply,
+    Task,
+)
 from tasksprint.view.world import World
 
 
 def check(world: World) -> list[str]:
     """The invariants that do not hold, each in a sentence."""
-    return [*clients(world), *slots(world), *jobs(world), *queues(world)]
+    return [*clients(world), *slots(world), *jobs(world), *queues(world), *sleepers(world)]
 
 
 def clients(world: World) -> Iterator[str]:
@@ -94,7 +107,7 @@ def jobs(world: World) -> Iterator[str]:
         if over and (job.tasks or job.events or job.open):
             yield f"job {job.number} is over and not freed"
         if not over:
-            for problem in job_records(world, job):
+            for problem in (*job_records(world, job), *lineage(world, job)):
                 yield f"job {job.number}: {problem}"
 
 
@@ -125,6 +138,20 @@ def job_records(world: World, job: JobState) -> Iterator[str]:
             yield f"task {task.number}: {problem}"
         if ends.get(task.number, 0) > 1:
             yield f"task {task.number}: its end was told {ends[task.number]} times"
+
+
+def lineage(world: World, job: JobState) -> Iterator[str]:
+    """No task is retired that may have to run again, and none is left that could be."""
+    known = dict(job.tasks.items()) if job.retires and job.has_released else {}
+    readers = Counter(one for task in known.values() for one in task.inputs)
+    considered = set(world.backlog.retiring.get(job.number, ()))
+    for number, task in known.items():
+        if any(known[one].spec is RETIRED for one in task.inputs):
+            yield f"task {number} has an input that is retired"
+        if number not in job.lineage and task.readers != readers[number]:
+            yield f"task {number} counts {task.readers} readers where there are {readers[number]}"
+        if retiring.may_retire(job, task) and number not in considered:
+            yield f"task {number} can never run again, and is not retired"
 
 
 def linked(world: World, job: JobState, task: Task) -> Sequence[int]:
@@ -193,11 +220,24 @@ def queues(world: World) -> Iterator[str]:
             kind = lanes.room_of(task, job.counting(task))
             if kind is None:
                 continue
-            if number not in world.lanes.get((kind, job.number, lanes.need_of(task)), ()):
+            if number not in (world.lanes.get((kind, job.number, lanes.need_of(task))) or ()):
                 yield f"task {job.number}/{number} may be placed and waits in no lane"
         for task in job.tasks.values():
             waits = task.state is AGAIN and not task.attempts and not job.counting(task).missing
             if not waits or (job.number, task.number) in world.urgent:
                 continue
-            if task.number not in world.reruns.get((job.number, lanes.need_of(task)), ()):
+            need = lanes.need_of(task)
+            if not any(task.number in world.reruns.get((job.number, one), ()) for one in (need, (*need[:2], 0))):
                 yield f"task {job.number}/{task.number} is to be made again and waits nowhere"
+
+
+def sleepers(world: World) -> Iterator[str]:
+    """No lane sleeps while a client has room for it, unless the next placement looks at that client."""
+    known = [world.clients[name] for name in world.silence if name not in world.fresh]
+    for kind, of_jobs in enumerate(world.lanes.jobs):
+        for number, of_job in of_jobs.items():
+            if sorted([*of_job.awake, *of_job.asleep]) != sorted({need[:2] for need in of_job.queues}):
+                yield f"job {number}: its groups of lanes are not those that are awake or asleep"
+            for need in [need for need in of_job.queues if need[:2] in of_job.asleep]:
+                if any(placement.has_room(client, kind) and placement.eligible(client, need) for client in known):
+                    yield f"job {number}: the lane for {need} sleeps, though a client has room for it"

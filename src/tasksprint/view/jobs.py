@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from itertools import islice
+from operator import attrgetter
 
 from tasksprint.limits import (
     ENDED_STATE_BYTES,
@@ -34,7 +36,7 @@ from tasksprint.view.operations import (
     unpack_prerequisites,
 )
 from tasksprint.view.part import JobEnded
-from tasksprint.view.records import AGAIN, DONE, OPEN, Client, Ending, JobState, Program, Task
+from tasksprint.view.records import AGAIN, ASIDE, DONE, OPEN, READY, WAITING, Client, Ending, JobState, Program, Task
 from tasksprint.view.world import World
 
 # --- programs ---------------------------------------------------------------------------------------
@@ -120,7 +122,7 @@ def submit(world: World, operation: Submit) -> None:
     number = world.next_job
     world.next_job += 1
     job = JobState(number, operation.job_id, operation.spec, started_ms=world.time_ms, answers=[(0, b"")])
-    job.began_s = world.utc_s
+    job.began_s, job.retires = world.utc_s, bool(world.rules.retires)
     world.jobs[number] = job
     world.numbers[operation.job_id] = number
     world.touch(job)
@@ -340,9 +342,7 @@ def leave_client(world: World, job: JobState, name: str) -> None:
     client = world.clients.get(name)
     if client is None:
         return
-    for number, attempt in client.attempts.pop(job.number, {}).items():
-        world.count(client, job, attempt.kind, -1)
-        client.args_bytes -= len(job.tasks[number].args)
+    take_attempts(world, job, client)
     held = client.holds.get(job.number)
     if held is not None and len(held.words) > FREED_WORDS:
         world.rubbish.append({job.number: held})  # not its words: a snapshot may still read them
@@ -350,6 +350,25 @@ def leave_client(world: World, job: JobState, name: str) -> None:
         table.pop(job.number, None)
     if client.told.pop(job.number, 0) is None and client.alive:
         world.tell(client, JobEnded(job.number))
+
+
+def take_attempts(world: World, job: JobState, client: Client) -> None:
+    """All attempts of the job leave the client in one step: a thousand clients may have half a million."""
+    here = client.attempts.pop(job.number, None)
+    if not here:
+        return
+    if any(client.attempts.values()):
+        kinds = Counter(map(attrgetter("kind"), here.values()))
+        client.args_bytes -= sum(len(job.tasks[number].args) for number in here)
+    else:
+        kinds = Counter({READY: client.ready, WAITING: client.waiting, ASIDE: client.aside})
+        client.args_bytes = 0
+    for kind, count in kinds.items():
+        if count:
+            world.count(client, job, kind, -count)
+    world.fresh[client.id] = None  # also where only parked attempts had filled its room with their arguments
+    if len(here) > FREED_WORDS // 2:
+        world.rubbish.append(here)
 
 
 def ended(world: World, job: JobState) -> None:
@@ -360,7 +379,7 @@ def ended(world: World, job: JobState) -> None:
         world.rubbish.append(job.tasks)
     if len(job.events) > FEW:
         world.rubbish.append(job.events)
-    job.open, job.stopping, job.ending = Numbers(), Numbers(), None
+    job.open, job.stopping, job.lineage, job.ending = Numbers(), Numbers(), Numbers(), None
     job.tasks, job.events, job.clients = {}, [], {}
     job.parked, job.withheld, job.timers, job.early, job.answers, job.checkpoints = {}, {}, {}, [], [], {}
     job.parked_count = job.withheld_bytes = job.unanswered_bytes = 0
@@ -370,8 +389,7 @@ def ended(world: World, job: JobState) -> None:
         del world.reruns[rerun]
     for key in [key for key in world.urgent if key[0] == job.number]:
         del world.urgent[key]
-    needs = {need for _, _, need in world.lanes}
-    world.rooms = {room: heap for room, heap in world.rooms.items() if room[1] in needs and room[2] != job.number}
+    world.rooms.drop_special()
     world.ended[job.number] = None
     world.ended_count += 1
     world.changed.over.append(job)
@@ -386,9 +404,14 @@ def ended(world: World, job: JobState) -> None:
 
 def keep_id(world: World, job_id: str) -> None:
     """Its submitter may have got no answer yet.  If he tries again, the job must not run a second time."""
+    world.left[job_id] = world.time_ms
+    forget_ids(world, 2)  # two go for one that comes
+
+
+def forget_ids(world: World, most: int) -> None:
+    """The oldest ids go, if they are too many or their submitters have given up."""
     left = world.left
-    left[job_id] = world.time_ms
-    for name, when_ms in list(islice(left.items(), 2)):  # two go for one that comes
+    for name, when_ms in list(islice(left.items(), most)):
         if len(left) > JOB_IDS_KEPT or when_ms < world.time_ms - MESSAGE_MS:
             del left[name]
 

@@ -1,12 +1,10 @@
-"""Where tasks wait for a place: one lane for each job and kind of room, lowest task first.
+"""Where tasks wait for a place: one lane for each job, kind of room and need, lowest task first.
 
-A lane is a heap of task numbers whose entries may be out of date: an entry counts only if the task's record still
-says the same (`waits_here`), so nothing is ever removed from the middle.
+A task in a lane counts only if its record still says the same (`waits_here`).  Whatever may end the wait of very many
+tasks takes each of them out (`withdraw`): else a later entry would have to pass over all of them.
 """
 
 from __future__ import annotations
-
-from heapq import heappop, heappush
 
 from tasksprint.limits import EVENTS_BYTES, EVENTS_UNANSWERED
 from tasksprint.view import ballots
@@ -71,20 +69,34 @@ def enqueue(world: World, job: JobState, task: Task) -> None:
     if kind is None:
         return
     if is_rerun:
-        world.reruns.setdefault((job.number, need_of(task)), Numbers()).add(task.number)
-        return
-    key = (kind, job.number, need_of(task))
-    lane = world.lanes.get(key)
-    if lane is None:
-        lane = world.lanes[key] = []
-    heappush(lane, task.number)
+        need = need_of(task)
+        # Few keys, whatever sizes of memory the tasks name: every entry looks at each key.
+        wait_again(world, job, task, (*need[:2], 0) if world.rules.skips_lanes else need)
+    else:
+        world.lanes.open((kind, job.number, need_of(task))).add(task.number)
+
+
+def wait_again(world: World, job: JobState, task: Task, need: Need) -> None:
+    """The task's lost result waits to be made again, among those with this need."""
+    world.reruns.setdefault((job.number, need), Numbers()).add(task.number)
+
+
+def withdraw(world: World, job: JobState, task: Task, kind: int | None) -> None:
+    """The task does not wait for this kind of room any more, if it did."""
+    if kind is not None and not task.attempts and world.rules.skips_lanes:
+        take_out(world, (kind, job.number, need_of(task)), task.number)
+
+
+def take_out(world: World, key: Lane, number: int) -> None:
+    queue = world.lanes.get(key)
+    if queue is not None:
+        queue.discard(number)
+        if not queue.words and world.rules.skips_lanes:  # by earlier rules an empty lane keeps its turn
+            world.lanes.close(key)
 
 
 def drop_lanes(world: World, job: JobState) -> None:
-    for key in [key for key in world.lanes if key[1] == job.number]:
-        lane = world.lanes.pop(key)
-        if len(lane) > FEW:
-            world.rubbish.append(lane)
+    world.rubbish += [queues for queues in world.lanes.drop_job(job.number) if len(queues) > FEW]
 
 
 def renew_lanes(world: World, job: JobState) -> None:
@@ -110,22 +122,42 @@ def waits_here(job: JobState, task: Task, kind: int) -> bool:
 
 def first_of(world: World, key: Lane) -> Task | None:
     """The lane's next task, or None when there is none (the lane is dropped) or the job may get no more."""
-    kind, number, _ = key
-    lane = world.lanes[key]
-    job = world.jobs[number]
+    queue = world.lanes.get(key)
+    if queue is None:
+        return None
+    job = world.jobs[key[1]]
     is_stale = False  # then many more may be: no task is unpacked to find that it has ended
-    while lane:
-        task = None if is_stale and lane[0] not in job.open else job.tasks.get(lane[0])
-        if task is not None and waits_here(job, task, kind):
-            if job.stopping or (held_back(job) and not (job.ordered and task.number == job.next_end)):
+    while (number := queue.first()) is not None:
+        task = None if is_stale and number not in job.open else job.tasks.get(number)
+        if task is not None and waits_here(job, task, key[0]):
+            if job.stopping or (held_back(job) and not (job.ordered and number == job.next_end)):
                 return None
             return task
-        heappop(lane)
+        queue.discard(number)
         is_stale = True
-    del world.lanes[key]
+    world.lanes.close(key)
     return None
+
+
+def awaited_lane(job: JobState, kind: int) -> Lane | None:
+    """The only lane that may place a task while the job is held back: an ordered scheduler waits for that task."""
+    task = job.tasks.get(job.next_end) if job.ordered else None
+    return None if task is None else (kind, job.number, need_of(task))
+
+
+def job_waits(world: World, job: JobState, kind: int) -> bool:
+    """Whether a task of the job waits for this kind of room."""
+    if job.stopping:
+        return False
+    if held_back(job):
+        key = awaited_lane(job, kind)
+        return key is not None and first_of(world, key) is not None
+    while (lanes := world.lanes.jobs[kind].get(job.number)) is not None:  # an empty lane leaves as it is looked at
+        if first_of(world, (kind, job.number, next(reversed(lanes.queues)))) is not None:
+            return True
+    return False
 
 
 def tasks_wait(world: World, kind: int) -> bool:
     """Whether any task waits for this kind of room."""
-    return any(key[0] == kind and first_of(world, key) is not None for key in list(world.lanes))
+    return any(job_waits(world, world.jobs[number], kind) for number in list(world.lanes.jobs[kind]))

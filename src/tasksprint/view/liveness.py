@@ -26,6 +26,8 @@ from tasksprint.view.records import READY, Client
 from tasksprint.view.reports import smallest_window
 from tasksprint.view.world import World
 
+IDS_PER_TICK = 50  # of ended jobs, that are looked at
+
 
 def begin(world: World, operation: Begin) -> None:
     if not operation.ballot > world.ballot:
@@ -65,6 +67,8 @@ def tick(world: World, operation: Tick) -> None:
         else:
             jobs.not_collected(world, job)
     kept.look_around(world)
+    if world.left and world.rules.forgets_ids:
+        jobs.forget_ids(world, IDS_PER_TICK)
     if 2 * step >= TICK_MS:  # else it comes so soon only to place more tasks
         adapt(world, step)
     clients.level(world)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from heapq import heappop, heappush
 
 from msgspec import Struct
 
@@ -150,3 +151,50 @@ class Results(Numbers, array_like=True):
 
 
 NO_RESULTS = Results()  # nobody changes it
+
+
+class Queue:
+    """Task numbers that leave lowest first.  Any other one may leave, too, at no more cost."""
+
+    __slots__ = ("_order", "words")
+
+    def __init__(self) -> None:
+        self.words: dict[int, int] = {}  # as in Numbers
+        self._order: list[int] = []  # a heap of the words; it may name some that have gone
+
+    def add(self, number: int) -> None:
+        self._add_word(number // WORD_BITS, 1 << number % WORD_BITS)
+
+    def update(self, others: Numbers) -> None:
+        for word, bits in others.words.items():
+            self._add_word(word, bits)
+
+    def _add_word(self, word: int, bits: int) -> None:
+        if word in self.words:
+            self.words[word] |= bits
+        else:
+            self.words[word] = bits
+            heappush(self._order, word)
+
+    def discard(self, number: int) -> None:
+        word = number // WORD_BITS
+        left = self.words.get(word, 0) & ~(1 << number % WORD_BITS)
+        if left:
+            self.words[word] = left
+        else:
+            self.words.pop(word, None)
+
+    def first(self) -> int | None:
+        order = self._order
+        while order:
+            bits = self.words.get(order[0])
+            if bits:
+                return order[0] * WORD_BITS + (bits & -bits).bit_length() - 1
+            heappop(order)
+        return None
+
+    def __contains__(self, number: int) -> bool:
+        return number in Numbers(self.words)
+
+    def __iter__(self) -> Iterator[int]:
+        return iter(Numbers(self.words))

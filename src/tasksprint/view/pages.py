@@ -12,6 +12,7 @@ Complications:
 - Tasks with live attempts stay at hand: their clients' records share the attempts.  Whoever changes an attempt must
   have reached its task through the table before.
 - Arguments that are large are pieces of their own.  They never change, so they are written once.
+- A retired task takes 8 bytes of its page (`retiring`).
 - A restart unpacks nothing.  What the lanes must know of a task stands in front of its page, a byte for each.
   Of tasks that need labels, memory or several cores, the first fields are read (`special`).
 
@@ -33,7 +34,7 @@ from tasksprint import codec
 from tasksprint.pieces import Piece
 from tasksprint.view import dependencies
 from tasksprint.view.lanes import ANY, BESIDE, need_of, room_of
-from tasksprint.view.records import ASIDE, OPEN, READY, WAITING, Need, Task
+from tasksprint.view.records import ASIDE, OPEN, READY, RETIRED, WAITING, Need, State, Task, retired
 from tasksprint.view.world import Corrupt
 
 PAGE_TASKS = 256
@@ -52,6 +53,8 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Task).decode
 _fields = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _inputs = lru_cache(1)(msgspec.msgpack.Decoder(tuple[int, ...]).decode)
+_decode_retired = msgspec.msgpack.Decoder(tuple[State, int]).decode
+PAIR = 0x92  # the first byte of a retired task: an array of two fields
 INPUTS = Task.__struct_fields__.index("inputs")
 
 
@@ -232,6 +235,9 @@ class TaskTable(dict[int, Task]):
         self.pages[page] = make_page(rows)
 
     def _pack(self, number: int, task: Task) -> tuple[int, bytes]:
+        if task.spec is RETIRED:
+            self.large.pop(number, None)
+            return ENDED, _encode((task.state, task.caused))
         if len(task.args) < LARGE_BYTES:
             return code_of(task), _encode(task)
         if number not in self.large:
@@ -244,6 +250,8 @@ class TaskTable(dict[int, Task]):
 
     def _unpack(self, number: int, packed: bytes) -> Task:
         try:
+            if packed[0] == PAIR:
+                return retired(number, *_decode_retired(packed))
             task = _decode(packed) if len(packed) < LARGE_BYTES else unpack_long(packed)
         except msgspec.DecodeError as error:
             raise Corrupt(f"task {number} of a snapshot of the view cannot be read: {error}") from error

@@ -2,16 +2,16 @@
 
 A task that may be placed lies in a lane: the tasks of one job that need the same kind of room.  A client has three
 kinds of room: a window of READY attempts, which follows how fast it works; a WAITING one for tasks that are assigned
-ahead of their inputs; and ASIDE, for cores=0.  `place` goes round the lanes, job by job, and gives each time one
-task to the client that has most of its inputs, or else to the least loaded one that has room.  An idle core is worth
-more than a short way: a ready task does not wait behind others while another client has a core free, unless its
-inputs are large.
+ahead of their inputs; and ASIDE, for cores=0.  `place` goes round the jobs, and round the lanes of each, and gives one
+task at a time to the client that has most of its inputs, or else to the least loaded one that has room.  An idle core
+is worth more than a short way: a ready task does not wait behind others while another client has a core free, unless
+its inputs are large.
 
 Complications:
 
-- Lanes and rooms are heaps whose entries may be out of date: an entry counts only if the record that it names still
-  says the same.  So nothing is ever searched or removed in the middle, and what is chosen depends on the records
-  alone; a replica restored from a snapshot, whose heaps are new, chooses the same.
+- Lanes and rooms have entries that may be out of date: an entry counts only if the record that it names still says
+  the same.  So what is chosen depends on the records alone; a replica restored from a snapshot chooses the same.
+- A job may have thousands of lanes.  Only those are looked at for which a client may have room (`lane_table`).
 - Tasks become ready where they waited for their inputs, so one client may end up with a queue and another with
   nothing.  Each tick looks at the fullest one and at the emptiest one only (`level`).
 - Tasks that are run again because somebody needs them, or because they failed, and replicas, are urgent: they bypass
@@ -36,6 +36,7 @@ from tasksprint.limits import (
     ASIDE_MAX,
     ASSIGNED_BYTES,
     CLIENTS_SHUNNED,
+    MEMORY_MAX,
     MOVE_BYTES,
     MOVED_BYTES_PER_US,
     SHUNNED_MAX_MS,
@@ -44,8 +45,9 @@ from tasksprint.limits import (
 )
 from tasksprint.view import ballots, checkpoints, pauses, sharing, supply
 from tasksprint.view.attempts import attach
-from tasksprint.view.lanes import first_of, hurry, need_of, room_of
+from tasksprint.view.lanes import awaited_lane, first_of, held_back, hurry, need_of, room_of, take_out, wait_again
 from tasksprint.view.records import ASIDE, READY, WAITING, Client, JobState, Lane, Need, Room, Task
+from tasksprint.view.room_table import Heap, labels_of
 from tasksprint.view.world import World
 
 PLACED_PER_ENTRY = 600  # tasks without inputs: about 10 ms
@@ -55,6 +57,7 @@ ATTEMPTS_A_STEP = 200  # to count so many attempts of a client takes as long as 
 INPUTS_LOOKED_AT = 128  # of a task, to find out where to place it
 LOAD_SCALE = 1 << 10  # loads are compared per slot, in integers
 NOBODY: Final = -1  # in a Room, instead of a job's number: no client's pause counts
+BEFORE_ALL: Need = (-1, (), 0)
 
 
 def eligible(client: Client, need: Need) -> bool:
@@ -118,10 +121,23 @@ def refresh(world: World) -> None:
     for name in world.fresh:
         client = world.clients.get(name)
         if client is not None and client.alive:
-            for room, heap in world.rooms.items():
-                if belongs(world, client, room):
-                    heappush(heap, (load(client, room[0]), name))
+            enter(world, client)
     world.fresh.clear()
+
+
+def enter(world: World, client: Client) -> None:
+    """The client goes into the heaps of the rooms that it has, and the lanes wake that it may serve."""
+    longest = 4 * len(world.silence) + 64
+    kinds = [kind for kind in (READY, WAITING, ASIDE) if has_room(client, kind)] if world.lanes.has_sleepers else ()
+    for label in labels_of(client):
+        for kind in kinds:
+            world.lanes.wake(kind, label)
+        heaps = world.rooms.by_label.get(label)
+        for room, heap in list(heaps.items()) if heaps else ():
+            if len(heap) > longest:  # most entries are out of date, and perhaps nobody uses it any more
+                world.rooms.drop(label, room)
+            elif belongs(world, client, room):
+                heappush(heap, (load(client, room[0]), client.id))
 
 
 def note_queues(world: World) -> None:
@@ -137,23 +153,24 @@ def note_queues(world: World) -> None:
         heapify(world.crowd)
 
 
-def open_room(world: World, room: Room) -> list[tuple[int, str]]:
+def open_room(world: World, room: Room) -> Heap:
     """A heap of the clients that have this kind of room now."""
-    heap = [
-        (load(client, room[0]), name) for name in world.silence if belongs(world, client := world.clients[name], room)
-    ]
+    known = (world.clients[name] for name in world.rooms.candidates(room[1]))
+    heap = [(load(client, room[0]), client.id) for client in known if belongs(world, client, room)]
     heapify(heap)
-    world.rooms[room] = heap
+    world.rooms.put(room, heap)
     return heap
 
 
 def least_loaded(world: World, room: Room, avoided: Collection[str] = ()) -> Client | None:
     """Of the clients that have this room, save the few that are to be avoided."""
-    heap = world.rooms.get(room)
-    if heap is None or len(heap) > 4 * len(world.silence) + 64:
-        heap = open_room(world, room)
     if world.fresh:
         refresh(world)
+    if room[1][2]:
+        room = (room[0], world.rooms.shared(room[1]), *room[2:])
+    heap = world.rooms.heaps.get(room)
+    if heap is None:
+        heap = open_room(world, room)
     found: Client | None = None
     passed: dict[tuple[int, str], None] = {}
     while heap and found is None:
@@ -235,55 +252,95 @@ def cost_of(task: Task) -> int:
 def place_first(world: World, key: Lane) -> bool:
     """Place the lane's next task; False when there is none, or no room for it."""
     task = first_of(world, key) if world.placing > 0 else None
-    if task is None:
-        return False
+    return task is not None and place_task(world, key, task)
+
+
+def place_task(world: World, key: Lane, task: Task) -> bool:
+    """Place the first task of the lane; False when there is no room for it."""
     kind, number, need = key
     job = world.jobs[number]
-    if job.checkpoints and checkpoints.is_awaited(world, job, task):
-        heappop(world.lanes[key])
-        hurry(world, job, task)
-        return True
     room = room_for(world, job, kind, need)
     client = least_loaded(world, room)
+    # Without room nothing may happen to the task: at another coordinator its lane may sleep.
+    may_act = client is not None or not world.rules.skips_lanes
+    if may_act and job.checkpoints and checkpoints.is_awaited(world, job, task):
+        take_out(world, key, task.number)
+        hurry(world, job, task)
+        return True
     if client is None:
         return False
     if task.inputs:
         near = nearest(world, job, task, room)
         if near is not None and not (kind == READY and runs_sooner(client, near) and is_light(job, task)):
             client = near
-    heappop(world.lanes[key])
+    take_out(world, key, task.number)
     attach(world, job, task, client, kind)
     world.placing -= cost_of(task)
     world.served[kind] = key
+    if world.rules.skips_lanes:
+        job.served[kind] = need
     if task.spec.replicas > 1 and kind != WAITING:
         world.urgent[number, task.number] = None
         world.urgent_due = True
     return True
 
 
-def turn(world: World, kind: int) -> list[Lane]:
-    """The lanes of this kind, beginning after the one that was served last."""
-    lanes = [key for key in world.lanes if key[0] == kind]
-    if len(lanes) <= 1:
-        return lanes
-    lanes.sort()
-    after = bisect_right(lanes, world.served[kind])
-    return lanes[after:] + lanes[:after]
+def place_next(world: World, key: Lane) -> bool:
+    """Place a task of the job's next lane that has one, and room for it.  `key` names the kind of room and the job."""
+    kind, number, _ = key
+    job, lanes = world.jobs[number], world.lanes.jobs[kind].get(number)
+    if lanes is None or job.stopping or world.placing <= 0:
+        return False
+    if len(lanes.queues) == 1 and lanes.awake and not lanes.awake[0][1]:  # as in most jobs; it never sleeps
+        return place_first(world, (kind, number, (*lanes.awake[0], lanes.memories[lanes.awake[0]][0])))
+    if held_back(job):
+        awaited = awaited_lane(job, kind)
+        return awaited is not None and place_first(world, awaited)
+    last = job.served.get(kind, BEFORE_ALL)
+    return place_between(world, job, kind, last, None) or place_between(world, job, kind, BEFORE_ALL, last)
+
+
+def place_between(world: World, job: JobState, kind: int, after: Need, until: Need | None) -> bool:
+    """Place one task of the job's first lane in this range that has one, and room for it."""
+    while (lanes := world.lanes.jobs[kind].get(job.number)) is not None:
+        need = lanes.after(after)
+        if need is None or (until is not None and need > until):
+            break
+        key, group, after = (kind, job.number, need), need[:2], need
+        task = first_of(world, key)
+        if task is None:
+            continue
+        if place_task(world, key, task):
+            return True
+        after = (*group, MEMORY_MAX)  # who has no room for this lane has none for those that need more memory
+        least = (*group, lanes.memories[group][0])
+        if group[1] and least_loaded(world, (kind, least, NOBODY, True)) is None:
+            world.lanes.sleep(kind, job.number, group, world.rooms.rarest(group[1]))
+    return False
 
 
 def fill(world: World, kind: int) -> bool:
-    """Go round the lanes of one kind until each is empty or without room; whether anything was placed."""
-    lanes = turn(world, kind)
+    """Place tasks for one kind of room until each lane is empty or without room; whether anything was placed."""
+    if not world.lanes.jobs[kind]:
+        return False
+    if not world.rules.skips_lanes:
+        return fill_each_lane(world, kind)
+    if world.fresh:
+        refresh(world)  # it wakes lanes
+    # One key stands for all lanes of a job.
+    keys = [(kind, number, BEFORE_ALL) for number, lanes in world.lanes.jobs[kind].items() if lanes.awake]
+    return sharing.fill(world, keys, place_next)
+
+
+def fill_each_lane(world: World, kind: int) -> bool:
+    """By the rules before `skips_lanes`: every entry looks at every lane."""
+    lanes = sorted(key for key in world.lanes if key[0] == kind)
     if world.rules.shares:  # also for one lane: another coordinator may have more, with nothing in them
         return sharing.fill(world, lanes, place_first)
-    placed = False
-    while lanes:
-        if len(lanes) == 1:
-            while place_first(world, lanes[0]) and lanes[0] in world.lanes:
-                placed = True
-            break
-        lanes = [key for key in lanes if key in world.lanes and place_first(world, key)]
-        placed = placed or bool(lanes)
+    after = bisect_right(lanes, world.served[kind])
+    lanes, placed = lanes[after:] + lanes[:after], False
+    while lanes := [key for key in lanes if place_first(world, key)]:
+        placed = True
     return placed
 
 
@@ -295,12 +352,10 @@ def place(world: World) -> None:
     if world.reruns:
         for key in sorted(world.reruns):
             place_reruns(world, key)
-    if world.lanes:
-        fill(world, READY)
-    if world.lanes:
-        fill(world, ASIDE)
-        while fill(world, WAITING):
-            pass  # an assigned task may be the supplier that another one waited for
+    fill(world, READY)
+    fill(world, ASIDE)
+    while fill(world, WAITING):
+        pass  # an assigned task may be the supplier that another one waited for
     if world.urgent and world.urgent_due:
         place_urgent(world)
 
@@ -319,11 +374,14 @@ def place_reruns(world: World, key: tuple[int, Need]) -> None:
             kind = room_of(task, job.counting(task))
             if task.active and not task.attempts and kind is not None:  # else it is entered anew when it may run
                 client = anywhere(world, job, task, kind)
-                if client is None or not takes_rerun(client, job, task, kind):
+                if client is None and need_of(task) != key[1]:  # nobody has its memory: it must not hold up the others
+                    wait_again(world, job, task, need_of(task))
+                elif client is None or not takes_rerun(client, job, task, kind):
                     return
-                world.urgent[job.number, number] = None
-                attach_urgent(world, job, task)
-                world.placing -= len(client.attempts.get(job.number, ())) // ATTEMPTS_A_STEP
+                else:
+                    world.urgent[job.number, number] = None
+                    attach_urgent(world, job, task)
+                    world.placing -= len(client.attempts.get(job.number, ())) // ATTEMPTS_A_STEP
             waiting.discard(number)
             world.placing -= cost_of(task)
     del world.reruns[key]

@@ -169,6 +169,7 @@ class Task(Struct, array_like=True, gc=False):
     identity: bytes = b""  # what makes the task the same one in another job: see cache.py
     like: int = -1  # an earlier task with the same inputs, whose counts are also those of this one
     sharers: Sharers | None = None  # of a task with many inputs that is like no other
+    readers: int = 0  # tasks that have this one among few inputs, and are not retired (retiring.py)
 
     @property
     def active(self) -> bool:
@@ -179,6 +180,14 @@ class Task(Struct, array_like=True, gc=False):
     def wanted(self) -> bool:
         """Its result must exist."""
         return self.needed > 0 or self.pinned
+
+
+RETIRED: Final = TaskSpec("", (), 1, 0, 0, 1, (), False, 0)  # this very object marks a task as retired
+
+
+def retired(number: int, state: State, caused: int) -> Task:
+    """What is left of a task that can never run again.  `caused` stays, since the seeds of later tasks depend on it."""
+    return Task(number, RETIRED, b"", b"", 0, state, released=True, caused=caused)
 
 
 class Event(Struct, array_like=True, frozen=True, gc=False):
@@ -348,6 +357,9 @@ class JobState(Struct, array_like=True):
     has_released: bool = False  # some task
     stopping: Numbers = msgspec.field(default_factory=Numbers)  # of a finishing job: tasks that are still to be killed
     ending: Ending | None = None  # it will be finishing soon: see jobs.finish_later
+    served: dict[int, Need] = {}  # kind of room → the lane that had the last turn
+    retires: bool = False  # its tasks have counted their readers from the first one on: see retiring.py
+    lineage: Numbers = msgspec.field(default_factory=Numbers)  # tasks that are never retired
 
     def counting(self, task: Task) -> Task:
         """The task that counts which of this one's inputs are missing."""

@@ -59,6 +59,9 @@ class Rules:
     refuses_overlap: int = False  # a decision that repeats decided answers fails no job (decisions.py)
     suspects_vote: int = False  # a client whose pause is over may give a vote that is missing (placement.py)
     evicts_many: int = False  # a full cache makes room for many results at once (cache.py)
+    skips_lanes: int = False  # a job's lanes take turns, and those without room are not looked at (lane_table.py)
+    retires: int = False  # released tasks that can never run again leave a few bytes (retiring.py)
+    forgets_ids: int = False  # ids of ended jobs go with time, also when no other job ends (World.left)
 
 
 class UnknownRules(Exception):
@@ -110,4 +113,7 @@ RULES = Rulebook({
     "stops_unwanted": {1: False, 4: True},
     "refuses_overlap": {1: False, 4: True},
     "suspects_vote": {1: False, 4: True},
+    "skips_lanes": {1: False, 5: True},
+    "retires": {1: False, 5: True},
+    "forgets_ids": {1: False, 5: True},
 })  # fmt: skip

@@ -39,6 +39,13 @@ def job_claim(world: World, key: Lane) -> JobClaim:
 
 def fill(world: World, keys: list[Lane], place_first: Place) -> bool:
     """Place tasks of these lanes, fairly, until each is empty or without room; whether anything was placed."""
+    if len(keys) == 1:  # nobody to share with: the same as below, and quicker
+        if not place_first(world, keys[0]):
+            return False
+        world.last_owner = world.jobs[keys[0][1]].spec.owner
+        while place_first(world, keys[0]):
+            pass
+        return True
     by_owner: dict[str, list[JobClaim]] = {}
     for key in keys:
         by_owner.setdefault(world.jobs[key[1]].spec.owner, []).append(job_claim(world, key))
@@ -61,9 +68,8 @@ def place_of(world: World, claims: list[JobClaim], place_first: Place) -> bool:
     """The user's next task; False when no lane of theirs has one, or room for it."""
     while claims:
         key = heappop(claims)[-1]
-        if key in world.lanes and place_first(world, key):
-            if key in world.lanes:
-                heappush(claims, job_claim(world, key))
+        if place_first(world, key):
+            heappush(claims, job_claim(world, key))
             return True
     return False
 
@@ -73,13 +79,11 @@ def place_of(world: World, claims: list[JobClaim], place_first: Place) -> bool:
 
 def make_room(world: World) -> None:
     """Ask a few clients for tasks that wait there, while somebody with a better claim has one that waits for room."""
-    waiting = [key for key in world.lanes if key[0] == READY]
-    if not waiting:
-        return
-    jobs = {key[1]: world.jobs[key[1]] for key in waiting if lanes.first_of(world, key) is not None}
+    waiting = [world.jobs[number] for number in world.lanes.jobs[READY]]
+    jobs = [job for job in waiting if lanes.job_waits(world, job, READY)]
     if not jobs:
         return
-    first = min(jobs.values(), key=lambda job: (world.owner_slots.get(job.spec.owner, 0), rank(world, job)))
+    first = min(jobs, key=lambda job: (world.owner_slots.get(job.spec.owner, 0), rank(world, job)))
     for name in list(islice(world.silence, ASKED_PER_TICK)):
         client = world.clients[name]
         if client.ready > client.slots and client.window <= client.slots * world.rules.window_per_slot:

@@ -82,6 +82,7 @@ class Head(Struct, array_like=True):
     ordering: list[int] = []
     reruns: list[tuple[tuple[int, Need], Numbers]] = []
     judged: list[tuple[int, int]] = []  # the backlog may leave some to the next entry
+    retiring: dict[int, list[int]] = {}
 
 
 class Clients(Struct, array_like=True):
@@ -106,7 +107,6 @@ _clients = msgspec.msgpack.Decoder(Clients)
 _known = msgspec.msgpack.Decoder(list[tuple[bytes, Known]])
 _kept = msgspec.msgpack.Decoder(list[KeptOutputs])
 _holds = msgspec.msgpack.Decoder(Holds)
-IS_OPEN = bytes(ord("0" if code == pages.ENDED else "1") for code in range(256))
 NO_SPEC = JobSpec("", [], [], b"", 0)
 
 Kept = dict[Any, tuple[object, Piece]]  # pieces of the last snapshot, each with what it was made of
@@ -258,7 +258,7 @@ def head(world: World) -> Head:
         world.client_timeout_ms, programs, world.members, world.keep_rule, world.last_owner,
         world.utc_s, list(world.backlog.linking), world.backlog.lost, list(world.backlog.telling.items()),
         list(world.backlog.failing.items()), world.backlog.releasing, world.left, sorted(world.backlog.ordering),
-        list(world.reruns.items()), list(world.judged),
+        list(world.reruns.items()), list(world.judged), world.backlog.retiring,
     )  # fmt: skip
 
 
@@ -303,7 +303,7 @@ def read_head(world: World, head: Head) -> None:
     world.backlog.telling, world.backlog.failing = dict(head.telling), dict(head.failing)
     world.backlog.releasing = head.releasing
     world.left, world.backlog.ordering, world.reruns = head.left, dict.fromkeys(head.ordering), dict(head.reruns)
-    world.judged = dict.fromkeys(head.judged)
+    world.judged, world.backlog.retiring = dict.fromkeys(head.judged), head.retiring
     world.digests.append((head.index, head.digest))
     for name, expected, complete, ended in head.programs:
         world.programs[name] = Program([], expected, complete, ended)
@@ -377,6 +377,8 @@ def live(world: World, client: Client, job: int, task: int) -> Any:
 def rebuild(world: World) -> None:
     """Work out what the snapshot leaves out."""
     world.fresh, world.stirred = dict.fromkeys(world.silence), dict.fromkeys(world.silence)
+    for name in world.silence:
+        world.rooms.join(world.clients[name])
     world.draining = {name: None for name in sorted(world.silence) if world.clients[name].draining is not None}
     world.copied = {name: None for name in sorted(world.silence) if world.clients[name].copies}
     for job in world.jobs.values():
@@ -390,8 +392,6 @@ def rebuild(world: World) -> None:
         if isinstance(job.tasks, TaskTable):
             for page, piece in job.tasks.pages.items():
                 enqueue_page(world, job, page * pages.PAGE_TASKS, piece)
-    for lane in world.lanes.values():
-        heapify(lane)
     heapify(world.timers)
     known = (world.clients[name] for name in (*world.silence, *world.dead))
     world.pauses = [(end, client.id) for client in known for end in pauses.ends(client) if world.time_ms < end]
@@ -402,18 +402,24 @@ def rebuild(world: World) -> None:
 
 
 def enqueue_page(world: World, job: JobState, first: int, page: Piece) -> None:
-    """Open tasks of the page go to the ends of their lanes."""
+    """Open tasks of the page go to their lanes."""
     codes = pages.codes(page)
-    for code in set(codes):
-        numbers: Iterable[int] = range(first, first + len(codes))
-        if codes.count(code) < len(codes):
-            numbers = [number for number, one in enumerate(codes, first) if one == code]
-        if code in pages.PLAIN:
-            kind, need = pages.PLAIN[code]
-            world.lanes.setdefault((kind, job.number, need), []).extend(numbers)
+    for code in pages.PLAIN.keys() & set(codes):
+        kind, need = pages.PLAIN[code]
+        waiting = Numbers()
+        waiting.add_bits(first, bits_of(codes, {code}))
+        world.lanes.open((kind, job.number, need)).update(waiting)
     for group in pages.special(page) if pages.SPECIAL in codes else ():
         task = job.tasks[group[0]]
         room = room_of(task, job.counting(task))
         if room is not None:
-            world.lanes.setdefault((room, job.number, need_of(task)), []).extend(group)
-    job.open.add_bits(first, int(codes.translate(IS_OPEN)[::-1], 2))
+            world.lanes.open((room, job.number, need_of(task))).update(Numbers.of(group))
+    job.open.add_bits(first, bits_of(codes, set(codes) - {pages.ENDED}))
+
+
+def bits_of(codes: bytes, wanted: set[int]) -> int:
+    """A bit for each place that has one of these codes; the lowest bit is the first place."""
+    digits = bytearray(b"0" * 256)
+    for code in wanted:
+        digits[code] = ord("1")
+    return int(codes.translate(digits)[::-1], 2)

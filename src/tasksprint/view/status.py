@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from itertools import islice
 from typing import Any
 
@@ -11,10 +11,26 @@ from tasksprint.view import ballots, checkpoints, copying, draining, gpus, lanes
 from tasksprint.view.decisions import cannot_run, is_idle
 from tasksprint.view.operations import GIVEN
 from tasksprint.view.placement import eligible, fits
-from tasksprint.view.records import AGAIN, FAILED, GONE, KILLED, PARKED, WAITING, Client, JobState, Pause, Task
+from tasksprint.view.records import (
+    AGAIN,
+    ASIDE,
+    FAILED,
+    GONE,
+    KILLED,
+    PARKED,
+    READY,
+    RETIRED,
+    WAITING,
+    Client,
+    JobState,
+    Lane,
+    Pause,
+    Task,
+)
 from tasksprint.view.world import World
 
 PAUSES_SHOWN = 3  # in one sentence
+NEEDS_SHOWN = 20  # that no client meets
 INPUTS_READ = 1_000  # of a task, to name one that it waits for
 NOBODY_FITS = "no live client has what it needs"
 
@@ -124,16 +140,20 @@ def job(world: World, job: JobState) -> dict[str, Any]:
 
 
 def unplaceable(world: World, job: JobState) -> list[str]:
-    """Ready tasks that no live client could ever run, by what they need (the first task of each kind of need)."""
-    found = []
-    for kind, number, need in sorted(world.lanes):
-        if number == job.number and kind != WAITING:
-            if any(eligible(world.clients[name], need) for name in world.silence):
-                continue
-            task = lanes.first_of(world, (kind, number, need))
-            if task is not None:
-                found.append(why(world, job, task.number))
-    return found
+    """Ready tasks that no live client could ever run: the first task of each of some needs."""
+    keys = list(islice(unmet_lanes(world, job), NEEDS_SHOWN))
+    return [why(world, job, task.number) for key in sorted(keys) if (task := lanes.first_of(world, key)) is not None]
+
+
+def unmet_lanes(world: World, job: JobState) -> Iterator[Lane]:
+    for kind in (READY, ASIDE):
+        of_job = world.lanes.jobs[kind].get(job.number)
+        for group, memories in of_job.memories.items() if of_job is not None else ():
+            for memory in reversed(memories):
+                need = (*group, memory)
+                if any(eligible(world.clients[name], need) for name in world.rooms.candidates(need)):
+                    break  # that client has enough for the smaller ones, too
+                yield kind, job.number, need
 
 
 def idle(job: JobState) -> str:
@@ -179,6 +199,9 @@ def why(world: World, job: JobState, number: int, starting: Collection[str] = ()
         if job.state not in ("running", "finishing"):
             return f"job {job.job_id} is {job.state}{': ' + job.error if job.error else ''}"
         return f"task {number} was never started; the scheduler's next task is {job.next_task}"
+    if task.spec is RETIRED:
+        how = {FAILED: "has failed", GONE: "has failed", KILLED: "was killed"}.get(task.state, "is done")
+        return f"task {number} {how}, and was released: nothing else is kept of it"
     name = f"task {number} ({task.spec.name})"
     if not task.active:
         return f"{name} {ended(world, job, task)}"

@@ -12,8 +12,19 @@ from __future__ import annotations
 
 from tasksprint import codec
 from tasksprint.limits import CLIENT_DEATHS, ERROR_BYTES, INTERRUPTED_KEPT, NAME_CHARS
-from tasksprint.view import attempts, cache, checkpoints, dependencies, events, pauses, placement, stages, supply
-from tasksprint.view.lanes import enqueue, place_again
+from tasksprint.view import (
+    attempts,
+    cache,
+    checkpoints,
+    dependencies,
+    events,
+    pauses,
+    placement,
+    retiring,
+    stages,
+    supply,
+)
+from tasksprint.view.lanes import enqueue, place_again, room_of, withdraw
 from tasksprint.view.numbers import Numbers
 from tasksprint.view.operations import Done, LongStart, StartTask, pack_prerequisites
 from tasksprint.view.part import Drop
@@ -57,6 +68,10 @@ def start(world: World, job: JobState, action: StartTask, cause: tuple[int | str
     task.identity = known_as
     job.tasks[number] = task
     job.started += 1
+    if isinstance(action, LongStart) or len(inputs) >= dependencies.SHARED_INPUTS:
+        retiring.keep(job, task, inputs)
+    elif inputs:
+        retiring.count_reader(job, task)
     stages.count(job, task.spec.name, stages.STARTED)
     known = cache.find(world, task) if known_as else None
     if known is not None:
@@ -269,6 +284,7 @@ def drop(world: World, job: JobState, task: Task) -> None:
         client = world.clients[name]
         world.tell(client, Drop(job.number, task.number, client.holds[job.number].attempt(task.number)))
         supply.unhold(world, job, task, client)
+    retiring.consider(world, job, task)
 
 
 # --- failed, killed ---------------------------------------------------------------------------------
@@ -387,6 +403,7 @@ def end(world: World, job: JobState, task: Task, state: State, error: str) -> No
     """End an active task without a result."""
     if task.pinned and not job.spec.caller:
         world.doom(job, f"output {task.number} ({task.spec.name}): {error}")
+    withdraw(world, job, task, room_of(task, job.counting(task)))
     task.state = GONE if task.state is AGAIN else state
     task.error = error
     task.interrupted = ()
@@ -396,6 +413,8 @@ def end(world: World, job: JobState, task: Task, state: State, error: str) -> No
     if job.checkpoints:
         checkpoints.forget(world, job, task)
     deactivate(world, job, task)
+    if task.released:
+        retiring.consider(world, job, task)
     world.outcomes.append(("end", job.number, task.number, task.state))
     if task.state is not GONE:
         stages.count(job, task.spec.name, stages.FAILED if task.state is FAILED else stages.KILLED)

@@ -12,6 +12,7 @@ from typing import Any
 
 from tasksprint.limits import CHANGES_KEPT, CLIENT_TIMEOUT_MS
 from tasksprint.members import Members
+from tasksprint.view.lane_table import LaneTable
 from tasksprint.view.numbers import Numbers, Results
 from tasksprint.view.operations import Ballot
 from tasksprint.view.part import AnyChange
@@ -25,10 +26,10 @@ from tasksprint.view.records import (
     Lane,
     Need,
     Program,
-    Room,
     Supply,
     TaskSpec,
 )
+from tasksprint.view.room_table import RoomTable
 from tasksprint.view.rules import FIRST, RULES, Rulebook
 
 DIGESTS_KEPT = 4_096
@@ -83,11 +84,12 @@ class Backlog:
     ending: dict[int, None] = field(default_factory=dict)  # jobs whose last decision is still to be read
     stopping: dict[int, None] = field(default_factory=dict)  # finishing jobs with tasks that are still to be killed
     ordering: dict[int, None] = field(default_factory=dict)  # jobs with withheld ends whose turn has come
+    retiring: dict[int, list[int]] = field(default_factory=dict)  # job → tasks that may be retired now
 
     def __bool__(self) -> bool:
         return any((
             self.linking, self.lost, self.pinning, self.telling, self.failing, self.releasing, self.ending,
-            self.stopping, self.ordering,
+            self.stopping, self.ordering, self.retiring,
         ))  # fmt: skip
 
     def forget(self, job: int) -> None:
@@ -98,6 +100,7 @@ class Backlog:
         self.ending.pop(job, None)
         self.stopping.pop(job, None)
         self.ordering.pop(job, None)
+        self.retiring.pop(job, None)
         for tasks_of in (self.linking, self.telling, self.failing):
             for key in [key for key in tasks_of if key[0] == job]:
                 del tasks_of[key]
@@ -139,8 +142,8 @@ class World:
         # --- what follows from it
         self.specs: dict[TaskSpec, TaskSpec] = {}  # recent ones, so that tasks share them
         self.singles: dict[str, tuple[str]] = {}  # client → it alone
-        self.lanes: dict[Lane, list[int]] = {}  # heaps of task numbers; entries may be out of date
-        self.rooms: dict[Room, list[tuple[int, str]]] = {}  # heaps of (load, client); may be out of date
+        self.lanes = LaneTable()
+        self.rooms = RoomTable()
         self.fresh: dict[str, None] = {}  # clients that may have more room than `rooms` says
         self.stirred: dict[str, None] = {}  # clients whose load is not in `crowd` yet
         self.crowd: list[tuple[int, str]] = []  # heap of (-ready, client) where ready tasks wait; may be out of date
@@ -167,7 +170,7 @@ class World:
         self.news: deque[News] = deque(maxlen=NEWS_KEPT)  # of clients, since the last Begin: for the leader's log
         self.digests: deque[tuple[int, bytes]] = deque(maxlen=DIGESTS_KEPT)
         self.unsaved: dict[tuple[str, int], Results] = {}  # (client, job) → what it holds, until a snapshot has it
-        self.rubbish: list[dict[int, Any] | list[Any]] = []  # freed a little at a time: a million at once is a pause
+        self.rubbish: list[dict[Any, Any] | list[Any]] = []  # freed a little at a time: a million at once is a pause
 
     def note(self, *outcome: int | str | bytes) -> None:
         self.outcomes.append(outcome)

@@ -1,0 +1,65 @@
+"""A task that can never run again leaves a few bytes: how it ended, and how many tasks it has caused.
+
+A task that is done keeps its arguments, since its result may be lost and needed again.  That ends when the scheduler
+has released it, and every task that had it among its inputs is retired.  Then nobody can name it any more, and nothing
+that may be made again needs it.  So a job that releases what it has used can run for years.
+
+Complications:
+
+- To retire one task may retire its inputs, and a chain may be a million long.  Each entry goes on with some.
+- To count a reader at each input of a shuffle would cost a million steps.  So a task with many inputs stays until its
+  job ends, and so do these inputs (`JobState.lineage`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tasksprint.view.numbers import Numbers
+from tasksprint.view.records import RETIRED, JobState, Task, retired
+from tasksprint.view.world import World
+
+RETIRED_PER_ENTRY = 2_000  # tasks and their inputs: about 5 ms
+
+
+def count_reader(job: JobState, task: Task) -> None:
+    """The task is new, and has few inputs."""
+    if job.retires:
+        for number in task.inputs:
+            job.tasks[number].readers += 1
+
+
+def keep(job: JobState, task: Task, inputs: Sequence[int]) -> None:
+    """The task is new, and has many inputs; these are different ones of them."""
+    if job.retires:
+        job.lineage.add(task.number)
+        job.lineage.update(Numbers.of(inputs))
+
+
+def consider(world: World, job: JobState, task: Task) -> None:
+    """It is released, and it may be over now.  The end of the entry looks at it."""
+    if job.retires:
+        world.backlog.retiring.setdefault(job.number, []).append(task.number)
+
+
+def may_retire(job: JobState, task: Task) -> bool:
+    is_over = task.released and not (task.active or task.wanted or task.readers)
+    return is_over and task.spec is not RETIRED and task.number not in job.lineage
+
+
+def go_on(world: World) -> None:
+    left = RETIRED_PER_ENTRY
+    for number, waiting in list(world.backlog.retiring.items()):
+        job = world.jobs[number]
+        while waiting:
+            if left <= 0:
+                return
+            task = job.tasks[waiting.pop()]
+            left -= 1
+            if may_retire(job, task):
+                for name in task.inputs:
+                    job.tasks[name].readers -= 1
+                waiting += task.inputs
+                left -= len(task.inputs)
+                job.tasks[task.number] = retired(task.number, task.state, task.caused)
+        del world.backlog.retiring[number]
