@@ -95,7 +95,8 @@ class Machine(Host):
         self.loop.__class__ = TimedLoop  # type: ignore[type-abstract]
         self.folder.mkdir()
         processes = VirtualProcesses(self.loop, self.name, Programs(), Behaviour(self.world), lambda: 0)
-        self.serve(self.serving(self, processes))
+        self.daemon = self.serving(self, processes)
+        self.serve(self.daemon)
 
 
 class ProfiledLoop(TimedLoop):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import time
 from pathlib import Path
@@ -11,6 +12,7 @@ from unittest import mock
 import pytest
 
 from tasksprint import limits
+from tasksprint.client import old_logs
 from tasksprint.client.effects import Input, Run
 from tasksprint.client.job_logs import JobLogs
 from tasksprint.client.old_logs import BLOCK_BYTES, OldLogs
@@ -80,6 +82,19 @@ def test_the_last_jobs_stay_readable_also_after_a_restart(tmp_path: Path, kept: 
     assert sorted(path.name for path in (tmp_path / "logs").iterdir()) == ["job-2", "job-3", "job-9"]
     assert not lines(logs, "job-3")
     assert logs.read("job-1", "tasks") == b""
+
+
+def test_the_quota_holds_with_few_names_in_memory_and_a_thread_that_lags(tmp_path: Path) -> None:
+    waiting: list[Any] = []
+    old = OldLogs(tmp_path / "logs", lambda *call: waiting.append(call), itertools.count(10**9).__next__)
+    quota = 5 * 3 * BLOCK_BYTES
+    with mock.patch.object(limits, "ENDED_JOBS_BYTES", quota), mock.patch.object(old_logs, "NEXT_KEPT", 2):
+        for job in (*range(1, 12), 7, 12):  # one runs a second time
+            begun(tmp_path, job, old=old).end(job)
+            while waiting:
+                work, *arguments = waiting.pop(0)
+                work(*arguments)
+    assert {path.name for path in (tmp_path / "logs").iterdir()} == {f"job-{job}" for job in (7, 9, 10, 11, 12)}
 
 
 def test_the_program_of_a_job_can_be_read_as_long_as_it_is_kept(tmp_path: Path) -> None:

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
+import sqlite3
 from pathlib import Path
+from typing import Any
+
+import pytest
 
 from tasksprint.limits import ENDED_JOBS_DAYS
 from tasksprint.storage.ended_jobs import NAME, EndedJobs
@@ -46,3 +51,37 @@ def test_a_folder_that_cannot_be_written_costs_the_record(tmp_path: Path) -> Non
     jobs.put("a", 1, b"record", b"")
     assert jobs.record("a") is None
     assert jobs.usage()["jobs"] == 0
+
+
+def test_a_file_of_an_earlier_release_is_counted_once(tmp_path: Path) -> None:
+    with contextlib.closing(sqlite3.connect(tmp_path / NAME)) as file, file:
+        file.execute("CREATE TABLE jobs (id TEXT PRIMARY KEY, number, ended_s, size, record, log)")
+        file.executemany("INSERT INTO jobs VALUES (?, ?, 5, 100, '', '')", [("a", 1), ("b", 2)])
+    jobs = EndedJobs(tmp_path)
+    jobs.remove("a")
+    jobs.close()
+    usage = jobs.usage()
+    assert (usage["jobs"], usage["bytes"], usage["since_s"]) == (1, 100, 5)
+
+
+def test_no_question_reads_all_jobs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """SQLite counts the steps that it takes."""
+    steps: list[int] = []
+    connect = sqlite3.connect
+
+    def counting(*arguments: Any, **options: Any) -> sqlite3.Connection:
+        file: sqlite3.Connection = connect(*arguments, **options)
+        file.set_progress_handler(lambda: steps.append(1), 1)
+        return file
+
+    monkeypatch.setattr(sqlite3, "connect", counting)
+    jobs, costs = EndedJobs(tmp_path), []
+    for first, end in ((1, 20), (20, 500)):
+        for number in range(first, end):
+            jobs.put(f"job-{number}", number, b"x", b"")
+        jobs.close()
+        steps.clear()
+        jobs.put("last", end, b"x", b"")
+        assert (jobs.usage()["jobs"], len(jobs.rows(0, 10)), len(jobs.rows(15, 10))) == (end, 10, 10)
+        costs.append(len(steps))
+    assert costs[1] < 1.2 * costs[0]

@@ -96,6 +96,7 @@ class Agent:
         self.programs = ProgramsAtHand(config.folder / "programs", self._ask_program)
         self.turns: Turns
         logs, old = config.folder / "logs", OldLogs(config.folder / "logs", self.shelf.remover.call, config.calendar)
+        old.expire_later()
         self.logs = JobLogs(logs, config.folder / "programs", clock, lambda steps: self.turns.in_steps(steps), old)
         self.fetching = Fetching(self.fetcher, self.job_folder, self, self.logs.fetched)
         self._room, self._trace = disk.Room(config.folder, self.loop.time), Trace(config.trace, self.id)

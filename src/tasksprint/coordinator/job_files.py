@@ -159,6 +159,16 @@ class JobFiles:
 
         self._do(work, done)
 
+    def expire(self, done: Callable[[dict[str, int]], None]) -> None:
+        """Jobs go that have become too old.  `done` is told how much is kept."""
+
+        def work() -> dict[str, int]:
+            self._ended.expire()
+            return self._ended.usage()
+
+        if not self._closed:
+            self._do(work, done)
+
     def close(self) -> None:
         """What was asked for is still done."""
         self._closed = True

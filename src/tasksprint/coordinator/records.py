@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Callable, Mapping
 
@@ -27,6 +28,15 @@ class Records:
             effects.ListEnded: self._list,
             effects.ForgetJob: lambda effect: files.forget(effect, self._kept),
         }
+
+    def expire_later(self) -> None:
+        """Old jobs go now and then, also from a cluster in which no job ends."""
+
+        def expire() -> None:
+            self._files.expire(self._kept)
+            self.expire_later()
+
+        asyncio.get_running_loop().call_later(limits.ENDED_LOOK_S, expire)
 
     def _kept(self, usage: dict[str, int]) -> None:
         self._core().ended_jobs = usage

@@ -162,6 +162,7 @@ def shrink_cluster(world: World, patch: Patch) -> None:
         kept = world.between(1, 20)  # changes of a client's part: one further behind is told the whole
         patch.set(view_world, "CHANGES_KEPT", kept)
         patch.set(invariants, "CHANGES_KEPT", kept)
+        patch.set(view_world, "CHANGES_KEPT_S", kept % 3)
     if world.chance(300):
         parked = world.between(0, 3)
         patch.set(reports, "PARKED_REPORTS", parked)

@@ -27,7 +27,20 @@ _DAY_S = 86_400
 _COLUMNS = "id TEXT PRIMARY KEY, number INTEGER, ended_s INTEGER, size INTEGER, record BLOB, log BLOB, row BLOB"
 _TABLE = f"CREATE TABLE IF NOT EXISTS jobs ({_COLUMNS})"
 _ADDED = "ALTER TABLE jobs ADD COLUMN row BLOB"  # in files of earlier releases
-_ORDER = "CREATE INDEX IF NOT EXISTS by_age ON jobs (ended_s)"
+CACHE_KIB = 256  # of the file's pages in memory; the system has them, too
+# The file keeps its own totals, so that it opens as quickly with a year of jobs.  Triggers count whoever writes to it.
+_TOTALS = """
+BEGIN IMMEDIATE;
+CREATE INDEX IF NOT EXISTS by_age ON jobs (ended_s);
+CREATE INDEX IF NOT EXISTS by_number ON jobs (number);
+CREATE TABLE IF NOT EXISTS totals AS SELECT count(*) AS count, ifnull(sum(size), 0) AS size FROM jobs;
+CREATE TRIGGER IF NOT EXISTS added AFTER INSERT ON jobs
+    BEGIN UPDATE totals SET count = count + 1, size = size + new.size; END;
+CREATE TRIGGER IF NOT EXISTS removed AFTER DELETE ON jobs
+    BEGIN UPDATE totals SET count = count - 1, size = size - old.size; END;
+COMMIT;
+"""
+_LAST = (1 << 63) - 1  # no job has a higher number
 
 
 class EndedJobs:
@@ -38,7 +51,6 @@ class EndedJobs:
         self._quota = quota_bytes
         self._clock = clock
         self._file: sqlite3.Connection | None = None
-        self._size = self._count = 0  # of what the file holds: to add it up each time would take longer and longer
 
     def has(self, job_id: str, number: int) -> bool:
         question = "SELECT 1 FROM jobs WHERE id = ? AND number = ?"
@@ -54,27 +66,22 @@ class EndedJobs:
         values = (job_id, number, int(self._clock()), size, record, packed, row)
 
         def work(file: sqlite3.Connection) -> None:
-            self._delete(file, "id = ?", job_id)
+            file.execute("DELETE FROM jobs WHERE id = ?", (job_id,))
             file.execute("INSERT INTO jobs VALUES (?, ?, ?, ?, ?, ?, ?)", values)
-            self._size += size
-            self._count += 1
             self._remove_old(file)
 
         self._do(work, None)
 
+    def expire(self) -> None:
+        """Remove what has become too old while no job ended."""
+        if self._path.exists():
+            self._do(self._remove_old, None)
+
     def _remove_old(self, file: sqlite3.Connection) -> None:
         old_s = self._clock() - ENDED_JOBS_DAYS * _DAY_S
-        while True:
-            row = file.execute("SELECT rowid, ended_s FROM jobs ORDER BY ended_s, rowid LIMIT 1").fetchone()
-            if row is None or (self._size <= self._quota and row[1] >= old_s):
-                return
-            self._delete(file, "rowid = ?", row[0])
-
-    def _delete(self, file: sqlite3.Connection, which: str, value: object) -> None:
-        count, size = file.execute(f"SELECT count(*), total(size) FROM jobs WHERE {which}", (value,)).fetchone()
-        file.execute(f"DELETE FROM jobs WHERE {which}", (value,))
-        self._count -= count
-        self._size -= int(size)
+        question = "SELECT rowid, ended_s, (SELECT size FROM totals) FROM jobs ORDER BY ended_s, rowid LIMIT 1"
+        while (row := file.execute(question).fetchone()) is not None and (row[2] > self._quota or row[1] < old_s):
+            file.execute("DELETE FROM jobs WHERE rowid = ?", row[:1])
 
     def rows(self, before: int, limit: int) -> list[tuple[int, int, bytes, bytes]]:
         """(number, when it ended, row, record) of the latest jobs with a lower number, or of all; the latest first.
@@ -83,10 +90,10 @@ class EndedJobs:
         """
         question = (
             "SELECT number, ended_s, ifnull(row, ''), CASE WHEN length(row) THEN '' ELSE record END FROM jobs"
-            " WHERE number < ? OR ? = 0 ORDER BY number DESC LIMIT ?"
+            " WHERE number < ? ORDER BY number DESC LIMIT ?"
         )
         found: list[tuple[int, int, bytes, bytes]]
-        found = self._do(lambda file: file.execute(question, (before, before, limit)).fetchall(), [])
+        found = self._do(lambda file: file.execute(question, (min(before or _LAST, _LAST), limit)).fetchall(), [])
         return [(number, ended_s, bytes(row or b""), bytes(record or b"")) for number, ended_s, row, record in found]
 
     def remove(self, job_id: str, owner: str = "") -> None:
@@ -96,7 +103,7 @@ class EndedJobs:
             row = file.execute("SELECT row FROM jobs WHERE id = ?", (job_id,)).fetchone()
             if owner and row is not None and json.loads(row[0] or b"{}").get("owner") != owner:
                 return
-            self._delete(file, "id = ?", job_id)
+            file.execute("DELETE FROM jobs WHERE id = ?", (job_id,))
 
         self._do(work, None)
 
@@ -114,9 +121,10 @@ class EndedJobs:
 
     def usage(self) -> dict[str, int]:
         """For `status`."""
-        since_s = self._do(lambda file: file.execute("SELECT min(ended_s) FROM jobs").fetchone()[0], None)
+        question = "SELECT count, size, (SELECT ifnull(min(ended_s), 0) FROM jobs) FROM totals"
+        count, size, since_s = self._do(lambda file: file.execute(question).fetchone(), (0, 0, 0))
         quota = {"quota_bytes": self._quota, "quota_days": ENDED_JOBS_DAYS}
-        return {"jobs": self._count, "bytes": self._size, "since_s": since_s or 0, **quota}
+        return {"jobs": count, "bytes": size, "since_s": since_s, **quota}
 
     def close(self) -> None:
         if self._file is not None:
@@ -144,9 +152,10 @@ class EndedJobs:
         file = self._file = sqlite3.connect(self._path, check_same_thread=False)
         file.execute("PRAGMA journal_mode = WAL")  # a write needs no sync
         file.execute("PRAGMA synchronous = NORMAL")
+        file.execute(f"PRAGMA cache_size = -{CACHE_KIB}")
         file.execute(_TABLE)
         if "row" not in [column[1] for column in file.execute("PRAGMA table_info(jobs)")]:
             file.execute(_ADDED)
-        file.execute(_ORDER)
-        self._count, self._size = map(int, file.execute("SELECT count(*), total(size) FROM jobs").fetchone())
+        if file.execute("SELECT 1 FROM sqlite_master WHERE name = 'removed'").fetchone() is None:
+            file.executescript(_TOTALS)
         return file

@@ -132,7 +132,7 @@ class Journal:
         self._rotations = 0  # asked for and not told to be done
         self._waiting: deque[_Job] = deque()
         self._held: list[_Write] = []  # sync=False: go with the next
-        self._ages: deque[tuple[int, float]] = deque()
+        self._ages: deque[tuple[int, float]] = deque()  # (write, when it was appended), until it is durable
         self._last = 0  # the last write that was appended ...
         self._durable = 0  # ... that is on the disk ...
         self._told = 0  # ... that `on_durable` was called with
@@ -264,8 +264,6 @@ class Journal:
     def oldest_unsynced_ms(self) -> int:
         """How long the oldest write that is not yet durable has been waiting; 0: there is none."""
         self._collect()
-        while self._ages and self._ages[0][0] <= self._durable:
-            self._ages.popleft()
         return int((self._loop.time() - self._ages[0][1]) * 1_000) if self._ages else 0
 
     def close(self) -> None:
@@ -402,7 +400,12 @@ class Journal:
 
     def _count_sync(self, number: int) -> None:
         self.syncs += 1
+        self._note_durable(number)
+
+    def _note_durable(self, number: int) -> None:
         self._durable = number
+        while self._ages and self._ages[0][0] <= number:  # here, since a follower never asks for the oldest one
+            self._ages.popleft()
 
     # --- errands -------------------------------------------------------------------------------------------
 
@@ -448,7 +451,7 @@ class Journal:
             self._rotation = None
             self._rotations -= 1
             if rotation.write:
-                self._durable = rotation.write
+                self._note_durable(rotation.write)
             if rotation.done is not None and not self._closed:
                 rotation.done()
 

@@ -12,7 +12,7 @@ Invariant: seqs of a job are 1, 2, 3 ... without holes, and an event that has it
 
 from __future__ import annotations
 
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 
 from tasksprint import codec
 from tasksprint.view.operations import pack
@@ -114,6 +114,15 @@ def set_timer(world: World, job: JobState, name: str, delay_ms: int) -> None:
     due = (world.time_ms + delay_ms, world.order)
     job.timers[name] = due
     heappush(world.timers, (*due, job.number, name))
+    if len(world.timers) > 2 * world.live_timers:  # those of ended jobs, or set anew, would stay until they are due
+        world.timers = [timer for timer in world.timers if is_set(world, *timer)]
+        world.live_timers = len(world.timers)
+        heapify(world.timers)
+
+
+def is_set(world: World, when: int, order: int, number: int, name: str) -> bool:
+    job = world.jobs.get(number)
+    return job is not None and job.timers.get(name) == (when, order)
 
 
 def due_timers(world: World) -> list[tuple[JobState, str]]:
@@ -121,10 +130,9 @@ def due_timers(world: World) -> list[tuple[JobState, str]]:
     due = []
     while world.timers and world.timers[0][0] <= world.time_ms:
         when, order, number, name = heappop(world.timers)
-        job = world.jobs.get(number)
-        if job is not None and job.timers.get(name) == (when, order):
-            del job.timers[name]
-            due.append((job, name))
+        if is_set(world, when, order, number, name):
+            del world.jobs[number].timers[name]
+            due.append((world.jobs[number], name))
     return due
 
 

@@ -52,6 +52,8 @@ def tick(world: World, operation: Tick) -> None:
         return
     compare(world, operation)
     step = capped_step(operation)
+    if (world.time_ms + step) // 1_000 > world.time_ms // 1_000:
+        world.seconds.append(world.index)
     world.time_ms += step
     world.utc_s = operation.utc_s
     pauses.end_due(world)
@@ -100,6 +102,7 @@ def hear(world: World, name: str) -> None:
         client.heard_ms, client.heard_by = world.time_ms, world.ballot
         del world.silence[name]
         world.silence[name] = None
+        world.forget_changes(client)
 
 
 def next_dead(world: World) -> Client | None:

@@ -82,6 +82,7 @@ class Machine:
         self.refused: dict[tuple[int, int], list[Raised]] = {}  # operations that raise, by their places
         self._kept: snapshot.Kept = {}
         self._log_bytes = self._outcomes = 0  # since the last snapshot was begun
+        self._ended_count = 0  # of jobs, at that time
 
     @property
     def index(self) -> int:
@@ -347,12 +348,17 @@ class Machine:
     @property
     def is_snapshot_due(self) -> bool:
         """Whether it would take long to apply again what came after the last one."""
-        return self._log_bytes >= limits.SNAPSHOT_EVERY_BYTES or self._outcomes >= limits.SNAPSHOT_EVERY_OUTCOMES
+        return (
+            self._log_bytes >= limits.SNAPSHOT_EVERY_BYTES
+            or self._outcomes >= limits.SNAPSHOT_EVERY_OUTCOMES
+            or self.world.ended_count - self._ended_count >= limits.SNAPSHOT_EVERY_JOBS
+        )
 
     def begin_snapshot(self) -> snapshot.Writer:
         """Of the state as it is now; entries may be applied while it is made.  One at a time."""
         self.seal()
         self._log_bytes = self._outcomes = 0
+        self._ended_count = self.world.ended_count
         writer = snapshot.Writer(self.world, self._kept)
         self._kept = writer.kept
         return writer
@@ -369,6 +375,7 @@ class Machine:
         """Raises Corrupt, or UnknownRules."""
         machine = cls(rulebook)
         machine.world = snapshot.read(pieces, rulebook)
+        machine._ended_count = machine.world.ended_count
         return machine
 
 

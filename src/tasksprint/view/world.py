@@ -10,7 +10,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Any
 
-from tasksprint.limits import CHANGES_KEPT, CLIENT_TIMEOUT_MS
+from tasksprint.limits import CHANGES_KEPT, CHANGES_KEPT_S, CLIENT_TIMEOUT_MS
 from tasksprint.members import Members
 from tasksprint.view.lane_table import LaneTable
 from tasksprint.view.numbers import Numbers, Results
@@ -153,12 +153,14 @@ class World:
         self.draining: dict[str, None] = {}  # live clients that are to go
         self.copied: dict[str, None] = {}  # live clients whose results others are fetching to keep them
         self.timers: list[tuple[int, int, int, str]] = []  # heap of (due, order, job, name); may be out of date
+        self.live_timers = 0  # when the others were last taken out
         self.job_slots: dict[int, int] = {}  # job → ready attempts at clients
         self.owner_slots: dict[str, int] = {}  # owner of jobs → as many
         self.kept_looks: list[tuple[int, int]] = []  # heap of (when it is looked at, job); may be out of date
         self.kept_ages: list[tuple[int, int]] = []  # heap of (since when it is kept, job); may be out of date
         self.kept_bytes = self.ended_bytes = 0  # ended_bytes: of the jobs in `ended`
         self.placing = 0  # how much more the present entry may place; 0 after it: there was more to place
+        self.seconds: deque[int] = deque([0], maxlen=CHANGES_KEPT_S + 1)  # the index at each of the last seconds
         self.working: dict[str, None] = {}  # clients to look at in the next tick
         # --- what lives for one entry
         self.outcomes: list[tuple[int | str | bytes, ...]] = []
@@ -190,6 +192,12 @@ class World:
         log.append((self.index, change))
         client.number = self.index
         self.changed.clients.add(client.id)
+
+    def forget_changes(self, client: Client) -> None:
+        """The client lives, so it has the older ones.  They may hold the arguments of tasks that are long over."""
+        log, old = client.log, self.seconds[0]
+        while log and log[0][0] <= old:
+            client.floor = log.popleft()[0]
 
     def alone(self, client: str) -> tuple[str]:
         """The client as the only holder of a result: millions of tasks share the tuple."""
