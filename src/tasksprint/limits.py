@@ -29,6 +29,7 @@ ELECTION_MS: Final = 500  # a follower that hears nothing for this long (to twic
 ELECTION_MAX_MS: Final = 10_000  # ... or for as long as the cluster has agreed, up to this
 DISK_SLOW_MS: Final = 2_000  # a leader whose disk has not written for so long leaves the lead to others
 ALIVE_MS: Final = 300  # a client says that it lives this often
+STALL_MS: Final = 10_000  # ... also while its loop stands still, but for no longer than this
 CLIENT_TIMEOUT_MS: Final = 1_500  # of cluster time, unheard: the client is dead, unless the cluster agreed otherwise
 CLIENT_TIMEOUT_MIN_MS: Final = 1_500  # ... on this at least
 CLIENT_TIMEOUT_MAX_MS: Final = 3_600_000  # ... and at most

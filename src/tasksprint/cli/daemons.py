@@ -9,6 +9,7 @@ import logging
 import os
 import shutil
 import signal
+import threading
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Protocol
@@ -265,6 +266,8 @@ def client(
     owned: bool,
 ) -> None:
     """The client of this machine: runs nodes for a standing cluster."""
+    import uvloop
+
     from tasksprint.client.agent import Agent, Config
     from tasksprint.client.folder import known_coordinators, make_private
     from tasksprint.client.memory import memory_bytes
@@ -297,9 +300,14 @@ def client(
     what = (slots, names, trace, told, nice, size, found, learns, processor_kind())
     config = Config(cluster, secret, addresses, place, where, *what, disk=budget)
 
+    def make() -> Agent:
+        agent = Agent(config, processes=SystemProcesses(around))
+        threading.Thread(target=lambda: uvloop.run(agent.lifeline.watch()), name="lifeline", daemon=True).start()
+        return agent
+
     def announce(agent: Agent) -> str:
         tell_of_root(is_chosen=owned or user is not None)
         address = agent.server.reached_at(agent.config.advertise)
         return json.dumps({"client": agent.id, "address": address, "slots": agent.config.slots})
 
-    serve(lambda: Agent(config, processes=SystemProcesses(around)), announce, lambda agent: agent.leave(), owned)  # type: ignore[arg-type, attr-defined]
+    serve(make, announce, lambda agent: agent.leave(), owned)  # type: ignore[arg-type, attr-defined]

@@ -20,9 +20,10 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from tasksprint.cli.commands import Failure
+from tasksprint.limits import STALL_MS
 
 _logger = logging.getLogger(__name__)
-STALL_S = 10.0
+STALL_S = STALL_MS / 1_000
 ENDED_BY: dict[int, str] = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
 
 

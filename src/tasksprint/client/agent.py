@@ -31,6 +31,7 @@ from tasksprint.client.given import Given
 from tasksprint.client.inputs import STEP_INPUTS, node_inputs, restored, written
 from tasksprint.client.job_logs import JobLogs
 from tasksprint.client.keeping import Keeping
+from tasksprint.client.lifeline import Lifeline
 from tasksprint.client.making import Making
 from tasksprint.client.old_logs import OldLogs
 from tasksprint.client.permits import Permits
@@ -86,6 +87,7 @@ class Agent:
         self.name = f"client {self.id}"
         self.logger = logging.LoggerAdapter(_logger, {"who": self.name})
         self.identity = Identity(config.secret, config.cluster, self.name)
+        self.lifeline = Lifeline(self.identity)  # who runs the agent gives it a thread
         self.processes: Processes = SystemProcesses() if processes is None else processes
         self.shelf = Shelf(config.folder / "results", limits.SHELF_MEMORY_BYTES, config.disk)
         self.permits = Permits(lambda job_id: job_id in self.core.numbers or job_id in self.core.kept.owners)
@@ -176,6 +178,7 @@ class Agent:
 
     async def close(self) -> None:
         self.turns.close()
+        self.lifeline.rest()
         for node in list(self._nodes.values()):
             node.kill()
         self.keeping.close()
@@ -235,11 +238,17 @@ class Agent:
     def _do_send(self, effect: effects.SendCoordinator) -> None:
         if self.dialling.link is not None:
             self.turns.send(self.dialling.link, wire.encode(effect.message))
+            if type(effect.message) is wire.Alive:
+                self.lifeline.sent(effect.message, self.core.session.coordinators)
 
     def _say_alive(self) -> None:
         """After each round of effects, which is short: a sign of life does not wait for those that are left."""
-        if self.dialling.link is not None and (sign := self.core.session.due_sign(self.now_ms())) is not None:
+        session = self.core.session
+        if self.dialling.link is None or not session.incarnation:
+            self.lifeline.rest()
+        elif (sign := session.due_sign(self.now_ms())) is not None:
             self.dialling.link.send(wire.encode(sign))
+            self.lifeline.sent(sign, session.coordinators)
 
     def _ask_program(self, hash: str, offset: int) -> None:
         if self.dialling.link is not None:

@@ -57,6 +57,8 @@ class ClientFaults:
                 self._repeat(name, act, self.world.between(800, 6_000) * MS_US)
         if self.world.has("client slow", self.world.seed % 5 == 1):  # no chance is drawn: other seeds stay as they were
             self._repeat("client slow", self.slow_down, 2_000 * MS_US)
+        if self.world.has("client stalls", not self.world.about and self.world.seed % 5 == 2):
+            self._repeat("client stalls", self.stall, 3_000 * MS_US)
         if self.world.has("result damaged", not self.world.about and self.world.seed % 5 == 3):
             self._repeat("result damaged", lambda: self._any().damage_result(), 500 * MS_US)
 
@@ -93,6 +95,13 @@ class ClientFaults:
         """For longer than a client may be silent, where the run is about that."""
         least_us = 2_500 * MS_US if "client pause" in self.world.about else 0
         self._any().pause(max(self._spell_us(), least_us))
+
+    def stall(self) -> None:
+        """A call of the system hangs in the client's loop.  Its signs of life go on."""
+        client = self._any()
+        if client.running and not client.paused:
+            self.world.counters.hit("client stalled")
+            client.pause(self._spell_us(), threads=False)
 
     def sicken(self) -> None:
         """For a while a machine cannot start programs, or has no room for what they make."""

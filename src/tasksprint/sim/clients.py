@@ -142,6 +142,7 @@ class SimulatedClient(Host):
         self.agent.turns._performers[effects.Defect] = self._found
         beset(self.agent.turns, FRAGILE, self._goes_wrong, world)
         self.serve(self.agent)
+        self.in_thread(self.agent.lifeline.watch())
 
     def _found(self, defect: effects.Defect) -> None:
         """It is contained in a cluster, and found here."""

@@ -80,6 +80,7 @@ EXPECTED: dict[str, str] = {
     "results named in parts": "a client held more results than its registration could name",
     "results gone after restart": "a client came back without",
     "client crashed": "a client was killed",
+    "client stalled": "a client's loop stood still while its process ran",
     "client left": "a client handed its work back",
     "client joined late": "a client joined when jobs were running",
     "clients apart": "two clients could not talk to each other",

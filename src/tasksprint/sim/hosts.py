@@ -53,6 +53,7 @@ class Host:
         self.running = False
         self.paused = False
         self.loop: VirtualLoop
+        self._threads: list[VirtualLoop] = []  # further loops of the process
         self._sockets: Sockets
         rate = world.between(1_000 - world.drift, 1_000 + world.drift)
         self._clock = Clock(world.between(0, 1_000_000) * MS_US, rate)
@@ -92,18 +93,30 @@ class Host:
     def _stop(self) -> None:
         assert self.running
         self.running = self.paused = False
-        self.loop.kill()
+        self._kill_loops()
         self.forget()
+
+    def _kill_loops(self) -> None:
+        for loop in (self.loop, *self._threads):
+            loop.kill()
+        self._threads.clear()
+
+    def in_thread(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run it as a thread with a loop of its own would, for as long as this life lasts."""
+        loop = VirtualLoop(self.world, self._clock, self._sockets)  # type: ignore[abstract]
+        self._threads.append(loop)
+        loop.create_task(work).add_done_callback(self._look_at)
 
     def forget(self) -> None:
         """The process is no more: let go of what the system would take back by itself."""
 
-    def pause(self, length_us: int) -> None:
-        """SIGSTOP, and later SIGCONT."""
+    def pause(self, length_us: int, *, threads: bool = True) -> None:
+        """SIGSTOP, and later SIGCONT.  Without `threads` the loop alone stands still, as in a call that hangs."""
         if self.running and not self.paused:
             self.paused = True
-            self.loop.pause()
-            self.world.note(f"pause {self.name} {length_us}")
+            for loop in (self.loop, *(self._threads if threads else ())):
+                loop.pause()
+            self.world.note(f"{'pause' if threads else 'stall'} {self.name} {length_us}")
             self.world.after(length_us, self._resume, self.life)
 
     def _resume(self, life: int) -> None:
@@ -113,7 +126,8 @@ class Host:
     def resume(self) -> None:
         self.paused = False
         self.world.note(f"resume {self.name}")
-        self.loop.resume()
+        for loop in (self.loop, *self._threads):
+            loop.resume()
 
     # --- a daemon's life ------------------------------------------------------------------------------
 
@@ -143,7 +157,7 @@ class Host:
     def exit(self, reason: str) -> None:
         """`os._exit`: nothing leaves the process any more."""
         self.world.after(0, self._exited, self.life, reason)
-        self.loop.kill()
+        self._kill_loops()
 
     def _exited(self, life: int, reason: str) -> None:
         if life != self.life or not self.running:
