@@ -1,8 +1,8 @@
 """How cost grows with size: each line measures a small size and a large one, in one run, and prints their ratio.
 
-    python bench/growth.py                               every line, at sizes that take some minutes
+    python bench/growth.py                               every line, at full size: about half an hour
     python bench/growth.py independent layers            these lines
-    python bench/growth.py independent --large 1000000   ... at a size of your own
+    python bench/growth.py independent --large 100000    ... at a size of your own
     python bench/growth.py --scale 0.01                  a look at every line
 
 Three coordinators and a few clients, anew for every line.  What counts is the processor time that a
@@ -16,9 +16,11 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import gc
 import json
 import math
 import os
+import statistics
 import sys
 import tempfile
 import time
@@ -30,19 +32,24 @@ from typing import Any
 
 import psutil
 import uvloop
+from many_clients import TASK_MS
 
 from tasksprint.limits import KIB, MIB
 from tasksprint.local.cluster import LocalCluster, Member
+from tasksprint.sim.many_clients import ManyClients, Size
 from tasksprint.submitter.asking import Asking
 from tasksprint.submitter.following import follow, new_job_id, submit
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.view.operations import JobSpec
-from tasksprint.wire.messages import StatusRequest
+from tasksprint.wire.messages import CancelRequest, StatusRequest
+from view import longest_entry_ms
 
 HERE = Path(__file__).resolve().parent
 LIMIT_S = 3_600  # of one job
 AT_ONCE = 64  # small jobs: so each turn of a process is about several of them
+MEASURED_JOBS = 500  # after the small number of jobs, and after the large one
 IDLE_S = 20
+RESTARTS = 3  # of which the median counts
 TOLD = 8  # processes
 REPEATED = 10  # the small sizes together have at least a tenth of the large one's units, or so many runs
 ARGUMENT_BYTES = 900 * KIB
@@ -113,12 +120,12 @@ class Bench:
         times = {name: process.cpu_times() for name, process in [*self.processes().items(), ("submitter", self.own)]}
         return {name: each.user + each.system for name, each in times.items()}
 
-    def memory_mib(self) -> dict[str, int]:
-        """The most that each process has had."""
+    def memory_mib(self, which: str = "VmHWM") -> dict[str, int]:
+        """The most that each process has had; or with VmRSS, what it has now."""
         found = {}
         for name, process in self.processes().items():
             for line in Path(f"/proc/{process.pid}/status").read_text().splitlines():
-                if line.startswith("VmHWM:"):
+                if line.startswith(f"{which}:"):
                     found[name] = round(int(line.split()[1]) * KIB / MIB)
         return found
 
@@ -142,6 +149,15 @@ class Bench:
                 said = await self.asking.answer(lambda request: StatusRequest(request, f"job:{job_id}"))
                 if json.loads(said)[what] >= count:
                     return
+                await asyncio.sleep(0.02)
+
+    async def only_client(self, is_ready: Callable[[dict[str, Any]], bool] = bool) -> dict[str, Any]:
+        """What `status` says of it, as soon as that is what is waited for."""
+        async with asyncio.timeout(LIMIT_S):
+            while True:
+                said = await self.asking.answer(lambda request: StatusRequest(request, "cluster"))
+                for client in filter(is_ready, json.loads(said)["clients"]):
+                    return dict(client)
                 await asyncio.sleep(0.02)
 
     async def run_small(self, count: int) -> Used:
@@ -215,24 +231,32 @@ async def jobs(bench: Bench, line: Line) -> dict[str, Any]:
 
 
 async def small_jobs(bench: Bench, line: Line) -> dict[str, Any]:
-    """Very many jobs, some at a time: the last ones beside the first ones, and the cluster after either."""
+    """Very many jobs, some at a time: what the cluster takes, what further jobs cost, and how long a restart takes.
 
-    async def look() -> tuple[Used, dict[str, int], dict[str, int], float]:
-        used = await bench.run_small(line.small)
-        return used, bench.memory_mib(), bench.disk(), await bench.killed_s()
+    The memory is also shown after three quarters of them: caches fill, and then it must stay.
+    """
 
-    await bench.run_small(10)  # whatever happens once
-    first, before, small_disk, small_s = await look()
-    await bench.run_small(max(line.large - 2 * line.small, 0))
-    last, after, disk, large_s = await look()
-    cheap, dear = first.each(line.small), last.each(line.small)
+    async def look() -> tuple[dict[str, int], dict[str, int], float, Used]:
+        memory, disk = bench.memory_mib("VmRSS"), bench.disk()
+        used = await bench.run_small(MEASURED_JOBS)
+        return memory, disk, statistics.median([await bench.killed_s() for _ in range(RESTARTS)]), used
+
+    await bench.run_small(line.small)
+    before, small_disk, small_s, first = await look()
+    rest = max(line.large - line.small - MEASURED_JOBS, 0)
+    await bench.run_small(rest * 3 // 4)
+    nearly = bench.memory_mib("VmRSS")
+    await bench.run_small(rest - rest * 3 // 4)
+    after, disk, large_s, last = await look()
+    cheap, dear = first.each(MEASURED_JOBS), last.each(MEASURED_JOBS)
     return {
         "small_us": round(cheap),
         "large_us": round(dear),
         "ratio": round(dear / cheap, 2),
         "wall_s": round(last.wall_s, 1),
-        "processor_us": by_kind(last.processor_s, 1e6 / line.small),
-        "memory_mib": {name: [before[name], most] for name, most in after.items()},
+        "processor_us": by_kind(last.processor_s, 1e6 / MEASURED_JOBS),
+        "memory_mib": {name: [before[name], nearly[name], now] for name, now in after.items()},
+        "memory_ratio": round(sum(after.values()) / sum(before.values()), 2),
         "disk": [small_disk, disk],
         "restart_s": [round(small_s, 2), round(large_s, 2)],
     }
@@ -281,6 +305,64 @@ async def restart(bench: Bench, line: Line) -> dict[str, Any]:
     }
 
 
+async def client_restart(bench: Bench, line: Line) -> dict[str, Any]:
+    """The only client is killed when it holds so many JSON values: how long it takes until all of them count again."""
+    costs = []
+    for count in (line.small, line.large):
+        job_id = new_job_id()
+        await submit(bench.asking, job_id, spec_of("held", count=count))
+        await bench.reached(job_id, "done", count)
+        await asyncio.sleep(1)  # results are written down a moment late
+        before, began = await bench.only_client(), time.monotonic()
+        bench.processes()["client-1"].kill()
+        await bench.only_client(partial(has_come_back, before))
+        costs.append(time.monotonic() - began)
+        said = await bench.asking.answer(partial(StatusRequest, what=f"job:{job_id}"))
+        await bench.asking.answer(partial(CancelRequest, job_id=job_id))
+    return {
+        "small_us": round(costs[0] * 1e6),
+        "large_us": round(costs[1] * 1e6),
+        "ratio": round(costs[1] / costs[0], 2),
+        "wall_s": round(costs[1], 1),
+        "made_again": json.loads(said)["made_again"],
+        "memory_mib": {name: [0, most] for name, most in bench.memory_mib().items()},
+    }
+
+
+def has_come_back(before: dict[str, Any], now: dict[str, Any]) -> bool:
+    return bool(now["incarnation"] > before["incarnation"] and now["holds"] >= before["holds"])
+
+
+def many_clients(line: Line) -> dict[str, Any]:
+    """In virtual time, as `many_clients.py` does it: a thousand tasks for each client of the large size."""
+    short_ms = max(1, TASK_MS * line.small // line.large)
+    few = ManyClients(Size(line.small, 20_000, task_ms=short_ms)).run()
+    began = time.monotonic()
+    many = ManyClients(Size(line.large, line.large * 1_000, task_ms=TASK_MS)).run()
+    return {
+        "small_us": round(few.task_us),
+        "large_us": round(many.task_us),
+        "ratio": round(many.task_us / few.task_us, 2),
+        "wall_s": round(time.monotonic() - began),
+        "longest_turn_ms": {"leader": round(many.longest_turn_ms)},
+    }
+
+
+def many_labels(line: Line) -> dict[str, Any]:
+    """The replicated state alone: its longest entry, where each client has a label of its own."""
+    gc.disable()  # as in a coordinator's process
+    began = time.monotonic()
+    few_ms, many_ms = map(longest_entry_ms, (line.small, line.large))
+    gc.enable()
+    return {
+        "small_us": round(few_ms * 1_000),
+        "large_us": round(many_ms * 1_000),
+        "ratio": round(many_ms / few_ms, 2),
+        "wall_s": round(time.monotonic() - began),
+        "longest_turn_ms": {"an entry": round(many_ms)},
+    }
+
+
 async def loss(bench: Bench, line: Line) -> dict[str, Any]:
     """Half-way through a fan-in a client stops for good.  All that it held is needed, and is made again."""
     costs, stopped = [], []
@@ -326,8 +408,11 @@ def edges(count: int) -> float:
 LINES = {
     line.name: line
     for line in (
-        Line("independent", "task", 1_000, 100_000),
-        Line("layers", "task", 1_000, 100_000),
+        Line("independent", "task", 1_000, 1_000_000),
+        Line("layers", "task", 1_000, 1_000_000),
+        Line("released", "task", 1_000, 1_000_000),
+        Line("sizes", "task", 1_000, 30_000),
+        Line("kills", "task", 1_000, 100_000),
         Line("loss", "task", 2_000, 100_000, clients=3),
         Line("fan_in", "task", 1_000, 100_000),
         Line("fan_out", "task", 1_000, 100_000),
@@ -335,17 +420,22 @@ LINES = {
         Line("shuffle", "piece", 100, 1_000, edges, clients=4),
         Line("outputs", "file", 1_000, 100_000),
         Line("arguments", "task", 30, 300, arguments={"size": ARGUMENT_BYTES}),
-        Line("small_jobs", "job", 500, 20_000, slots=16),
+        Line("small_jobs", "job", 100, 20_000, slots=16),
         Line("idle_clients", "client", 2, 200),
-        Line("restart", "restart", 1_000, 100_000),
+        Line("restart", "restart", 1_000, 1_000_000),
+        Line("client_restart", "restart", 1_000, 100_000, clients=1, slots=2),
+        Line("many_clients", "task", 10, 1_000),
+        Line("many_labels", "entry", 10, 1_000),
     )
 }
 MEASURES: dict[str, Callable[[Bench, Line], Awaitable[dict[str, Any]]]] = {
     "small_jobs": small_jobs,
     "idle_clients": idle_clients,
     "restart": restart,
+    "client_restart": client_restart,
     "loss": loss,
 }
+WITHOUT_PROCESSES = {"many_clients": many_clients, "many_labels": many_labels}
 
 
 async def measure(line: Line, place: Path) -> dict[str, Any]:
@@ -366,25 +456,26 @@ def text(line: Line, row: dict[str, Any]) -> Iterator[str]:
     """For a person."""
     sizes = f"{line.small:,} → {line.large:,}"
     yield (
-        f"{line.name:<12}{sizes:<20}{row['small_us']:>12,} → {row['large_us']:>10,} µs a {line.unit:<8}"
+        f"{line.name:<15}{sizes:<20}{row['small_us']:>12,} → {row['large_us']:>10,} µs a {line.unit:<8}"
         f"× {row['ratio']:<6} {row['wall_s']} s"
     )
     if "processor_us" in row:
         spent = row["processor_us"]
         coordinators = ", ".join(map(str, spent["coordinators"]))
-        yield f"{'':<12}coordinators {coordinators}; clients {spent['clients']}; submitter {spent['submitter']} µs"
-    memory = ", ".join(f"{name} {before} → {after}" for name, (before, after) in sorted(row["memory_mib"].items()))
+        yield f"{'':<15}coordinators {coordinators}; clients {spent['clients']}; submitter {spent['submitter']} µs"
+    memory = ", ".join(f"{name} {' → '.join(map(str, mib))}" for name, mib in sorted(row.get("memory_mib", {}).items()))
     turns = ", ".join(f"{name} {turn}" for name, turn in sorted(row["longest_turn_ms"].items())[:TOLD])
-    yield f"{'':<12}MiB: {memory}"
+    if memory:
+        yield f"{'':<15}MiB: {memory}" + (f"; all × {row['memory_ratio']}" if "memory_ratio" in row else "")
     if "elections" in row:
-        yield f"{'':<12}{row['elections']} elections"
+        yield f"{'':<15}{row['elections']} elections"
     if "made_again" in row:
-        yield f"{'':<12}{row['made_again']:,} results were made again"
+        yield f"{'':<15}{row['made_again']:,} results were made again"
     if "disk" in row:
         disk = " → ".join(f"{each['files']:,} files, {each['mib']} MiB" for each in row["disk"])
-        yield f"{'':<12}on disk: {disk}; all coordinators killed, back after {' → '.join(map(str, row['restart_s']))} s"
-    yield f"{'':<12}longest turn, ms: {turns}" + (f"; {row['restarts']} restarts" if row["restarts"] else "")
-    for name, where in row["long_turns"].items():
+        yield f"{'':<15}on disk: {disk}; all coordinators killed, back after {' → '.join(map(str, row['restart_s']))} s"
+    yield f"{'':<15}longest turn, ms: {turns}" + (f"; {row['restarts']} restarts" if row.get("restarts") else "")
+    for name, where in row.get("long_turns", {}).items():
         yield f"{name}, {row['longest_turn_ms'][name]} ms:\n{where or '(many short ones)'}"
 
 
@@ -406,7 +497,7 @@ def main() -> None:
         line.small = options.small or line.small
         line.large = options.large or max(round(line.large * options.scale), line.small)
         with tempfile.TemporaryDirectory(prefix=".tasksprint-growth-", dir=options.folder) as place:
-            row = uvloop.run(measure(line, Path(place)))
+            row = WITHOUT_PROCESSES[name](line) if name in WITHOUT_PROCESSES else uvloop.run(measure(line, Path(place)))
         if options.json:
             print(json.dumps({"line": name, "small": line.small, "large": line.large, **row}), flush=True)
         else:

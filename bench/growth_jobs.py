@@ -8,6 +8,8 @@ from typing import Any
 from tasksprint.sdk import File, Node, Scheduler, Task, task
 
 FAN_OUT_PER_S = 5_000  # tasks that are started while the one that they need runs
+STREAM = 1_000  # tasks at a time, in a job that releases them
+GIB = 1 << 30
 
 
 class Jobs(Scheduler):
@@ -18,7 +20,8 @@ class Jobs(Scheduler):
         self.sum = 0
         self.expected = 0
         self.files: list[Task] = []
-        self.per = 0
+        self.per = self.unstarted = 0
+        self.text = ""
         getattr(self, args.pop("shape"))(**args)
 
     def independent(self, count: int) -> None:
@@ -30,6 +33,37 @@ class Jobs(Scheduler):
         """No client has the label, so all tasks stay open."""
         for value in range(count):
             self.start_task("echo", {"value": value}, labels=["absent"])
+
+    def held(self, count: int) -> None:
+        """All results are needed by a task that no client can run, so they stay."""
+        parts = [self.start_task("echo", {"value": value}) for value in range(count)]
+        self.start_task("count", prerequisites=[part["value"] for part in parts], labels=["absent"])
+
+    def sizes(self, count: int) -> None:
+        """Each task names a memory of its own, so each has a lane of its own."""
+        for value in range(count):
+            self.start_task("echo", {"value": 1}, keys=["value"], memory=GIB + value * 7_919 % count)
+        self.left = self.expected = count
+
+    def kills(self, count: int) -> None:
+        """All tasks are killed one by one while they wait, but for the last one.  The highest go first."""
+        first = self.start_task("slow", {"seconds": 0.1})
+        tasks = [self.start_task("one", prerequisites=[first["value"]], labels=["absent"]) for _ in range(count)]
+        for each in reversed(tasks):
+            self.kill_task(each)
+        self.start_task("one", keys=["value"])
+        self.left = self.expected = 1
+
+    def released(self, count: int, size: int = 1_000) -> None:
+        """A job that runs for long: it starts a task when another one ends, and releases that one."""
+        self.unstarted, self.text = count, "x" * size
+        self.left, self.expected = count, count * size
+        for _ in range(min(count, STREAM)):
+            self.start_next()
+
+    def start_next(self) -> None:
+        self.unstarted -= 1
+        self.start_task("length", {"text": self.text}, keys=["value"])
 
     def layers(self, count: int, width: int = 100) -> None:
         """Each task needs two of the layer before."""
@@ -81,6 +115,10 @@ class Jobs(Scheduler):
             return
         self.sum += values["value"]
         self.left -= 1
+        if self.text:
+            self.release(task)
+        if self.unstarted:
+            self.start_next()
         if self.left == 0:
             if self.sum != self.expected:
                 self.fail(f"the sum is {self.sum}, not {self.expected}")

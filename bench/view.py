@@ -10,14 +10,16 @@ import json
 import sys
 import time
 
-from tasksprint.view import Machine
+from tasksprint.view import RULES, Machine
 from tasksprint.view.operations import (
     AnyOperation,
     AnyReport,
     Begin,
+    CancelJob,
     Decide,
     Done,
     JobSpec,
+    NewRules,
     Register,
     Reports,
     StartTask,
@@ -38,7 +40,7 @@ class Run:
     def __init__(self) -> None:
         self.machine = Machine()
         self.index = 0
-        self.spent = 0.0
+        self.spent = self.longest = 0.0
         self.known = 0
 
     def apply(self, *operations: AnyOperation) -> None:
@@ -47,6 +49,7 @@ class Run:
         begin = time.process_time()
         self.machine.apply(self.index, data)
         self.machine.take()
+        self.longest = max(self.longest, time.process_time() - begin)
         self.spent += time.process_time() - begin
 
     def poll(self) -> list[Assign]:
@@ -59,7 +62,7 @@ class Run:
 def run(tasks: int) -> float:
     """Microseconds of CPU per task."""
     view = Run()
-    view.apply(Begin(BALLOT))
+    view.apply(Begin(BALLOT), NewRules(RULES.newest))
     view.apply(Register("client", 1, "127.0.0.1:1", 2, [], []))
     view.apply(Submit("job", JobSpec("bench", ["scheduler"], ["node"], b"{}", 1)))
     starts = [StartTask(number, "noop", b'{"n":%d}' % number, keys=["value"]) for number in range(1, tasks + 1)]
@@ -86,6 +89,28 @@ def run(tasks: int) -> float:
             view.apply(Tick(BALLOT, 100, ["client"], view.index, view.machine.digest))
         queue += view.poll()
     return view.spent * 1e6 / tasks
+
+
+def longest_entry_ms(clients: int) -> float:
+    """Each client has a label of its own and 128 attempts.  All are heard, some report, and the job is cancelled."""
+    view, names = Run(), [f"client-{number}" for number in range(clients)]
+    view.apply(Begin(BALLOT), NewRules(RULES.newest))
+    for name in names:
+        view.apply(Register(name, 1, f"{name}:1", 64, [], []))
+    view.apply(Submit("job", JobSpec("bench", ["scheduler"], ["node"], b"{}", 1)))
+    view.longest = 0.0
+    starts = [StartTask(number + 1, "noop", b"{}", labels=[names[number % clients]]) for number in range(clients * 200)]
+    for number, first in enumerate(range(0, len(starts), PART)):
+        view.apply(Decide(BALLOT, 1, 1, 1, number, True, False, [(1, pack_actions(starts[first : first + PART]))]))
+        while view.machine.has_more_to_do:
+            view.apply(Tick(BALLOT, 1, [], view.index, view.machine.digest))
+    for number, name in enumerate(names):
+        state = view.machine.client(name)
+        assert state is not None and state.ready == 128
+        view.apply(Reports(name, state.incarnation, 1, [Done(1, number + 1, 1, b"0" * 16, 10, 0, 10**6, {}, [])]))
+    view.apply(Tick(BALLOT, 100, names, view.index, view.machine.digest))
+    view.apply(CancelJob("job"))
+    return view.longest * 1_000
 
 
 def main() -> None:

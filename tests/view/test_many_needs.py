@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from tests.view.stage import ViewHarness, go_on, task, waiting
 
-from tasksprint.view import RULES, Machine, placement
+from tasksprint.view import RULES, Machine, placement, rooms
 from tasksprint.view.operations import CancelJob, KillTask, Leave, NewRules
 
 LONG_US = 10**6  # so windows stay small
@@ -30,8 +30,8 @@ def looks(monkeypatch: pytest.MonkeyPatch, work: Callable[[], object]) -> int:
         return lambda *arguments: (calls.append(1), function(*arguments))[1]
 
     with monkeypatch.context() as patch:
-        for name in ("first_of", "belongs"):
-            patch.setattr(placement, name, counted(getattr(placement, name)))
+        for module, name in ((placement, "first_of"), (rooms, "belongs")):
+            patch.setattr(module, name, counted(getattr(module, name)))
         work()
     return len(calls)
 

@@ -9,12 +9,13 @@ import subprocess
 import sys
 from collections.abc import Iterable
 from typing import Any
+from unittest import mock
 
 import pytest
 from tests.view.stage import FakeClient, ViewHarness, digest_of, spec
 
 from tasksprint.pieces import Pieces
-from tasksprint.view import RULES, Machine, clients, dependencies, jobs, operations, pages, tasks
+from tasksprint.view import RULES, Machine, clients, dependencies, jobs, operations, pages, placement, tasks
 from tasksprint.view.operations import (
     AnyAction,
     CancelJob,
@@ -314,7 +315,8 @@ def play(seed: int, steps: int = STEPS) -> bytes:
         act.step()
         for data in act.stage.entries[applied:]:
             other.apply(other.index + 1, data)
-            third.apply(third.index + 1, data)
+            with mock.patch.object(placement, "place_run", return_value=None):  # it must change nothing
+                third.apply(third.index + 1, data)
         pieces = slowly.advance(number % 2)
         if pieces is not None:
             assert pieces == expected, f"seed {seed}, step {number}: what is applied meanwhile is in the snapshot"
@@ -353,7 +355,8 @@ def test_random_plays_agree(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(clients, "LOST_PER_ENTRY", 1 + seed % 3)
     monkeypatch.setattr(tasks, "FOUND_PER_ENTRY", seed % 3)
     monkeypatch.setattr("tasksprint.view.events.ORDERED_PER_ENTRY", 1 + seed % 3)
-    monkeypatch.setattr("tasksprint.view.placement.RERUNS_AHEAD", 1 + seed % 2)
+    monkeypatch.setattr(placement, "PLACED_PER_ENTRY", 3 if seed % 7 == 3 and seed not in FOUND else 600)
+    monkeypatch.setattr(placement, "RERUNS_AHEAD", 1 + seed % 2)
     monkeypatch.setattr("tasksprint.view.retiring.RETIRED_PER_ENTRY", 1 + seed % 9)
     play(seed)
 

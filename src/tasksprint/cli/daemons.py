@@ -197,6 +197,18 @@ def admitted(token: Any, path: Path) -> Joined:
     return Joined(token.cluster, secret.decode(), list(dict.fromkeys([*addresses, *token.addresses])))
 
 
+def new_agent(config: Any, sandbox: Any) -> Daemon:
+    """A client with real processes, and a thread for its signs of life."""
+    import uvloop
+
+    from tasksprint.client.agent import Agent
+    from tasksprint.programs.processes import SystemProcesses
+
+    agent = Agent(config, processes=SystemProcesses(sandbox))
+    threading.Thread(target=lambda: uvloop.run(agent.lifeline.watch()), name="lifeline", daemon=True).start()
+    return agent
+
+
 def size_of(option: str, text: str | None) -> int:
     """In bytes; 0 where the option was not given."""
     from tasksprint.sdk.sizes import in_bytes
@@ -266,15 +278,12 @@ def client(
     owned: bool,
 ) -> None:
     """The client of this machine: runs nodes for a standing cluster."""
-    import uvloop
-
     from tasksprint.client.agent import Agent, Config
     from tasksprint.client.folder import known_coordinators, make_private
     from tasksprint.client.memory import memory_bytes
     from tasksprint.client.processor import processor_kind
     from tasksprint.programs.cores import available_cores
     from tasksprint.programs.gpus import devices
-    from tasksprint.programs.processes import SystemProcesses
     from tasksprint.view.gpus import offered
 
     place = Path(os.path.abspath(data_dir or HOME / "client"))  # for nodes, which work elsewhere
@@ -300,14 +309,9 @@ def client(
     what = (slots, names, trace, told, nice, size, found, learns, processor_kind())
     config = Config(cluster, secret, addresses, place, where, *what, disk=budget)
 
-    def make() -> Agent:
-        agent = Agent(config, processes=SystemProcesses(around))
-        threading.Thread(target=lambda: uvloop.run(agent.lifeline.watch()), name="lifeline", daemon=True).start()
-        return agent
-
     def announce(agent: Agent) -> str:
         tell_of_root(is_chosen=owned or user is not None)
         address = agent.server.reached_at(agent.config.advertise)
         return json.dumps({"client": agent.id, "address": address, "slots": agent.config.slots})
 
-    serve(make, announce, lambda agent: agent.leave(), owned)  # type: ignore[arg-type, attr-defined]
+    serve(lambda: new_agent(config, around), announce, lambda agent: agent.leave(), owned)  # type: ignore[arg-type, attr-defined]

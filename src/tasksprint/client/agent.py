@@ -310,7 +310,8 @@ class Agent:
             self.core.node_refused(effect.node, attempt_id, self.now_ms())
             self.soon()
             return
-        self._trace.add(self.loop.time(), "run", *attempt_id, name=assign.name)
+        if self._trace.is_on:
+            self._trace.add(self.loop.time(), "run", *attempt_id, name=assign.name)
         tasks = self._task_folders.get(assign.job)
         if tasks is None:
             tasks = self._task_folders[assign.job] = str(self.job_folder(job.info.job_id) / "tasks")
@@ -353,7 +354,8 @@ class Agent:
 
     def node_done(self, node: NodeProcess, run: Run, done: node_talk.Done, run_us: int) -> None:
         attempt_id = self._attempt(node, run)
-        self._trace.add(self.loop.time(), "done", *attempt_id)
+        if self._trace.is_on:
+            self._trace.add(self.loop.time(), "done", *attempt_id)
         self.checking.ended(node.number, attempt_id, lambda: self.making.result(attempt_id, run, done, run_us))
 
     def made(self, attempt_id: AttemptId, pieces: dict[str, Piece], read: int = 0, run_us: int = 0) -> None:

@@ -62,8 +62,8 @@ class Checking:
         """A node has answered, and is free.  `go_on` is called, unless an input was damaged."""
         self._owner.core.node_done(node, attempt_id, self._owner.now_ms())
         attempt = self._owner.core.live(attempt_id)
-        files = [piece for _, _, piece in attempt.inputs.values() if piece.path is not None] if attempt else []
-        files = files if failed else [piece for piece in files if self.is_due(piece)]
+        inputs = attempt.inputs.values() if attempt is not None else ()
+        files = [piece for _, _, piece in inputs if piece.path is not None and (failed or self.is_due(piece))]
         if files:
             self.check(files, partial(self._judge, attempt_id, go_on), always=failed)
         else:

@@ -262,6 +262,8 @@ class Client:
 
     def _change(self, change: Change) -> None:
         match change:
+            case Assign() if change.job in self.jobs:  # first, since nearly all changes are of this kind
+                self._assign(self.jobs[change.job], change)
             case JobInfo():
                 self._job_info(change)
             case Depart():
@@ -273,8 +275,6 @@ class Client:
 
     def _change_of(self, job: Job, change: Change) -> None:
         match change:
-            case Assign():
-                self._assign(job, change)
             case Supplier() | Suppliers():
                 self.supplies.told(change)
             case Cancel():

@@ -15,6 +15,8 @@ STEP_INPUTS = 1_000  # some milliseconds
 
 def node_inputs(inputs: Sequence[Input], before: int = 0) -> list[node_talk.Input]:
     """`before`: bytes that others take in the same line.  Raises ValueError when it becomes too long."""
+    if not inputs:
+        return []
     inputs = list(inputs)
     # Before they are read: hundreds of large values would take our memory, and seconds.
     node_talk.check_size(before + sum([each.piece.size for each in inputs if not each.piece.is_file]))

@@ -89,6 +89,8 @@ class Requests:
             self._unknown.append((now_ms + limits.FETCH_UNKNOWN_MS, name, wanted))
 
     def made(self, job_id: str, attempt_id: AttemptId, result: Result) -> None:
+        if not self._waiting:
+            return
         small: dict[int, list[wire.Piece]] = {}  # by link
         for (link, _), message in self._take((job_id, attempt_id[1], attempt_id[2])).items():
             piece = self.serve(link, message, attempt_id, result)

@@ -26,11 +26,7 @@ class _Job:
     ready_extra: deque[Attempt] = field(default_factory=deque)  # beside the slots
     nodes: dict[int, Node] = field(default_factory=dict)
     run_us: int = 0  # running mean of a task's time; 0: unknown
-
-    @property
-    def sent_ahead(self) -> int:
-        """How many short tasks a node gets ahead of time, so that it never waits for us."""
-        return min(limits.NODE_QUEUE - 1, limits.WINDOW_WORK_MS * 100 // self.run_us) if self.run_us else 0
+    sent_ahead: int = 0  # how many short tasks a node gets ahead of time, so that it never waits for us
 
 
 class Slots:
@@ -92,6 +88,7 @@ class Slots:
         job = self._jobs[job_number]
         mean = job.run_us or run_us
         job.run_us = (7 * mean + run_us) // 8 or 1
+        job.sent_ahead = min(limits.NODE_QUEUE - 1, limits.WINDOW_WORK_MS * 100 // job.run_us)
 
     def short_ones(self, job: int) -> int:
         """How many tasks of the job wait for a node, if they are short."""
@@ -283,7 +280,7 @@ class Slots:
     def _send(self, node: Node, queue: deque[Attempt]) -> None:
         """The first of the queue goes to the node.  What may raise comes before anything is changed."""
         attempt = queue[0]
-        inputs = Inputs(attempt.prerequisites, attempt.inputs)
+        inputs = Inputs(attempt.prerequisites, attempt.inputs) if attempt.prerequisites else ()
         queue.popleft()
         attempt.state, attempt.node = State.SENT, node.number
         assign = attempt.assign

@@ -247,7 +247,7 @@ class Supplies:
     def made(self, job_number: int, task: int, attempt: int) -> None:
         """There is a new result of this client: whoever waits for it here gets it now."""
         job = self._jobs[job_number]
-        row = job.rows.get(task)
+        row = job.rows.get(task) if task in job.waits else None
         if row is not None and row.attempt == attempt:
             keys = list(job.waits.get(task, ()))
             for key in keys[:GATHERED]:

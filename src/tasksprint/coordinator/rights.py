@@ -106,7 +106,7 @@ def permits(secret: bytes, bearer: Credential, message: wire.FromCoordinator) ->
     """For the jobs that the message tells a client of: with these, other clients give it results of theirs."""
     if bearer.role == CLIENT and isinstance(message, wire.View):
         for change in message.changes:
-            if isinstance(change, JobInfo | KeepOutputs):
+            if isinstance(change, (JobInfo, KeepOutputs)):
                 yield wire.Permit(change.job_id, permit(secret, change.job_id, bearer.key))
 
 

@@ -28,6 +28,7 @@ from tasksprint.wire import node_talk
 from tasksprint.wire.lines import LineTooLong
 from tasksprint.wire.node_talk import Checkpoint, Done, Failed, Log, NodeError, NodeTalk, Progress, Ready
 
+OUTCOMES = (Done, Failed)  # a union would be made anew for each message
 THREADS = (  # what numerical libraries look at before they start as many threads as the machine has cores
     "BLIS_NUM_THREADS", "MKL_NUM_THREADS", "NUMBA_NUM_THREADS", "NUMEXPR_NUM_THREADS", "OMP_NUM_THREADS",
     "OPENBLAS_NUM_THREADS", "POLARS_MAX_THREADS", "RAYON_NUM_THREADS", "VECLIB_MAXIMUM_THREADS",
@@ -175,7 +176,7 @@ class NodeProcess(UserProcess):
         except (NodeError, LineTooLong) as error:
             wrong = error  # what came before it counts
         try:
-            self._share_time(sum(isinstance(message, Done | Failed) for message in messages))
+            self._share_time(sum(isinstance(message, OUTCOMES) for message in messages))
             for message in messages:
                 self._heard(message)
             if wrong is not None:
@@ -197,7 +198,7 @@ class NodeProcess(UserProcess):
 
     def _heard(self, message: node_talk.Message) -> None:
         self.talk.heard(message)
-        if isinstance(message, Done | Failed):
+        if isinstance(message, OUTCOMES):
             run = self.runs.popleft()
             try:
                 self._outcome(run, message)

@@ -60,6 +60,8 @@ from tasksprint.view import (
     parts,
     placement,
     reports,
+    retiring,
+    rooms,
     snapshot,
     supply,
     tasks,
@@ -211,7 +213,7 @@ def shrink_caps(world: World, patch: Patch) -> None:
 def shrink_steps(few: int, patch: Patch) -> None:
     """What would be too long for one entry of the log needs many."""
     for module, name in (
-        (placement, "WAITING_PER_SLOT"),
+        (rooms, "WAITING_PER_SLOT"),
         (placement, "PLACED_PER_ENTRY"),
         (dependencies, "SHARED_INPUTS"),
         (dependencies, "SHARERS_MAX"),
@@ -219,6 +221,7 @@ def shrink_steps(few: int, patch: Patch) -> None:
         (dependencies, "TOLD_PER_ENTRY"),
         (tasks, "FAILED_PER_ENTRY"),
         (tasks, "FOUND_PER_ENTRY"),
+        (retiring, "RETIRED_PER_ENTRY"),
         (placement, "RERUNS_AHEAD"),
         (events, "ORDERED_PER_ENTRY"),
         (jobs, "STOPPED_PER_ENTRY"),

@@ -28,9 +28,7 @@ class Known(Struct, array_like=True, frozen=True, gc=False):
 
 
 def identity(job: JobState, action: StartTask) -> bytes:
-    """Empty for a task that names no version."""
-    if not action.cache:
-        return b""
+    """Of a task that names a version."""
     parts = [pack(job.spec.node), action.name.encode(), action.cache.encode()]
     if not job.spec.caller:  # a caller names its calls whole: their arguments hold the code of functions
         parts.append(action.args)
@@ -59,7 +57,7 @@ def find(world: World, task: Task) -> Known | None:
 
 
 def keep(world: World, task: Task, report: Done) -> None:
-    if not task.identity or any(key not in report.values for key in task.spec.keys):
+    if any(key not in report.values for key in task.spec.keys):
         return  # what is too large for the log is not here
     before = world.known.pop(task.identity, None)
     world.known_bytes += size_of(report.values) - (size_of(before.values) if before is not None else 0)

@@ -7,7 +7,18 @@ from itertools import islice
 
 from tasksprint.limits import CLIENTS_REMEMBERED
 from tasksprint.names import ONLY
-from tasksprint.view import attempts, checkpoints, copying, dependencies, draining, events, pauses, placement, tasks
+from tasksprint.view import (
+    attempts,
+    checkpoints,
+    copying,
+    dependencies,
+    draining,
+    events,
+    pauses,
+    placement,
+    rooms,
+    tasks,
+)
 from tasksprint.view.lanes import ANY, need_of, tasks_wait
 from tasksprint.view.numbers import Numbers
 from tasksprint.view.operations import Held, Leave, Offer, Register
@@ -211,13 +222,13 @@ class Queues:
     def __init__(self, world: World) -> None:
         self.slots = self.ready = 0
         self.loaded: list[Client] = []
-        if placement.fullest(world) is None:
+        if rooms.fullest(world) is None:
             return
         live = [world.clients[name] for name in world.silence]
         self.slots = sum(client.slots for client in live)
         self.ready = sum(client.ready for client in live)
         loaded = [client for client in live if client.ready > client.slots]
-        self.loaded = sorted(loaded, key=lambda client: (-placement.load(client, READY), client.id))
+        self.loaded = sorted(loaded, key=lambda client: (-rooms.load(client, READY), client.id))
 
 
 def ask_back(world: World, newcomer: Client, queues: Queues) -> None:
@@ -239,12 +250,12 @@ def ask_back(world: World, newcomer: Client, queues: Queues) -> None:
 
 def level(world: World) -> None:
     """Where ready tasks wait behind each other while a client has a core free, ask for as many as it can begin."""
-    full = placement.fullest(world)
+    full = rooms.fullest(world)
     if full is None:
         return
     number = next(number for number, here in reversed(full.attempts.items()) if here)
     # A client that is paused for this job may be the emptiest of all, and would hide the others.
-    idle = placement.least_loaded(world, placement.unpaused(world.jobs[number], READY, ANY, windows=True))
+    idle = rooms.least_loaded(world, rooms.unpaused(world.jobs[number], READY, ANY, windows=True))
     if idle is not None and placement.runs_sooner(idle, full):
         ask_one(world, full, idle, min(idle.slots - idle.ready, full.ready - full.slots))
 
@@ -258,7 +269,7 @@ def ask_one(world: World, client: Client, newcomer: Client, most: int) -> int:
         job_number, name = number
         job = world.jobs[job_number]
         task = job.tasks[name]
-        if attempt.kind != READY or attempt.asked_back or not placement.eligible(newcomer, need_of(task)):
+        if attempt.kind != READY or attempt.asked_back or not rooms.eligible(newcomer, need_of(task)):
             continue
         if newcomer.id in placement.shunned_by(world, job, task) or pauses.is_paused(world, newcomer, job_number):
             continue

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tasksprint.view import attempts, pauses, placement, supply, tasks
+from tasksprint.view import attempts, pauses, rooms, supply, tasks
 from tasksprint.view.numbers import NO_RESULTS
 from tasksprint.view.operations import Copied, NotCopied
 from tasksprint.view.part import Copy, Drop
@@ -137,7 +137,7 @@ def relay(world: World, job: JobState, task: Task, consumer: Client, avoided: li
         cut_off = unreached(world, source)
         if len(cut_off) >= UNREACHED_KEPT:
             continue
-        copier = placement.least_loaded(world, ANYBODY, [consumer.id, *holders, *avoided, *cut_off])
+        copier = rooms.least_loaded(world, ANYBODY, [consumer.id, *holders, *avoided, *cut_off])
         if copier is not None:
             if task.state is DONE:
                 ask(world, job, task.number, source, copier)

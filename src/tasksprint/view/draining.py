@@ -14,7 +14,7 @@ Complications:
 
 from __future__ import annotations
 
-from tasksprint.view import copying, kept, pauses, placement, supply
+from tasksprint.view import copying, kept, pauses, rooms, supply
 from tasksprint.view.operations import Drain
 from tasksprint.view.part import Depart
 from tasksprint.view.records import DONE, PARKED, Client, Draining, JobState
@@ -118,7 +118,7 @@ def go_on(world: World) -> None:
 def hand_over(world: World, client: Client, draining: Draining) -> None:
     """Some of its results go to the client that has least to do."""
     room = UNDER_WAY - sum(map(len, client.copies.values()))
-    copier = placement.least_loaded(world, copying.ANYBODY, [client.id, *draining.avoided]) if draining.left else None
+    copier = rooms.least_loaded(world, copying.ANYBODY, [client.id, *draining.avoided]) if draining.left else None
     if copier is None:
         if draining.left and draining.avoided:
             draining.avoided = []

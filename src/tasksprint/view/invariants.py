@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from tasksprint.limits import CHANGES_KEPT, PARKED_REPORTS
-from tasksprint.view import ballots, dependencies, lanes, placement, retiring, supply
+from tasksprint.view import ballots, dependencies, lanes, retiring, rooms, supply
 from tasksprint.view.jobs import size_of_ended
 from tasksprint.view.records import (
     AGAIN,
@@ -239,5 +239,5 @@ def sleepers(world: World) -> Iterator[str]:
             if sorted([*of_job.awake, *of_job.asleep]) != sorted({need[:2] for need in of_job.queues}):
                 yield f"job {number}: its groups of lanes are not those that are awake or asleep"
             for need in [need for need in of_job.queues if need[:2] in of_job.asleep]:
-                if any(placement.has_room(client, kind) and placement.eligible(client, need) for client in known):
+                if any(rooms.has_room(client, kind) and rooms.eligible(client, need) for client in known):
                     yield f"job {number}: the lane for {need} sleeps, though a client has room for it"

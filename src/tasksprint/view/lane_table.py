@@ -32,6 +32,12 @@ class JobLanes:
         self.awake: list[Group] = []  # ascending
         self.asleep: dict[Group, str] = {}  # → the label that wakes it
 
+    def only(self) -> Need | None:
+        """The need of the only lane, if it has no labels and so never sleeps.  Most jobs have such a lane."""
+        if len(self.queues) != 1 or not self.awake or self.awake[0][1]:
+            return None
+        return (*self.awake[0], self.memories[self.awake[0]][0])
+
     def after(self, need: Need) -> Need | None:
         """The need of the next lane in a group that is awake."""
         place = bisect_left(self.awake, need[:2])

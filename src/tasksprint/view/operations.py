@@ -101,6 +101,7 @@ pack = msgspec.msgpack.Encoder().encode  # one action, report or operation: `cod
 _actions = msgspec.msgpack.Decoder(list[AnyAction])
 _calls = msgspec.msgpack.Decoder(list[AnyCall])
 _any = msgspec.msgpack.Decoder(AnyAction | Want)
+_all = msgspec.msgpack.Decoder(list[AnyAction | Want])
 _prerequisites = msgspec.msgpack.Decoder(list[tuple[int, str]])
 _items = msgspec.msgpack.Decoder(list[Raw]).decode
 unpack_names = msgspec.msgpack.Decoder(list[str]).decode
@@ -126,7 +127,10 @@ def unpack_calls(data: bytes, *, in_slices: bool = False) -> list[AnyCall]:
 
 
 def _unpack_long(data: bytes) -> list[Any]:
-    return [_long(bytes(action)) for action in _items(data)]
+    actions = _items(data)
+    if max(map(len, actions), default=0) <= LONG_BYTES:  # many short ones: they are read in one call
+        return _all.decode(data)
+    return [_long(bytes(action)) for action in actions]
 
 
 def _long(action: bytes) -> Any:

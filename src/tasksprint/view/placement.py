@@ -19,35 +19,36 @@ Complications:
 - A task that failed at a client goes to another one if there is one (`Task.shunned`), and a client that could not run
   what it was given gets no more of it for a while (`pauses`).  Neither holds where it would leave nobody.
 - A job whose scheduler is behind gets no further tasks placed, save the one whose end an ordered scheduler waits for.
-
-Invariant: each live client with room of a kind has an entry with its present load, or less, in every heap of that kind
-that it is eligible for, or is in `fresh`.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Collection
-from heapq import heapify, heappop, heappush, heapreplace
 from itertools import islice
-from typing import Final
 
 from tasksprint.limits import (
-    ASIDE_MAX,
-    ASSIGNED_BYTES,
     CLIENTS_SHUNNED,
     MEMORY_MAX,
     MOVE_BYTES,
     MOVED_BYTES_PER_US,
     SHUNNED_MAX_MS,
     SHUNNED_MS,
-    WAITING_PER_SLOT,
 )
 from tasksprint.view import ballots, checkpoints, pauses, sharing, supply
 from tasksprint.view.attempts import attach
-from tasksprint.view.lanes import awaited_lane, first_of, held_back, hurry, need_of, room_of, take_out, wait_again
+from tasksprint.view.lanes import (
+    awaited_lane,
+    first_of,
+    held_back,
+    hurry,
+    need_of,
+    room_of,
+    take_out,
+    wait_again,
+    waits_here,
+)
 from tasksprint.view.records import ASIDE, READY, WAITING, Client, JobState, Lane, Need, Room, Task
-from tasksprint.view.room_table import Heap, labels_of
+from tasksprint.view.rooms import NOBODY, belongs, has_room, least_loaded, refresh, room_for, unpaused
 from tasksprint.view.world import World
 
 PLACED_PER_ENTRY = 600  # tasks without inputs: about 10 ms
@@ -55,140 +56,7 @@ RERUNS_AHEAD = 64  # at a client, beyond its window
 INPUTS_A_STEP = 4  # take as long as a task
 ATTEMPTS_A_STEP = 200  # to count so many attempts of a client takes as long as a task
 INPUTS_LOOKED_AT = 128  # of a task, to find out where to place it
-LOAD_SCALE = 1 << 10  # loads are compared per slot, in integers
-NOBODY: Final = -1  # in a Room, instead of a job's number: no client's pause counts
 BEFORE_ALL: Need = (-1, (), 0)
-
-
-def eligible(client: Client, need: Need) -> bool:
-    """Whether the client could ever get a task with this need."""
-    return client.draining is None and not ballots.is_distrusted(client) and fits(client, need)
-
-
-def fits(client: Client, need: Need) -> bool:
-    """Whether it has what the task needs; its id is a label that it alone has."""
-    slots, labels, memory = need
-    if not client.alive or client.slots < slots or 0 < client.memory < memory:
-        return False
-    if client.only and client.only not in labels:
-        return False
-    return not labels or all(label in client.labels or label == client.id for label in labels)
-
-
-def load(client: Client, kind: int) -> int:
-    count = client.ready if kind == READY else client.waiting if kind == WAITING else client.aside
-    return count * LOAD_SCALE // client.slots if client.slots else count * LOAD_SCALE
-
-
-def has_room(client: Client, kind: int) -> bool:
-    if not client.alive or client.args_bytes >= ASSIGNED_BYTES:
-        return False
-    if kind == READY:
-        return client.ready < client.window
-    if kind == WAITING:
-        return client.waiting < client.slots * WAITING_PER_SLOT
-    return client.aside < ASIDE_MAX
-
-
-# --- rooms ------------------------------------------------------------------------------------------
-
-
-def belongs(world: World, client: Client, room: Room) -> bool:
-    """Whether the client has this room now."""
-    kind, need, job, windows = room
-    if (windows and not has_room(client, kind)) or not eligible(client, need):
-        return False
-    return job == NOBODY or not client.pauses or not pauses.is_paused(world, client, job)
-
-
-def unpaused(job: JobState, kind: int, need: Need, *, windows: bool) -> Room:
-    """Jobs share their rooms until a client is paused for one of them."""
-    return kind, need, job.number if job.has_paused else pauses.EVERY_JOB, windows
-
-
-def room_for(world: World, job: JobState, kind: int, need: Need) -> Room:
-    """Where the job's tasks are placed: at clients that are not paused, unless there is no such client."""
-    room = unpaused(job, kind, need, windows=True)
-    if not world.pauses or pauses.may_return(world, job):
-        return room
-    if least_loaded(world, unpaused(job, kind, need, windows=False)) is None:
-        return kind, need, NOBODY, True
-    return room
-
-
-def refresh(world: World) -> None:
-    """Enter the present load of every client that may have more room than before."""
-    for name in world.fresh:
-        client = world.clients.get(name)
-        if client is not None and client.alive:
-            enter(world, client)
-    world.fresh.clear()
-
-
-def enter(world: World, client: Client) -> None:
-    """The client goes into the heaps of the rooms that it has, and the lanes wake that it may serve."""
-    longest = 4 * len(world.silence) + 64
-    kinds = [kind for kind in (READY, WAITING, ASIDE) if has_room(client, kind)] if world.lanes.has_sleepers else ()
-    for label in labels_of(client):
-        for kind in kinds:
-            world.lanes.wake(kind, label)
-        heaps = world.rooms.by_label.get(label)
-        for room, heap in list(heaps.items()) if heaps else ():
-            if len(heap) > longest:  # most entries are out of date, and perhaps nobody uses it any more
-                world.rooms.drop(label, room)
-            elif belongs(world, client, room):
-                heappush(heap, (load(client, room[0]), client.id))
-
-
-def note_queues(world: World) -> None:
-    """Enter the clients where ready tasks wait by now."""
-    for name in world.stirred:
-        client = world.clients.get(name)
-        if client is not None and client.alive and client.ready > client.slots:
-            heappush(world.crowd, (-load(client, READY), name))
-    world.stirred.clear()
-    if len(world.crowd) > 4 * len(world.silence) + 64:
-        queues = [client for name in world.silence if (client := world.clients[name]).ready > client.slots]
-        world.crowd = [(-load(client, READY), client.id) for client in queues]
-        heapify(world.crowd)
-
-
-def open_room(world: World, room: Room) -> Heap:
-    """A heap of the clients that have this kind of room now."""
-    known = (world.clients[name] for name in world.rooms.candidates(room[1]))
-    heap = [(load(client, room[0]), client.id) for client in known if belongs(world, client, room)]
-    heapify(heap)
-    world.rooms.put(room, heap)
-    return heap
-
-
-def least_loaded(world: World, room: Room, avoided: Collection[str] = ()) -> Client | None:
-    """Of the clients that have this room, save the few that are to be avoided."""
-    if world.fresh:
-        refresh(world)
-    if room[1][2]:
-        room = (room[0], world.rooms.shared(room[1]), *room[2:])
-    heap = world.rooms.heaps.get(room)
-    if heap is None:
-        heap = open_room(world, room)
-    found: Client | None = None
-    passed: dict[tuple[int, str], None] = {}
-    while heap and found is None:
-        value, name = heap[0]
-        client = world.clients.get(name)
-        if client is None or not belongs(world, client, room):
-            heappop(heap)
-        elif (now := load(client, room[0])) > value:
-            heapreplace(heap, (now, name))
-        elif now < value:
-            heappop(heap)  # there is another entry
-        elif name in avoided:
-            passed[heappop(heap)] = None
-        else:
-            found = client
-    for entry in passed:
-        heappush(heap, entry)
-    return found
 
 
 def some_inputs(job: JobState, task: Task) -> list[Task]:
@@ -225,20 +93,6 @@ def is_light(job: JobState, task: Task) -> bool:
     others = sharers.active - 1 if sharers is not None else 0
     size = sum(one.size // max(one.needed + others, 1) for one in inputs)
     return size * len(task.inputs) // max(len(inputs), 1) <= max(MOVE_BYTES, job.run_us * MOVED_BYTES_PER_US)
-
-
-def fullest(world: World) -> Client | None:
-    """The client with the longest queue of ready tasks, if there is one."""
-    if world.stirred:
-        note_queues(world)
-    heap = world.crowd
-    while heap:
-        value, name = heap[0]
-        client = world.clients.get(name)
-        if client is not None and client.alive and client.ready > client.slots and -load(client, READY) == value:
-            return client
-        heappop(heap)
-    return None
 
 
 # --- placing ----------------------------------------------------------------------------------------
@@ -291,8 +145,8 @@ def place_next(world: World, key: Lane) -> bool:
     job, lanes = world.jobs[number], world.lanes.jobs[kind].get(number)
     if lanes is None or job.stopping or world.placing <= 0:
         return False
-    if len(lanes.queues) == 1 and lanes.awake and not lanes.awake[0][1]:  # as in most jobs; it never sleeps
-        return place_first(world, (kind, number, (*lanes.awake[0], lanes.memories[lanes.awake[0]][0])))
+    if (need := lanes.only()) is not None:
+        return place_first(world, (kind, number, need))
     if held_back(job):
         awaited = awaited_lane(job, kind)
         return awaited is not None and place_first(world, awaited)
@@ -319,6 +173,27 @@ def place_between(world: World, job: JobState, kind: int, after: Need, until: Ne
     return False
 
 
+def place_run(world: World, job: JobState) -> None:
+    """A quicker way to the same end, for a busy job with one lane: a client has reported, and it alone has room."""
+    need = world.lanes.jobs[READY][job.number].only()
+    if need is None or job.checkpoints or job.stopping or held_back(job):
+        return
+    key, room = (READY, job.number, need), room_for(world, job, READY, need)
+    client = least_loaded(world, room)
+    if client is None or least_loaded(world, room, (client.id,)) is not None:
+        return
+    queue, before = world.lanes.open(key), world.placing
+    while world.placing > 0 and has_room(client, READY) and (number := queue.first()) is not None:
+        task = job.tasks[number]
+        if task.spec.replicas > 1 or not waits_here(job, task, READY):
+            break
+        queue.discard(number)
+        attach(world, job, task, client, READY)
+        world.placing -= cost_of(task)
+    if world.placing < before:
+        world.served[READY], job.served[READY], world.last_owner = key, need, job.spec.owner
+
+
 def fill(world: World, kind: int) -> bool:
     """Place tasks for one kind of room until each lane is empty or without room; whether anything was placed."""
     if not world.lanes.jobs[kind]:
@@ -327,8 +202,10 @@ def fill(world: World, kind: int) -> bool:
         return fill_each_lane(world, kind)
     if world.fresh:
         refresh(world)  # it wakes lanes
-    # One key stands for all lanes of a job.
-    keys = [(kind, number, BEFORE_ALL) for number, lanes in world.lanes.jobs[kind].items() if lanes.awake]
+    jobs = world.lanes.jobs[kind]
+    if len(jobs) == 1 and kind == READY:
+        place_run(world, world.jobs[next(iter(jobs))])
+    keys = [(kind, number, BEFORE_ALL) for number, lanes in jobs.items() if lanes.awake]  # one for all lanes of a job
     return sharing.fill(world, keys, place_next)
 
 
@@ -437,10 +314,10 @@ def anywhere(world: World, job: JobState, task: Task, kind: int) -> Client | Non
     taken = [attempt.client for attempt in task.attempts]
     # Where all attempts have voted, nothing else would end the wait.
     may_wait = any(not (world.rules.suspects_vote and attempt.voted) for attempt in task.attempts)
-    rooms = [unpaused(job, kind, need, windows=False)]
+    allowed = [unpaused(job, kind, need, windows=False)]
     if not taken and not pauses.may_return(world, job):
-        rooms.append((kind, need, NOBODY, False))
-    for room in rooms:
+        allowed.append((kind, need, NOBODY, False))
+    for room in allowed:
         found = least_loaded(world, room, [*shunned, *taken])
         if found is not None:
             return found

@@ -137,7 +137,7 @@ def apply(world: World, operation: Reports) -> None:
     world.changed.clients.add(client.id)
     before, run_us = client.done_since, 0
     for report in operation.reports:
-        if isinstance(report, Kept | NotKept):
+        if isinstance(report, (Kept, NotKept)):
             kept.reported(world, client, report)
             jobs.end_kept(world, report.job)
             continue

@@ -18,7 +18,7 @@ from __future__ import annotations
 from itertools import islice
 
 from tasksprint.limits import SLOW_TASK_LEAST_MS
-from tasksprint.view import placement
+from tasksprint.view import placement, rooms
 from tasksprint.view.attempts import begin
 from tasksprint.view.lanes import ANY, tasks_wait
 from tasksprint.view.records import OPEN, READY, Attempt, JobState, Task
@@ -44,7 +44,7 @@ def look_around(world: World) -> None:
 
 
 def has_idle_core(world: World) -> bool:
-    client = placement.least_loaded(world, (READY, ANY, placement.NOBODY, True))
+    client = rooms.least_loaded(world, (READY, ANY, rooms.NOBODY, True))
     return client is not None and client.ready < client.slots
 
 

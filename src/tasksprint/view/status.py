@@ -10,7 +10,6 @@ from tasksprint.limits import MIB
 from tasksprint.view import ballots, checkpoints, copying, draining, gpus, lanes, pauses, supply
 from tasksprint.view.decisions import cannot_run, is_idle
 from tasksprint.view.operations import GIVEN
-from tasksprint.view.placement import eligible, fits
 from tasksprint.view.records import (
     AGAIN,
     ASIDE,
@@ -27,6 +26,7 @@ from tasksprint.view.records import (
     Pause,
     Task,
 )
+from tasksprint.view.rooms import eligible, fits
 from tasksprint.view.world import World
 
 PAUSES_SHOWN = 3  # in one sentence

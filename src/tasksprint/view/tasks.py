@@ -60,7 +60,7 @@ SPECS_KEPT = 1_000  # a scheduler may give each task a name of its own
 def start(world: World, job: JobState, action: StartTask, cause: tuple[int | str, ...]) -> None:
     """Start a task whose action was found good."""
     number = action.task
-    known_as = cache.identity(job, action)
+    known_as = cache.identity(job, action) if action.cache else b""
     seed = codec.seed64("cache", known_as) if known_as else codec.seed64(job.spec.seed, "task", *cause)
     inputs = tuple(dict.fromkeys([one for one, _ in action.prerequisites])) if action.prerequisites else ()
     prerequisites = pack_prerequisites(action.prerequisites)
@@ -219,7 +219,8 @@ def record(world: World, job: JobState, task: Task, report: Done) -> None:
     task.state = DONE
     if task.inputs:
         deactivate(world, job, task)
-    cache.keep(world, task, report)
+    if task.identity:
+        cache.keep(world, task, report)
     count_done(world, job, task, report.digest, report.size, report.values)
 
 

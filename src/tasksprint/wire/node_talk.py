@@ -84,7 +84,7 @@ def run(
 
     `inputs`: or what `written` has made of them.  `tries`: that have failed.
     """
-    parts = inputs if isinstance(inputs, bytes) else written(inputs)
+    parts = inputs if isinstance(inputs, bytes) else written(inputs) if inputs else b""
     last = b',"checkpoint":%b' % _input(checkpoint) if checkpoint is not None else b""
     last += b',"tries":%d' % tries if tries else b""
     line = b'{"type":"run","task":%d,"attempt":%d,"name":%b,"args":%b,"inputs":[%b],"seed":"%016x","folder":%b%b}\n' % (
@@ -354,7 +354,7 @@ class NodeTalk:
             raise NodeError(f"{_kind(message)!r} for task {message.task}, but no task was asked for")
         if message.task != self.runs[0]:
             raise NodeError(f"{_kind(message)!r} for task {message.task}, but the task at hand is {self.runs[0]}")
-        if not isinstance(message, Progress | Checkpoint):
+        if not isinstance(message, (Progress, Checkpoint)):
             self.runs.popleft()
 
     def _heard_ready(self, message: Ready) -> None:
