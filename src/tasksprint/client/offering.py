@@ -1,7 +1,7 @@
 """What a client holds, named to the cluster when a session begins.  Pure.
 
-The newest results go with the registration.  The rest follows in parts, each of them until it is acknowledged: on the
-next link, too.  Only when all are named can the view say what it does not want.
+The newest results go with the registration.  The rest follows in parts, the oldest first, each part until it is
+acknowledged: on the next link, too.  Only when all are named can the view say what it does not want.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from tasksprint.client.results import Results
 from tasksprint.view.operations import Held
 from tasksprint.wire.results import Kept, digest_of, task_of
 
-PART_RESULTS = 4_000  # one part takes the coordinators about 10 ms, and 100 KB of the log
+PART_RESULTS = 1_500  # one part takes the coordinators up to 15 ms, where its tasks have to be unpacked
 PARTS_UNDER_WAY = 2
 
 
@@ -20,7 +20,7 @@ class Offering:
     def __init__(self, results: Results) -> None:
         self._results = results
         self._first: list[Held] | None = None  # what goes with the registration; the same one each time it is tried
-        self._left: list[tuple[str, dict[int, Kept], list[int]]] = []  # (job id, its results, names), newest last
+        self._left: list[tuple[str, dict[int, Kept], list[int]]] = []  # (job id, its results, names), the next last
         self._under_way: deque[tuple[int, list[Held]]] = deque()  # sent, not acknowledged ...
         self._named: dict[int, set[tuple[str, int, int]]] = {}  # ... and for each part the results that it names
         self._part = 0
@@ -42,6 +42,8 @@ class Offering:
             held = [each for each in self._results.all() if each.results]
             self._left = [(each.job_id, each.results, list(each.results)) for each in held]
             self._first = self._next()
+            for _, _, names in self._left:
+                names.reverse()  # the view makes lost results again from the oldest on, so these are named next
         return self._first
 
     def parts(self) -> list[tuple[int, list[Held]]]:
@@ -75,7 +77,7 @@ class Offering:
         return any((job_id, task, attempt) in names for names in self._named.values())
 
     def _next(self) -> list[Held]:
-        """Up to PART_RESULTS, the newest first; those that were dropped meanwhile are left out."""
+        """Up to PART_RESULTS; those that were dropped meanwhile are left out."""
         found: list[Held] = []
         room = PART_RESULTS
         while room > 0 and self._left:
