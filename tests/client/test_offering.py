@@ -41,17 +41,17 @@ def registered(harness: ClientHarness) -> list[int]:
     return tasks_of(register.held)  # type: ignore[union-attr]
 
 
-def test_the_newest_go_with_the_registration_and_the_rest_follows_in_parts() -> None:
+def test_the_newest_go_with_the_registration_and_the_rest_follows_from_the_oldest_on() -> None:
     harness = ClientHarness(held={JOB_ID: earlier(9)})
     assert registered(harness) == [8, 9]
-    assert offers(harness) == [(1, [6, 7]), (2, [4, 5])], "a few at a time"
+    assert offers(harness) == [(1, [2, 1]), (2, [4, 3])], "a few at a time"
     harness.hear(wire.Offered(7, 1))
-    assert offers(harness) == [(3, [2, 3])]
+    assert offers(harness) == [(3, [6, 5])]
     harness.hear(wire.Offered(7, 1))
     harness.hear(wire.Offered(6, 2))
     assert offers(harness) == [], "said twice, and of another session"
     harness.hear(wire.Offered(7, 2))
-    assert offers(harness) == [(4, [1])]
+    assert offers(harness) == [(4, [7])]
 
 
 def test_a_part_whose_link_broke_is_named_again() -> None:
@@ -62,7 +62,7 @@ def test_a_part_whose_link_broke_is_named_again() -> None:
     harness.client.disconnected(harness.dial.number, harness.now)
     harness.did()
     harness.connect()
-    assert offers(harness) == [(2, [4, 5]), (3, [2, 3])]
+    assert offers(harness) == [(2, [4, 3]), (3, [6, 5])]
 
 
 def test_what_is_dropped_while_a_part_names_it_stays_until_the_view_knows_the_part() -> None:

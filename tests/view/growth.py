@@ -1,6 +1,6 @@
 """What a task costs in the replicated state, by the size of its job: `python -m tests.view.growth 100000` prints JSON.
 
-For `bench/growth.py`.  Times are processor time, sizes are bytes.  A snapshot is made when it is due.
+Times are processor time, sizes are bytes.  A snapshot is made when it is due.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from time import process_time
 from tests.view.stage import ViewHarness
 
 from tasksprint.pieces import Pieces
-from tasksprint.view import Machine
-from tasksprint.view.operations import AnyOperation, Done, Register, Reports, Save, StartTask
+from tasksprint.view import RULES, Machine
+from tasksprint.view.operations import AnyOperation, Done, NewRules, Register, Release, Reports, Save, StartTask
 
 BATCH = 500
 ARGS = b'{"header":"' + b"0" * 100 + b'","start":0,"seconds":1.0}'
@@ -53,9 +53,10 @@ class Growing(ViewHarness):
 
 
 def measure(count: int) -> dict[str, float]:
-    """`count` tasks: all started, then all done, in batches as a real cluster logs them."""
+    """`count` tasks: all started, then all done, then all released, in batches as a real cluster logs them."""
     gc.disable()
     stage = Growing()
+    stage.apply(NewRules(RULES.newest))
     number = stage.submit()
     stage.apply(Register("c1", 1, "a:1", 64, [], []))
     job, client = stage.job(number), stage.machine.client("c1")
@@ -86,6 +87,11 @@ def measure(count: int) -> dict[str, float]:
     began = process_time()
     Machine.restore(stage.pieces)
     figures["restore_ms"] = (process_time() - began) * 1_000
+    for first in range(1, count + 1, BATCH):
+        stage.decide(number, *map(Release, range(first, first + BATCH)))
+    stage.apply(Save(stage.ballot, number, job.generation, job.decided, b"{}"))
+    stage.snapshot()
+    figures["released_snapshot_bytes"] = sum(len(piece.data) for piece in stage.pieces) / count
     return {"tasks": count, "snapshots": stage.snapshots, **{name: round(value, 1) for name, value in figures.items()}}
 
 
