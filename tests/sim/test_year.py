@@ -20,7 +20,7 @@ from tasksprint.paxos import acceptor
 from tasksprint.sim.world import SECOND_US
 from tasksprint.storage import ended_jobs
 from tasksprint.transport import link
-from tasksprint.view import jobs, world
+from tasksprint.view import jobs, rooms, world
 
 SLACK = 30  # items by which a queue swings; a round has twice as many jobs, and far more ticks
 JOBS = 2 * SLACK
@@ -32,6 +32,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[OneClus
         limits: {"JOBS_KEPT": 3, "SNAPSHOT_EVERY_JOBS": 2, "SNAPSHOT_EVERY_OUTCOMES": 60, "ENDED_LOOK_S": 5},
         jobs: {"JOBS_KEPT": 3, "MESSAGE_MS": 5_000},
         world: {"DIGESTS_KEPT": 20},
+        rooms: {"SPARE_ENTRIES": 0},
         acceptor: {"KEPT_ENTRIES": 5},
         recent: {"JOBS_KEPT": 3},
         old_logs: {"NEXT_KEPT": 5},

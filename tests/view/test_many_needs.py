@@ -6,10 +6,11 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from tests.view.stage import ViewHarness, go_on, task, waiting
+from tests.view.stage import ViewHarness, digest_of, go_on, task, waiting
 
-from tasksprint.view import RULES, Machine, placement, rooms
-from tasksprint.view.operations import CancelJob, KillTask, Leave, NewRules
+from tasksprint.view import RULES, Machine, lanes, placement, rooms
+from tasksprint.view.operations import CancelJob, KillTask, Leave, NewRules, Saved
+from tasksprint.view.records import READY
 
 LONG_US = 10**6  # so windows stay small
 MANY = 300
@@ -97,6 +98,30 @@ def test_a_lost_result_that_fits_nobody_holds_up_no_other(stage: ViewHarness) ->
     stage.machine = Machine.restore(stage.machine.snapshot())
     assert stage.join("small", memory=10).numbers() == [2]
     assert stage.join("large", memory=100).numbers() == [1]
+
+
+@pytest.mark.parametrize("labels", [[], ["x"]])
+def test_lost_results_of_many_sizes_wait_under_few_keys(stage: ViewHarness, labels: list[str]) -> None:
+    holder = stage.join("a", slots=20, labels=["x"], memory=1_000)
+    made = [task(number, labels=["x"], memory=100 + number) for number in range(1, 31)]
+    stage.start(stage.submit(), *made, task(31, *range(1, 31), labels=["absent"]))
+    holder.done(*range(1, 31))
+    stage.join("small", labels=labels, memory=10)
+    stage.apply(Leave("a", holder.incarnation))
+    assert len(stage.machine.world.reruns) == 1
+    assert stage.join("b", labels=["x"]).numbers()[:30] == list(range(1, 31))
+
+
+def test_a_task_that_waits_for_its_checkpoint_is_in_no_lane_after_a_restart_either(stage: ViewHarness) -> None:
+    holder = stage.join("a", slots=1)
+    stage.start(stage.submit(), task(1))
+    holder.report(Saved(1, 1, 1, 1, True, b"", digest_of("large")))
+    stage.join("b", slots=1)
+    stage.apply(Leave("a", holder.incarnation))
+    stage.start(1, task(2), task(3))  # the other client has no room left
+    assert (1, 1) in stage.machine.world.urgent
+    restored = Machine.restore(stage.machine.snapshot())
+    assert [lanes.tasks_wait(machine.world, READY) for machine in (stage.machine, restored)] == [False, False]
 
 
 def test_status_names_some_of_many_needs_that_nobody_meets(stage: ViewHarness) -> None:

@@ -36,6 +36,7 @@ from tasksprint.view.operations import (
     Returned,
     Running,
     Save,
+    Saved,
     SetTimer,
     StartTask,
     Submit,
@@ -61,6 +62,7 @@ class Play:
         self.wild = self.random.random() < 0.5  # a wild play has more accidents
         # Sources of their own: the seeds that have found something still play the same.
         self.needs = random.Random(f"needs {seed}") if seed % 2 and seed not in FOUND else None
+        self.saves = seed % 4 == 3 and seed not in FOUND
         self.releases = random.Random(f"releases {seed}") if seed % 3 == 1 and seed not in FOUND else None
 
     def chance(self, percent: float) -> bool:
@@ -74,7 +76,8 @@ class Play:
 
     def submit(self) -> None:
         self.jobs += 1
-        self.stage.apply(Submit(f"job-{self.jobs}", spec(strict=self.chance(10), seed=self.jobs)))
+        owner = "".join(self.some("ab", 50))
+        self.stage.apply(Submit(f"job-{self.jobs}", spec(strict=self.chance(10), seed=self.jobs, owner=owner)))
 
     def running(self) -> list[int]:
         return [job.number for job in self.stage.machine.running_jobs()]
@@ -275,6 +278,11 @@ class Play:
             self.leave()
 
     def step(self) -> None:
+        actor = self.actor() if self.saves and self.chance(10) else None
+        if actor is not None:  # large checkpoints, which only this client has
+            actor.poll()
+            mine = [(*key, assign.attempt) for key, assign in sorted(actor.attempts.items())]
+            actor.report(*[Saved(*one, self.random.randint(1, 99), True, b"", digest_of("c")) for one in mine])
         acts = [self.decide, self.work, self.tick, self.join, self.keep, self.rare]
         self.random.choices(acts, [20, 45, 15, 4 if self.jobs else 1, 5, 4])[0]()
 

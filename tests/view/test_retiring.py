@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from tests.view.stage import FakeClient, ViewHarness, go_on, task
+from tests.view.stage import FakeClient, ViewHarness, digest_of, go_on, task
 
 from tasksprint.view import RULES, Machine, retiring
-from tasksprint.view.operations import KillTask, Leave, NewRules, Release
+from tasksprint.view.operations import KillTask, Leave, Lost, NewRules, Release, Saved
 from tasksprint.view.records import RETIRED
 
 
@@ -109,3 +109,21 @@ def test_a_retired_task_cannot_be_named_again(stage: ViewHarness) -> None:
     stage.decide(1, Release(1))
     stage.start(1, task(2, 1))
     assert "prerequisite 1 was released" in stage.job().error
+
+
+def test_an_input_that_all_tasks_read_forgets_those_that_are_retired(stage: ViewHarness) -> None:
+    stage.start(1, task(1), *[task(number, 1) for number in range(2, 10)])
+    work(stage.join("a"))
+    stage.decide(1, *map(Release, range(2, 9)))
+    assert stage.job().tasks[1].consumers == [9]
+
+
+def test_a_result_that_need_not_be_made_again_any_more_leaves_no_checkpoint(stage: ViewHarness) -> None:
+    client = stage.join("a")
+    stage.start(1, task(1), task(2, 1, labels=["absent"]))
+    client.done(1)
+    client.report(Lost(1, 1, 1))
+    client.report(Saved(1, 1, 2, 1, False, b"1", digest_of("1")))
+    assert list(stage.job().checkpoints) == [1]
+    stage.decide(1, KillTask(2))
+    assert not stage.job().checkpoints

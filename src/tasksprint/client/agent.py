@@ -98,7 +98,6 @@ class Agent:
         self.programs = ProgramsAtHand(config.folder / "programs", self._ask_program)
         self.turns: Turns
         logs, old = config.folder / "logs", OldLogs(config.folder / "logs", self.shelf.remover.call, config.calendar)
-        old.expire_later()
         self.logs = JobLogs(logs, config.folder / "programs", clock, lambda steps: self.turns.in_steps(steps), old)
         self.fetching = Fetching(self.fetcher, self.job_folder, self, self.logs.fetched)
         self._room, self._trace = disk.Room(config.folder, self.loop.time), Trace(config.trace, self.id)
@@ -114,6 +113,7 @@ class Agent:
         self._tasks: set[asyncio.Task[None]] = set()
         told = lambda *what: contain(self.core, *what)  # noqa: E731
         self.turns = Turns(self._performers(), self._say_alive, contain=told, clock=clock)
+        self.turns.every(limits.ENDED_LOOK_S, old.expire)
         self.now_ms, self.soon = self.turns.now_ms, self.turns.soon
         self.dialling = Dialling(self, self._coordinator_messages)
 

@@ -1,7 +1,7 @@
 """What a client holds, named to the cluster when a session begins.  Pure.
 
-The newest results go with the registration.  The rest follows in parts, the oldest first, each part until it is
-acknowledged: on the next link, too.  Only when all are named can the view say what it does not want.
+The newest results go with the registration.  The rest follows in parts, the oldest of each job first.  Each part is
+sent until it is acknowledged: on the next link, too.  Only when all are named can the view say what it does not want.
 """
 
 from __future__ import annotations

@@ -7,7 +7,6 @@ next.  A thread looks through them once after the start, and again when those ne
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import heapq
 import os
@@ -43,14 +42,9 @@ class OldLogs:
     def ended(self, name: str) -> None:
         self._later(self._keep, name)
 
-    def expire_later(self) -> None:
-        """Old folders go now and then, also where no job ends.  For a running loop."""
-
-        def expire() -> None:
-            self._later(self._remove_old)
-            self.expire_later()
-
-        asyncio.get_running_loop().call_later(limits.ENDED_LOOK_S, expire)
+    def expire(self) -> None:
+        """Remove what has become too old while no job ended."""
+        self._later(self._remove_old)
 
     def _spare(self, name: str, size: int) -> None:
         self._bytes -= size

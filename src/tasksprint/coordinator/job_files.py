@@ -166,8 +166,7 @@ class JobFiles:
             self._ended.expire()
             return self._ended.usage()
 
-        if not self._closed:
-            self._do(work, done)
+        self._do(work, done)
 
     def close(self) -> None:
         """What was asked for is still done."""

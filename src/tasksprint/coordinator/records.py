@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import Callable, Mapping
 
@@ -29,14 +28,9 @@ class Records:
             effects.ForgetJob: lambda effect: files.forget(effect, self._kept),
         }
 
-    def expire_later(self) -> None:
-        """Old jobs go now and then, also from a cluster in which no job ends."""
-
-        def expire() -> None:
-            self._files.expire(self._kept)
-            self.expire_later()
-
-        asyncio.get_running_loop().call_later(limits.ENDED_LOOK_S, expire)
+    def expire(self) -> None:
+        """Remove what has become too old while no job ended."""
+        self._files.expire(self._kept)
 
     def _kept(self, usage: dict[str, int]) -> None:
         self._core().ended_jobs = usage

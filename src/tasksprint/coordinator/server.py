@@ -184,7 +184,7 @@ class CoordinatorServer:
         self.turns.begin(self.core)
         self.loop.call_later(limits.WAIT_TOLD_MS / 1_000, self._tell_wait)
         self.loop.call_later(ADDRESSES_S, self._note_addresses)
-        self._ended_jobs.expire_later()
+        self.turns.every(limits.ENDED_LOOK_S, self._ended_jobs.expire)
         self.ready.set_result(None)
 
     async def close(self) -> None:

@@ -122,6 +122,16 @@ class Turns:
         self._left.appendleft(_Steps(steps, effect))
         self.soon()
 
+    def every(self, seconds: float, work: Callable[[], None]) -> None:
+        """Call it so often, until `close`."""
+
+        def call() -> None:
+            if not self._closed:
+                work()
+                self.every(seconds, work)
+
+        self._loop.call_later(seconds, call)
+
     def break_off(self) -> None:
         """What comes next may take long.  So it has a turn of its own."""
         self._is_late = True

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from tasksprint.limits import CHANGES_KEPT, PARKED_REPORTS
+from tasksprint.limits import CHANGES_KEPT, MEMORY_MAX, PARKED_REPORTS
 from tasksprint.view import ballots, dependencies, lanes, retiring, rooms, supply
 from tasksprint.view.jobs import size_of_ended
 from tasksprint.view.records import (
@@ -226,8 +226,8 @@ def queues(world: World) -> Iterator[str]:
             waits = task.state is AGAIN and not task.attempts and not job.counting(task).missing
             if not waits or (job.number, task.number) in world.urgent:
                 continue
-            need = lanes.need_of(task)
-            if not any(task.number in world.reruns.get((job.number, one), ()) for one in (need, (*need[:2], 0))):
+            needs = [(*lanes.need_of(task)[:2], memory) for memory in (0, task.spec.memory, MEMORY_MAX)]
+            if not any(task.number in world.reruns.get((job.number, need), ()) for need in needs):
                 yield f"task {job.number}/{task.number} is to be made again and waits nowhere"
 
 

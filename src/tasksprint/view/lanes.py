@@ -49,6 +49,11 @@ def hurry(world: World, job: JobState, task: Task) -> None:
     world.urgent_due = True
 
 
+def is_urgent(world: World, job: JobState, task: Task) -> bool:
+    """Such a task waits in no lane.  Its record does not say so, and a restored replica enters it all the same."""
+    return bool(world.urgent and world.rules.skips_lanes) and (job.number, task.number) in world.urgent
+
+
 def place_again(world: World, job: JobState, task: Task) -> None:
     """Whatever attempts the task lacks are wanted."""
     if not task.active:
@@ -62,23 +67,22 @@ def place_again(world: World, job: JobState, task: Task) -> None:
 def enqueue(world: World, job: JobState, task: Task) -> None:
     """Put an active task without a live attempt where it belongs, if it may be placed now."""
     is_rerun = task.state is AGAIN
-    if task.shunned or (is_rerun and not world.rules.reruns_wait):
+    if task.shunned or is_urgent(world, job, task) or (is_rerun and not world.rules.reruns_wait):
         hurry(world, job, task)
         return
     kind = room_of(task, job.counting(task))
     if kind is None:
         return
     if is_rerun:
-        need = need_of(task)
-        # Few keys, whatever sizes of memory the tasks name: every entry looks at each key.
-        wait_again(world, job, task, (*need[:2], 0) if world.rules.skips_lanes else need)
+        # Every entry looks at each key.  So the keys are few, whatever sizes of memory the tasks name.
+        wait_again(world, job, task, 0 if world.rules.skips_lanes else task.spec.memory)
     else:
         world.lanes.open((kind, job.number, need_of(task))).add(task.number)
 
 
-def wait_again(world: World, job: JobState, task: Task, need: Need) -> None:
-    """The task's lost result waits to be made again, among those with this need."""
-    world.reruns.setdefault((job.number, need), Numbers()).add(task.number)
+def wait_again(world: World, job: JobState, task: Task, memory: int) -> None:
+    """The task's lost result waits to be made again, under the key with this memory."""
+    world.reruns.setdefault((job.number, (*need_of(task)[:2], memory)), Numbers()).add(task.number)
 
 
 def withdraw(world: World, job: JobState, task: Task, kind: int | None) -> None:
@@ -110,9 +114,9 @@ def renew_lanes(world: World, job: JobState) -> None:
             enqueue(world, job, task)
 
 
-def waits_here(job: JobState, task: Task, kind: int) -> bool:
+def waits_here(world: World, job: JobState, task: Task, kind: int) -> bool:
     """Whether the lane's entry still counts."""
-    if task.attempts or task.state is not OPEN or task.shunned:
+    if task.attempts or task.state is not OPEN or task.shunned or is_urgent(world, job, task):
         return False
     counting = job.counting(task)
     if kind == WAITING:
@@ -129,7 +133,7 @@ def first_of(world: World, key: Lane) -> Task | None:
     is_stale = False  # then many more may be: no task is unpacked to find that it has ended
     while (number := queue.first()) is not None:
         task = None if is_stale and number not in job.open else job.tasks.get(number)
-        if task is not None and waits_here(job, task, key[0]):
+        if task is not None and waits_here(world, job, task, key[0]):
             if job.stopping or (held_back(job) and not (job.ordered and number == job.next_end)):
                 return None
             return task

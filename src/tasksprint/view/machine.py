@@ -441,6 +441,8 @@ def begin_rules(world: World, operation: NewRules) -> None:
         world.refuse("old rules")
         return
     world.rules = world.rulebook.at(operation.version)
+    if world.rules.skips_lanes:
+        world.urgent_due = True  # urgent tasks that waited in a lane, too, are placed as urgent ones alone
     world.note("rules", operation.version)
 
 

@@ -166,7 +166,8 @@ def place_between(world: World, job: JobState, kind: int, after: Need, until: Ne
             continue
         if place_task(world, key, task):
             return True
-        after = (*group, MEMORY_MAX)  # who has no room for this lane has none for those that need more memory
+        # Lanes that need more memory have no room either; or only at a paused client, and then they may wait.
+        after = (*group, MEMORY_MAX)
         least = (*group, lanes.memories[group][0])
         if group[1] and least_loaded(world, (kind, least, NOBODY, True)) is None:
             world.lanes.sleep(kind, job.number, group, world.rooms.rarest(group[1]))
@@ -185,7 +186,7 @@ def place_run(world: World, job: JobState) -> None:
     queue, before = world.lanes.open(key), world.placing
     while world.placing > 0 and has_room(client, READY) and (number := queue.first()) is not None:
         task = job.tasks[number]
-        if task.spec.replicas > 1 or not waits_here(job, task, READY):
+        if task.spec.replicas > 1 or not waits_here(world, job, task, READY):
             break
         queue.discard(number)
         attach(world, job, task, client, READY)
@@ -251,8 +252,8 @@ def place_reruns(world: World, key: tuple[int, Need]) -> None:
             kind = room_of(task, job.counting(task))
             if task.active and not task.attempts and kind is not None:  # else it is entered anew when it may run
                 client = anywhere(world, job, task, kind)
-                if client is None and need_of(task) != key[1]:  # nobody has its memory: it must not hold up the others
-                    wait_again(world, job, task, need_of(task))
+                if client is None and lacks_only_memory(world, job, task, key[1]):
+                    wait_again(world, job, task, MEMORY_MAX)  # with all that are too large: it must not hold up others
                 elif client is None or not takes_rerun(client, job, task, kind):
                     return
                 else:
@@ -262,6 +263,13 @@ def place_reruns(world: World, key: tuple[int, Need]) -> None:
             waiting.discard(number)
             world.placing -= cost_of(task)
     del world.reruns[key]
+
+
+def lacks_only_memory(world: World, job: JobState, task: Task, need: Need) -> bool:
+    """Whether some client could take the task but for its memory, which the key's `need` leaves out."""
+    if need[2] or not task.spec.memory:
+        return False
+    return least_loaded(world, unpaused(job, READY, need, windows=False)) is not None
 
 
 def takes_rerun(client: Client, job: JobState, task: Task, kind: int) -> bool:

@@ -1,8 +1,8 @@
 """A task that can never run again leaves a few bytes: how it ended, and how many tasks it has caused.
 
 A task that is done keeps its arguments, since its result may be lost and needed again.  That ends when the scheduler
-has released it, and every task that had it among its inputs is retired.  Then nobody can name it any more, and nothing
-that may be made again needs it.  So a job that releases what it has used can run for years.
+has released it, and all tasks that read it are retired.  Then nobody can name it any more, and nothing that may be made
+again needs it.  So the steps of a chain stay until its last one is released: that one is made again from all of them.
 
 Complications:
 
@@ -13,6 +13,7 @@ Complications:
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Sequence
 
 from tasksprint.view.numbers import Numbers
@@ -20,6 +21,7 @@ from tasksprint.view.records import RETIRED, JobState, Task, retired
 from tasksprint.view.world import World
 
 RETIRED_PER_ENTRY = 2_000  # tasks and their inputs: about 5 ms
+CONSUMERS_MOVED = 20_000  # a longer list stays as it is: to take one out moves all behind it
 
 
 def count_reader(job: JobState, task: Task) -> None:
@@ -47,6 +49,16 @@ def may_retire(job: JobState, task: Task) -> bool:
     return is_over and task.spec is not RETIRED and task.number not in job.lineage
 
 
+def forget_reader(supplier: Task, number: int) -> None:
+    """One input may be read by every task of a long job: its list of them must not grow for ever."""
+    supplier.readers -= 1
+    consumers = supplier.consumers
+    if consumers and len(consumers) <= CONSUMERS_MOVED:
+        place = bisect_left(consumers, number)
+        if consumers[place : place + 1] == [number]:  # a task that the cache has answered is not there
+            del consumers[place]
+
+
 def go_on(world: World) -> None:
     left = RETIRED_PER_ENTRY
     for number, waiting in list(world.backlog.retiring.items()):
@@ -58,7 +70,7 @@ def go_on(world: World) -> None:
             left -= 1
             if may_retire(job, task):
                 for name in task.inputs:
-                    job.tasks[name].readers -= 1
+                    forget_reader(job.tasks[name], task.number)
                 waiting += task.inputs
                 left -= len(task.inputs)
                 job.tasks[task.number] = retired(task.number, task.state, task.caused)

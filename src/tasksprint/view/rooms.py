@@ -19,6 +19,7 @@ from tasksprint.view.records import ASIDE, READY, WAITING, Client, JobState, Nee
 from tasksprint.view.room_table import Heap, labels_of
 from tasksprint.view.world import World
 
+SPARE_ENTRIES = 64  # of a heap
 LOAD_SCALE = 1 << 10  # loads are compared per slot, in integers
 NOBODY: Final = -1  # in a Room, instead of a job's number: no client's pause counts
 
@@ -76,6 +77,11 @@ def room_for(world: World, job: JobState, kind: int, need: Need) -> Room:
     return room
 
 
+def longest_heap(world: World) -> int:
+    """Most entries of a longer one are out of date."""
+    return 4 * len(world.silence) + SPARE_ENTRIES
+
+
 def refresh(world: World) -> None:
     """Enter the present load of every client that may have more room than before."""
     for name in world.fresh:
@@ -87,14 +93,14 @@ def refresh(world: World) -> None:
 
 def enter(world: World, client: Client) -> None:
     """The client goes into the heaps of the rooms that it has, and the lanes wake that it may serve."""
-    longest = 4 * len(world.silence) + 64
+    longest = longest_heap(world)
     kinds = [kind for kind in (READY, WAITING, ASIDE) if has_room(client, kind)] if world.lanes.has_sleepers else ()
     for label in labels_of(client):
         for kind in kinds:
             world.lanes.wake(kind, label)
         heaps = world.rooms.by_label.get(label)
         for room, heap in list(heaps.items()) if heaps else ():
-            if len(heap) > longest:  # most entries are out of date, and perhaps nobody uses it any more
+            if len(heap) > longest:  # it is made anew if somebody still uses it
                 world.rooms.drop(label, room)
             elif belongs(world, client, room):
                 heappush(heap, (load(client, room[0]), client.id))
@@ -107,7 +113,7 @@ def note_queues(world: World) -> None:
         if client is not None and client.alive and client.ready > client.slots:
             heappush(world.crowd, (-load(client, READY), name))
     world.stirred.clear()
-    if len(world.crowd) > 4 * len(world.silence) + 64:
+    if len(world.crowd) > longest_heap(world):
         queues = [client for name in world.silence if (client := world.clients[name]).ready > client.slots]
         world.crowd = [(-load(client, READY), client.id) for client in queues]
         heapify(world.crowd)

@@ -38,7 +38,10 @@ def job_claim(world: World, key: Lane) -> JobClaim:
 
 
 def fill(world: World, keys: list[Lane], place_first: Place) -> bool:
-    """Place tasks of these lanes, fairly, until each is empty or without room; whether anything was placed."""
+    """Place tasks, fairly, until `place_first` places none for any key; whether anything was placed.
+
+    A key stands for all lanes of a job.  By the rules before `skips_lanes` it is one lane.
+    """
     if len(keys) == 1:  # nobody to share with: the same as below, and quicker
         if not place_first(world, keys[0]):
             return False

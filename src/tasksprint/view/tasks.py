@@ -192,6 +192,8 @@ def stop(world: World, job: JobState, task: Task) -> None:
     task.state = DONE
     for attempt in task.attempts:
         attempts.detach(world, job, task, attempt, cancel=True)
+    if job.checkpoints and world.rules.retires:
+        checkpoints.forget(world, job, task)
 
 
 # --- done -------------------------------------------------------------------------------------------

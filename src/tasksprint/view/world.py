@@ -194,7 +194,7 @@ class World:
         self.changed.clients.add(client.id)
 
     def forget_changes(self, client: Client) -> None:
-        """The client lives, so it has the older ones.  They may hold the arguments of tasks that are long over."""
+        """Old ones may hold the arguments of tasks that are long over.  A client that lacks one gets its whole part."""
         log, old = client.log, self.seconds[0]
         while log and log[0][0] <= old:
             client.floor = log.popleft()[0]
