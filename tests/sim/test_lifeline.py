@@ -12,7 +12,7 @@ from tasksprint.sim.world import MS_US
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[OneCluster]:
+def cluster(seeded: None, tmp_path: Path) -> Iterator[OneCluster]:
     cluster = OneCluster(tmp_path)
     cluster.client.in_thread(cluster.client.daemon.lifeline.watch())
     yield cluster
