@@ -7,7 +7,7 @@ from tests.client.harness import INFO, JOB, JOB_ID, ClientHarness, assign, keep,
 
 from tasksprint.client import effects, offering, results
 from tasksprint.view.operations import Held
-from tasksprint.view.part import Drop
+from tasksprint.view.part import Drop, JobEnded
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Kept, name_of, pack_small
 
@@ -129,3 +129,13 @@ def test_many_results_are_dropped_some_at_a_time(monkeypatch: pytest.MonkeyPatch
     harness.view(INFO, whole=True)
     counts = [len(harness.did(effects.DropResult)) for _ in range(5)]
     assert counts == [10, 10, 10, 5, 0]
+
+
+def test_a_whole_part_of_a_deposed_leader_brings_back_no_job() -> None:
+    harness = ClientHarness()
+    registered(harness)
+    harness.view(INFO, whole=True)
+    old = harness.index
+    harness.view(JobEnded(JOB))
+    harness.hear(wire.View(old, 0, True, [INFO]))
+    assert not harness.client.jobs

@@ -224,23 +224,24 @@ class Client:
         if self.session.lease.extend(view.heard_ms):
             self._side_effects.extended()
             self.slots.hungry = True  # something may have waited for it
+        if view.number < self.session.known:
+            return  # from a leader that was deposed and does not know it: its part may name jobs that are over
         changes = self._coming.take(view)
         if changes is None:
             return
         self.session.acknowledged(view.acked)
-        if view.number >= self.session.known:
-            if view.whole:
-                self._whole(changes)
-                over = self.session.given_up()  # others may have got them before we would begin them again
-                changes = [c for c in changes if not isinstance(c, Assign) or (c.job, c.task, c.attempt) not in over]
-            for change in changes:
-                try:
-                    self._change(change)
-                except Exception as error:  # at the next start it would come again: it costs one attempt at most
-                    self._effects.append(effects.Defect(f"{type(change).__name__} was left out", error))
-                    if isinstance(change, Assign):
-                        self._report(Failed(change.job, change.task, change.attempt, "client", described(error)))
-            self.session.known = view.number
+        if view.whole:
+            self._whole(changes)
+            over = self.session.given_up()  # others may have got them before we would begin them again
+            changes = [c for c in changes if not isinstance(c, Assign) or (c.job, c.task, c.attempt) not in over]
+        for change in changes:
+            try:
+                self._change(change)
+            except Exception as error:  # at the next start it would come again: it costs one attempt at most
+                self._effects.append(effects.Defect(f"{type(change).__name__} was left out", error))
+                if isinstance(change, Assign):
+                    self._report(Failed(change.job, change.task, change.attempt, "client", described(error)))
+        self.session.known = view.number
 
     def _whole(self, changes: list[AnyChange]) -> None:
         """The part as it is: what we have beyond it is over.
