@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import tracemalloc
+
 from tasksprint.client.rows import Rows
 from tasksprint.view.numbers import Results
 from tasksprint.view.part import Supplier, Suppliers
@@ -32,3 +34,19 @@ def test_the_latest_word_counts() -> None:
     assert [where(rows, task) for task in (1, 2)] == [(1, "a"), (3, "a")]
     rows.clear()
     assert where(rows, 1) is None
+
+
+def test_a_single_row_keeps_what_it_says_in_a_few_bytes() -> None:
+    rows, count = Rows(JOB), 6_400
+    tracemalloc.start()
+    for task in range(count):
+        rows.put(Supplier(JOB, task, 1, f"c{task % 2}", "c:1", task % 3 == 0, b"d" * 16))
+    size, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert size / count < 25
+    rows.put(Supplier(JOB, 5, 0, "", "", False, b""))
+    assert [rows.get(task) for task in (3, 4, 5)] == [
+        Supplier(JOB, 3, 1, "c1", "c:1", True, b""),
+        Supplier(JOB, 4, 1, "c0", "c:1", False, b""),
+        Supplier(JOB, 5, 0, "", "", False, b""),
+    ]

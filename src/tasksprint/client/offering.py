@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections import deque
 
+from tasksprint.client.generations import Generations
 from tasksprint.client.results import Results
 from tasksprint.view.operations import Held
-from tasksprint.wire.results import Kept, digest_of, task_of
+from tasksprint.wire.results import digest_of, task_of
 
 PART_RESULTS = 1_500  # one part takes the coordinators up to 15 ms, where its tasks have to be unpacked
 PARTS_UNDER_WAY = 2
@@ -20,7 +21,7 @@ class Offering:
     def __init__(self, results: Results) -> None:
         self._results = results
         self._first: list[Held] | None = None  # what goes with the registration; the same one each time it is tried
-        self._left: list[tuple[str, dict[int, Kept], list[int]]] = []  # (job id, its results, names), the next last
+        self._left: list[tuple[str, Generations, list[int]]] = []  # (job id, its results, names), the next last
         self._under_way: deque[tuple[int, list[Held]]] = deque()  # sent, not acknowledged ...
         self._named: dict[int, set[tuple[str, int, int]]] = {}  # ... and for each part the results that it names
         self._part = 0
@@ -87,6 +88,6 @@ class Offering:
             room -= len(some)
             if not names:
                 self._left.pop()
-            rows = [(*task_of(name), digest_of(results[name])) for name in some if name in results]
+            rows = [(*task_of(name), digest_of(kept)) for name in some if (kept := results.get(name)) is not None]
             found.append(Held(job_id, rows))
         return found

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 
 from tasksprint.client import effects
 from tasksprint.client.effects import Effect
+from tasksprint.client.generations import Generations
 from tasksprint.client.records import AttemptId
 from tasksprint.view.checkpoints import attempt_of, is_name
 from tasksprint.view.numbers import Results as Wanted
@@ -33,7 +34,7 @@ class OfJob:
     """The results of one job."""
 
     job_id: str
-    results: dict[int, Kept] = field(default_factory=dict)
+    results: Generations = field(default_factory=Generations)
 
 
 @dataclass(slots=True, eq=False)
@@ -56,7 +57,7 @@ class Results:
         self._effects = asked
         self._jobs: dict[int, OfJob] = {}
         # Those of an earlier life, until the view names their job.
-        self._earlier = {job_id: OfJob(job_id, results) for job_id, results in (earlier or {}).items()}
+        self._earlier = {job_id: OfJob(job_id, Generations(results)) for job_id, results in (earlier or {}).items()}
         self._judged: list[tuple[int, Judgement]] = []  # (job, results), to drop what is not wanted of them
         self._rubbish: list[dict[int, Kept]] = []  # to be freed
         self._last: tuple[AttemptId, Result] | None = None  # the one that was used last, unpacked
@@ -72,7 +73,7 @@ class Results:
 
     def end_job(self, job: int) -> None:
         """The shell drops its results with everything else of the job."""
-        self._rubbish.append(self._jobs.pop(job).results)
+        self._rubbish += self._jobs.pop(job).results.tables
 
     def all(self) -> list[OfJob]:
         return [*self._earlier.values(), *self._jobs.values()]
@@ -95,12 +96,12 @@ class Results:
 
     def has(self, job: int, task: int, attempt: int) -> bool:
         held = self._jobs.get(job)
-        return held is not None and name_of(task, attempt) in held.results
+        return held is not None and held.results.get(name_of(task, attempt)) is not None
 
     def keep(self, attempt_id: AttemptId, result: Result) -> None:
         job, task, attempt = attempt_id
         held, packed = self._jobs[job], pack_small(result)
-        held.results[name_of(task, attempt)] = result if packed is None else packed
+        held.results.put(name_of(task, attempt), result if packed is None else packed)
         self._last = (attempt_id, result)
         self._effects.append(effects.KeepResult(job, held.job_id, task, attempt, result, packed))
 
@@ -115,7 +116,7 @@ class Results:
     def drop(self, job: int, task: int, attempt: int) -> bool:
         """Whether it was here."""
         held = self._jobs[job]
-        if held.results.pop(name_of(task, attempt), None) is None:
+        if held.results.pop(name_of(task, attempt)) is None:
             return False
         self._effects.append(effects.DropResult(job, held.job_id, task, attempt))
         return True
@@ -152,7 +153,7 @@ class Results:
         self._judged += [(job, each) for job, each in doubts.items() if each.names]
         if self._is_first:
             self._is_first = False
-            self._rubbish += [held.results for held in self._earlier.values()]
+            self._rubbish += [table for held in self._earlier.values() for table in held.results.tables]
             self._earlier.clear()
             self._effects.append(effects.DropLeftovers(tuple(numbers)))
 

@@ -247,9 +247,15 @@ def go_on_telling(world: World) -> None:
     tell(world, job, job.tasks[name], steps)
 
 
+def told_at_once(world: World) -> int:
+    if world.rules.skips_lanes:
+        return -(-TOLD_PER_ENTRY // 2)  # each of them leaves a lane, too
+    return TOLD_PER_ENTRY if world.rules.in_slices else ALL
+
+
 def tell(world: World, job: JobState, task: Task, steps: list[tuple[int, Supply]]) -> None:
     """Tasks up to the first number know where the result is.  Those behind each number know what stands beside it."""
-    now, left = task.supply, TOLD_PER_ENTRY if world.rules.in_slices else ALL
+    now, left = task.supply, told_at_once(world)
     numbers = task.consumers if task.needed and task.consumers else []
     for place in range(bisect_right(numbers, steps[0][0]), len(numbers)):
         if left <= 0:
