@@ -8,6 +8,7 @@ from tests.view.stage import ViewHarness, go_on, task, waiting
 
 from tasksprint.view import Machine
 from tasksprint.view.operations import Release
+from tasksprint.view.pages import TaskTable
 
 
 def test_results_that_come_and_go_meanwhile_do_not_change_a_snapshot() -> None:
@@ -45,3 +46,15 @@ def test_a_restart_finds_the_lanes_of_tasks_with_needs_and_unpacks_few_of_them()
     assert len(waiting(world)) >= 4
     assert waiting(world) == waiting(stage.machine.world)
     assert sum(not one.attempts for one in dict.values(world.jobs[1].tasks)) < 50
+
+
+def test_a_job_holds_no_table_of_tasks_from_earlier_snapshots() -> None:
+    stage = ViewHarness()
+    stage.submit()
+    for number in range(1, 6):
+        stage.start(1, task(number))
+        stage.machine.snapshot()
+    tables, table = 0, stage.job().tasks
+    while isinstance(table, TaskTable):
+        tables, table = tables + 1, table.before
+    assert tables <= 2

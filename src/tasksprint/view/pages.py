@@ -159,6 +159,7 @@ class TaskTable(dict[int, Task]):
         old = before if isinstance(before, TaskTable) else None
         if old is not None:
             old.pack_all()  # nothing is left to do, unless its snapshot was given up
+            old.before = {}  # else each table would hold all earlier ones: they are empty, but keep their room
         self.pages: dict[int, Piece] = {} if old is None else old.pages
         self.large: dict[int, Piece] = {} if old is None else old.large  # arguments, by task
         self.before: Before = before or {}
