@@ -127,3 +127,13 @@ def test_a_result_that_need_not_be_made_again_any_more_leaves_no_checkpoint(stag
     assert list(stage.job().checkpoints) == [1]
     stage.decide(1, KillTask(2))
     assert not stage.job().checkpoints
+
+
+def test_a_job_that_is_older_than_the_rule_retires_its_later_tasks() -> None:
+    stage = ViewHarness()
+    stage.start(stage.submit(), task(1), task(2, 1))
+    stage.apply(NewRules(RULES.newest))
+    stage.start(1, task(3, 2), task(4, 3))
+    work(stage.join("a"))
+    stage.decide(1, *map(Release, range(1, 5)))
+    assert retired(stage) == [3, 4]

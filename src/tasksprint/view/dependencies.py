@@ -79,7 +79,7 @@ def read_more(world: World, job: JobState, task: Task, sharers: Sharers) -> str:
     if wrong:
         return wrong
     sharers.read += [number for number, _ in some]
-    retiring.keep(job, task, list(dict(some)))
+    retiring.keep(world, job, task, list(dict(some)))
     del sharers.unread[0]
     if not sharers.unread:
         task.inputs = tuple(dict.fromkeys(sharers.read))

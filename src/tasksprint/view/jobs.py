@@ -122,7 +122,7 @@ def submit(world: World, operation: Submit) -> None:
     number = world.next_job
     world.next_job += 1
     job = JobState(number, operation.job_id, operation.spec, started_ms=world.time_ms, answers=[(0, b"")])
-    job.began_s, job.retires = world.utc_s, bool(world.rules.retires)
+    job.began_s = world.utc_s
     world.jobs[number] = job
     world.numbers[operation.job_id] = number
     world.touch(job)

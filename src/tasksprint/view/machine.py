@@ -27,6 +27,7 @@ from tasksprint.view import (
     parts,
     placement,
     reports,
+    retiring,
     snapshot,
     status,
     supply,
@@ -440,7 +441,9 @@ def begin_rules(world: World, operation: NewRules) -> None:
     if operation.version <= world.rules.version:
         world.refuse("old rules")
         return
-    world.rules = world.rulebook.at(operation.version)
+    before, world.rules = world.rules, world.rulebook.at(operation.version)
+    if world.rules.retires and not before.retires:
+        retiring.begin(world)
     if world.rules.skips_lanes:
         world.urgent_due = True  # urgent tasks that waited in a lane, too, are placed as urgent ones alone
     world.note("rules", operation.version)

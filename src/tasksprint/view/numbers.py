@@ -82,6 +82,12 @@ class Numbers(Struct, array_like=True):
                 bits ^= lowest
 
     @staticmethod
+    def below(end: int) -> Numbers:
+        found = Numbers(dict.fromkeys(range(end // WORD_BITS), (1 << WORD_BITS) - 1))
+        found.add_bits(end - end % WORD_BITS, (1 << end % WORD_BITS) - 1)
+        return found
+
+    @staticmethod
     def of(numbers: Sequence[int]) -> Numbers:
         """Of different ones.  Cheap when they are all between the least and the greatest, as most long ones are."""
         if not numbers or max(numbers) - (first := min(numbers)) != len(numbers) - 1:

@@ -358,8 +358,7 @@ class JobState(Struct, array_like=True):
     stopping: Numbers = msgspec.field(default_factory=Numbers)  # of a finishing job: tasks that are still to be killed
     ending: Ending | None = None  # it will be finishing soon: see jobs.finish_later
     served: dict[int, Need] = {}  # kind of room → the lane that had the last turn
-    retires: bool = False  # its tasks have counted their readers from the first one on: see retiring.py
-    lineage: Numbers = msgspec.field(default_factory=Numbers)  # tasks that are never retired
+    lineage: Numbers = msgspec.field(default_factory=Numbers)  # tasks that are never retired (retiring.py)
 
     def counting(self, task: Task) -> Task:
         """The task that counts which of this one's inputs are missing."""

@@ -24,23 +24,33 @@ RETIRED_PER_ENTRY = 2_000  # tasks and their inputs: about 5 ms
 CONSUMERS_MOVED = 20_000  # a longer list stays as it is: to take one out moves all behind it
 
 
-def count_reader(job: JobState, task: Task) -> None:
+def begin(world: World) -> None:
+    """The rule comes into force.  The tasks that exist have counted no readers, so they stay; later ones need not.
+
+    A new cluster gets its rules a moment after its start, and its first job may be there before.
+    """
+    for job in world.jobs.values():
+        if job.number not in world.ended:
+            job.lineage = Numbers.below(job.next_task if job.started else 0)
+
+
+def count_reader(world: World, job: JobState, task: Task) -> None:
     """The task is new, and has few inputs."""
-    if job.retires:
+    if world.rules.retires:
         for number in task.inputs:
             job.tasks[number].readers += 1
 
 
-def keep(job: JobState, task: Task, inputs: Sequence[int]) -> None:
+def keep(world: World, job: JobState, task: Task, inputs: Sequence[int]) -> None:
     """The task is new, and has many inputs; these are different ones of them."""
-    if job.retires:
+    if world.rules.retires:
         job.lineage.add(task.number)
         job.lineage.update(Numbers.of(inputs))
 
 
 def consider(world: World, job: JobState, task: Task) -> None:
     """It is released, and it may be over now.  The end of the entry looks at it."""
-    if job.retires:
+    if world.rules.retires:
         world.backlog.retiring.setdefault(job.number, []).append(task.number)
 
 

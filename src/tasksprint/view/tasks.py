@@ -69,9 +69,9 @@ def start(world: World, job: JobState, action: StartTask, cause: tuple[int | str
     job.tasks[number] = task
     job.started += 1
     if isinstance(action, LongStart) or len(inputs) >= dependencies.SHARED_INPUTS:
-        retiring.keep(job, task, inputs)
+        retiring.keep(world, job, task, inputs)
     elif inputs:
-        retiring.count_reader(job, task)
+        retiring.count_reader(world, job, task)
     stages.count(job, task.spec.name, stages.STARTED)
     known = cache.find(world, task) if known_as else None
     if known is not None:
