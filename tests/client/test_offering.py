@@ -139,3 +139,15 @@ def test_a_whole_part_of_a_deposed_leader_brings_back_no_job() -> None:
     harness.view(JobEnded(JOB))
     harness.hear(wire.View(old, 0, True, [INFO]))
     assert not harness.client.jobs
+
+
+def test_a_copy_stays_over_a_whole_part_until_the_view_has_heard_of_it() -> None:
+    harness = ClientHarness()
+    registered(harness)
+    harness.view(INFO, whole=True)
+    harness.client.copied((JOB, 5, 1), result(), harness.now)
+    harness.did()
+    harness.view(INFO, whole=True, acked=0)
+    assert not harness.did(effects.DropResult)
+    harness.view(INFO, whole=True)
+    assert harness.did(effects.DropResult)

@@ -258,7 +258,7 @@ class Client:
                 self._end(attempt)
         self.kept.whole(changes)
         if self._coming.judges:
-            self.results.judge(self.numbers, named)
+            self.results.judge(self.numbers, named | self.session.copied())  # the view may still count on those
             self.session.needs_whole = False
 
     def _change(self, change: Change) -> None:

@@ -16,7 +16,7 @@ from tasksprint import limits
 from tasksprint.client.effects import Dial, Effect, SendCoordinator
 from tasksprint.client.lease import Lease
 from tasksprint.client.records import AttemptId
-from tasksprint.view.operations import AnyReport, Done, Failed, Held, Lost, Returned, Running, pack
+from tasksprint.view.operations import AnyReport, Copied, Done, Failed, Held, Lost, Returned, Running, pack
 from tasksprint.wire import messages as wire
 
 BATCHES_IN_FLIGHT = 4
@@ -243,8 +243,15 @@ class Session:
 
     def given_up(self) -> set[AttemptId]:
         """Attempts that are over here without a result, as far as the view may not know it yet."""
+        return self._untold(Failed, Returned, Lost)
+
+    def copied(self) -> set[AttemptId]:
+        """Results of others that were fetched to be kept, as far as the view may not know it yet."""
+        return self._untold(Copied)
+
+    def _untold(self, *kinds: type[Failed | Returned | Lost | Copied]) -> set[AttemptId]:
         reports = [*self._outbox, *(report for _, batch in self._batches for report in batch)]
-        return {(one.job, one.task, one.attempt) for one in reports if isinstance(one, Failed | Returned | Lost)}
+        return {(one.job, one.task, one.attempt) for one in reports if isinstance(one, kinds)}
 
     def report(self, report: AnyReport, now_ms: int, *, waiting: int = 0) -> None:
         """`waiting`: how many short tasks are here that could have been done in its place.
