@@ -70,6 +70,7 @@ from tasksprint.transfer import large, serve
 from tasksprint.transport import link as links
 from tasksprint.transport import server
 from tasksprint.view import RULES, Machine
+from tasksprint.view.liveness import silent_ms
 from tasksprint.view.operations import Submit, unpack_entry
 from tasksprint.view.part import Assign
 from tasksprint.wire.credentials import SUBMITTER
@@ -473,5 +474,7 @@ class Cluster:
             return True
         awake = [client.name for client in self.clients if client.running and not client.paused]
         others = [name for name in awake if name != machine and not self.behaviour.is_sick(name)]
-        states = map(self.shadow.client, others)
-        return any(state is not None and state.alive and state.draining is None for state in states)
+        states = [state for state in map(self.shadow.client, others) if state is not None and state.alive]
+        # One that is about to count as dead would be gone before the failure is reported.
+        heard = [state for state in states if 2 * silent_ms(self.shadow.world, state) < state.timeout_ms]
+        return any(state.draining is None for state in heard)
