@@ -28,6 +28,7 @@ from __future__ import annotations
 
 from bisect import bisect_right, insort
 from collections.abc import Iterator, Sequence
+from operator import lt
 
 from tasksprint.limits import NAME_CHARS, PREREQUISITES_MAX
 from tasksprint.view import retiring, supply
@@ -82,7 +83,9 @@ def read_more(world: World, job: JobState, task: Task, sharers: Sharers) -> str:
     retiring.keep(world, job, task, list(dict(some)))
     del sharers.unread[0]
     if not sharers.unread:
-        task.inputs = tuple(dict.fromkeys(sharers.read))
+        read = sharers.read
+        is_ascending = all(map(lt, read, read[1:]))  # as most are; a dictionary of 100,000 takes several times as long
+        task.inputs = tuple(read if is_ascending else dict.fromkeys(read))
         read_no_more(world, job, task)
     return ""
 
