@@ -19,6 +19,8 @@ from tests.cluster.called import Point, remember, remembered, shifted
 
 from tasksprint import Executor
 from tasksprint.executor.outcomes import CallFailed, CallKilled, CallTimeout
+from tasksprint.executor.session import DROPPED_BYTES
+from tasksprint.submitter.calls import Calls
 
 pytestmark = pytest.mark.cluster
 SEED = 7
@@ -61,6 +63,16 @@ def test_closures_and_lambdas_travel(executor):
 def test_map_takes_generators_and_chunks(executor):
     assert list(executor.map(pow, (n for n in range(5)), range(5))) == [1, 1, 4, 27, 256]
     assert list(executor.map(pow, range(10), range(10), chunksize=3)) == [n**n for n in range(10)]
+
+
+def test_few_dropped_calls_with_large_arguments_are_released(executor, monkeypatch):
+    released, release = [], Calls.release
+    monkeypatch.setattr(Calls, "release", lambda calls, tasks: (released.extend(tasks), release(calls, tasks)))
+    size = 10_000
+    count = 2 * DROPPED_BYTES // size
+    assert sum(executor.map(len, [bytes(size)] * count)) == size * count
+    executor.submit(int).result()  # the loop has turned since the last future was dropped
+    assert len(released) > count // 4
 
 
 def test_an_exception_arrives_as_itself_with_the_remote_traceback(executor):

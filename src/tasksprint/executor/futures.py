@@ -43,6 +43,7 @@ class Call(Future[Any]):
         self.identity = request.identity if request is not None else ""
         self.request = request  # until it has ended
         self.task = 0  # of the job, once it is started
+        self.arguments_size = 0  # the coordinators hold them until the task is released
         self.size = 0  # of the result
         self.is_away = False  # it has ended for now, and begins again when its own calls have been made
         self.begun = False  # it was told that it runs, or that it was cancelled in time
@@ -58,7 +59,7 @@ class Call(Future[Any]):
     def __del__(self) -> None:
         """Nobody can ask for the result any more, so the cluster may forget it."""
         if self.task:
-            self.owner.dropped(self.task, self.size)
+            self.owner.dropped(self.task, self.arguments_size + self.size)
 
     def __str__(self) -> str:
         return f"call {self.number} ({self.name})" if self.name else f"call {self.number}"

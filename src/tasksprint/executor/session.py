@@ -41,7 +41,8 @@ from tasksprint.wire.messages import CancelRequest, StatusRequest
 
 NODE = ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.calls.node", "node"]
 NO_CALLS = (GIVEN, MODULES)  # names of tasks that hold data for calls
-DROPPED, DROPPED_BYTES = 20_000, 4 * limits.MIB  # ... are released when there are so many: each costs an action
+# Each release costs an action. So dropped calls wait until they are so many, or their arguments and results so large.
+DROPPED, DROPPED_BYTES = 20_000, 4 * limits.MIB
 _logger = logging.getLogger("concurrent.futures")
 
 
@@ -311,7 +312,7 @@ class Session:
             self._finish(call, call.set_exception, CancelledError(reason))
             return
         start = self._orders.order(call)
-        call.task = start.task
+        call.task, call.arguments_size = start.task, len(start.args)
         self._begun(call, call.task)
         self._calls.start(start)
 
