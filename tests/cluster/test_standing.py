@@ -219,6 +219,17 @@ def test_status_is_readable_and_its_ids_are_whole(standing: Standing) -> None:
     assert f"job: {job_id}" in one and "state: done" in one
 
 
+def test_status_tells_what_a_client_keeps_of_ended_jobs_from_its_start_on(standing: Standing) -> None:
+    log = standing.folder / "old" / "logs" / "some-job" / "printed"
+    log.parent.mkdir(parents=True)
+    log.write_bytes(bytes(3 << 20))
+    process, _ = standing.client("old")
+    told = "the logs of ended jobs take up to 3.0 MiB of 256.0 MiB on a client; they stay for up to 90 days"
+    awaited(lambda: told in standing.command("status").stdout, "the client has counted its folders")
+    process.send_signal(signal.SIGTERM)
+    assert process.wait(PATIENCE_S) == 0
+
+
 def test_logs_show_what_scheduler_and_nodes_printed_also_afterwards(standing: Standing, gate: Path) -> None:
     job_id = standing.detached(tasks=2, gate=str(gate))
 

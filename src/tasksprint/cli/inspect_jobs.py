@@ -101,6 +101,8 @@ def show(report: dict[str, Any]) -> None:
         for said in filter(None, report["coordinators"].values()):
             if said["leading"] and said["ended_jobs"]:
                 click.echo(ended_jobs(said["ended_jobs"]))
+        for text in machine_tables.old_logs(report["cluster"]["clients"]):
+            click.echo(text)
     if "job" in report:
         click.echo()
     job = report.get("job", {})

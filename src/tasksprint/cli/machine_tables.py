@@ -7,6 +7,7 @@ from collections import Counter
 from typing import Any
 
 from tasksprint.cli.amounts import duration, size
+from tasksprint.limits import ENDED_JOBS_BYTES, ENDED_JOBS_DAYS, MIB
 
 DISK_FULL = 0.9  # from here on it is said
 COLUMNS = ("client", "host", "address", "slots", "gpus", "labels", "runs", "waiting", "holds")
@@ -58,6 +59,17 @@ def runs(running: list[dict[str, Any]], names: dict[int, str]) -> str:
     return ", ".join(
         f"{names.get(job, job)} {count} (longest {duration(longest[job])})" for job, count in counts.most_common()
     )
+
+
+def old_logs(clients: list[dict[str, Any]]) -> list[str]:
+    """What clients keep of jobs that have ended.  Each has the quota for itself, so the fullest one is told."""
+    most = max((row["load"]["old_logs"] for row in clients if row.get("load")), default=0)
+    if not most:
+        return []
+    return [
+        f"the logs of ended jobs take up to {most / MIB:.1f} MiB of {ENDED_JOBS_BYTES / MIB:.1f} MiB on a client; "
+        f"they stay for up to {ENDED_JOBS_DAYS} days"
+    ]
 
 
 def full_disks(clients: list[dict[str, Any]]) -> list[str]:

@@ -113,6 +113,7 @@ class Agent:
         self._tasks: set[asyncio.Task[None]] = set()
         told = lambda *what: contain(self.core, *what)  # noqa: E731
         self.turns = Turns(self._performers(), self._say_alive, contain=told, clock=clock)
+        old.count()
         self.turns.every(limits.ENDED_LOOK_S, old.expire)
         self.now_ms, self.soon = self.turns.now_ms, self.turns.soon
         self.dialling = Dialling(self, self._coordinator_messages)

@@ -135,7 +135,7 @@ class JobLogs:
         self._logs: dict[int, tuple[JobLog, TaskLog, TaskTimes]] = {}
         self._said: dict[int, Latest] = {}
         self._over: deque[tuple[int, TaskTimes]] = deque(maxlen=JOBS_LOOKED_AT)  # of the last jobs that have ended
-        self._recent, self._load = Recent(), MachineLoad(programs.parent)
+        self._recent, self._load = Recent(), MachineLoad(programs.parent, self._old)
 
     def _folder(self, job_id: str) -> Path:
         return self._all / folder_name(job_id)

@@ -9,15 +9,16 @@ from pathlib import Path
 
 import psutil
 
+from tasksprint.client.old_logs import OldLogs
 from tasksprint.client.recent import Load
 
 FRESH_S = 1.0
 
 
 class MachineLoad:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, old_logs: OldLogs) -> None:
         """`folder`: on the disk that counts."""
-        self._folder = folder
+        self._folder, self._old_logs = folder, old_logs
         self._asked_s = 0.0
         self._load = Load(name=os.uname().nodename)
 
@@ -28,6 +29,7 @@ class MachineLoad:
         self._asked_s = time.monotonic()
         memory = psutil.virtual_memory()
         load = Load(self._load.name, psutil.cpu_percent() / 100, memory.total - memory.available, memory.total)
+        load.old_logs = self._old_logs.size
         with contextlib.suppress(OSError):
             disk = psutil.disk_usage(str(self._folder))
             load.disk_used, load.disk = disk.used, disk.used + disk.free

@@ -35,6 +35,15 @@ class OldLogs:
         self._bytes = 0  # of all folders but the live ones
         self._live: set[str] = set()  # folders of jobs that go on here
 
+    @property
+    def size(self) -> int:
+        """What the folders take in all, as far as the thread has counted."""
+        return max(self._bytes, 0)
+
+    def count(self) -> None:
+        """After the start.  It removes nothing: the client does not know yet which jobs go on."""
+        self._later(self._count)
+
     def begun(self, name: str) -> None:
         """The job of this folder goes on here, or another one of its id."""
         self._later(self._spare, name, self._size(name))  # now: the job may write before the thread comes to it
@@ -45,6 +54,10 @@ class OldLogs:
     def expire(self) -> None:
         """Remove what has become too old while no job ended."""
         self._later(self._remove_old)
+
+    def _count(self) -> None:
+        self._bytes = sum(self._size(name) for _, name in self._ended())
+        self._next = heapq.nsmallest(NEXT_KEPT, self._ended())[::-1]
 
     def _spare(self, name: str, size: int) -> None:
         self._bytes -= size
@@ -63,8 +76,7 @@ class OldLogs:
         while True:
             is_new = not self._next
             if is_new:  # all are counted anew: somebody may have removed some by hand
-                self._bytes = sum(self._size(name) for _, name in self._ended())
-                self._next = heapq.nsmallest(NEXT_KEPT, self._ended())[::-1]
+                self._count()
             before = self._bytes
             while self._next and (self._bytes > limits.ENDED_JOBS_BYTES or self._next[-1][0] < old_s):
                 self._remove(*self._next.pop())

@@ -51,6 +51,7 @@ class Load(Struct):
     memory: int = 0
     disk_used: int = 0
     disk: int = 0
+    old_logs: int = 0  # what this client keeps of jobs that have ended
 
 
 class Answer(Struct):
