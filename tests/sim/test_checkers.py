@@ -152,9 +152,11 @@ def test_leaders() -> None:
 
 def test_slow_leaders() -> None:
     checker, at = SlowLeaders(), seat(Truth((1, 2, 3)))
-    at.disk = SimpleNamespace(oldest_unsynced_us=lambda: 2 * SECOND_US)
+    at.disk, at.world = SimpleNamespace(oldest_unsynced_us=lambda: 2 * SECOND_US), SimpleNamespace(drift=30)
     checker.turn(at)
-    at.disk = SimpleNamespace(oldest_unsynced_us=lambda: 3 * SECOND_US)
+    at.disk, at.world.drift = SimpleNamespace(oldest_unsynced_us=lambda: 3 * SECOND_US), 250
+    checker.turn(at)  # by a clock that runs a quarter too slowly, 2.25 s have passed
+    at.world.drift = 30
     with fails("slow_leaders"):
         checker.turn(at)
 

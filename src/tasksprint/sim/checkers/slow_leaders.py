@@ -17,5 +17,6 @@ class SlowLeaders(Checker):
 
     def turn(self, seat: Any) -> None:
         is_alone = len(seat.replica.voters) == 1
-        if seat.replica.is_leader and not is_alone and seat.disk.oldest_unsynced_us() > WAIT_US:
-            self.fail(f"replica {seat.voter} leads, and its disk has done nothing for {WAIT_US // MS_US} ms")
+        wait_us = WAIT_US * 1_000 // (1_000 - seat.world.drift)  # its clock may be the slowest one
+        if seat.replica.is_leader and not is_alone and seat.disk.oldest_unsynced_us() > wait_us:
+            self.fail(f"replica {seat.voter} leads, and its disk has done nothing for {wait_us // MS_US} ms")
