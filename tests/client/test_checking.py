@@ -33,7 +33,9 @@ class Client:
         self.now = BEGAN_MS
         self.piece = digest_file(path)
         attempt = SimpleNamespace(
-            inputs={(1, "out"): (1, b"r" * 16, self.piece), (1, "n"): (1, b"", Piece(1, b"", False, b"1"))}
+            inputs={(1, "out"): (1, b"r" * 16, self.piece), (1, "n"): (1, b"", Piece(1, b"", False, b"1"))},
+            id=TASK,
+            node=7,
         )
         self.core = mock.Mock(live=lambda attempt_id: attempt)
         self.owner: Any = SimpleNamespace(core=self.core, logs=mock.Mock(), now_ms=lambda: self.now, soon=lambda: None)
@@ -90,6 +92,32 @@ def test_a_task_that_has_failed_may_owe_it_to_its_inputs(client: Client) -> None
     client.ends(failed=True)
     assert client.went_on == 1
     assert client.core.inputs_lost.call_args_list == [mock.call(TASK, [path], client.now)] * 2
+
+
+def test_a_checkpoint_that_was_made_of_a_damaged_file_does_not_count(client: Client) -> None:
+    client.now += limits.FILE_FRESH_MS
+    client.checking.saved(TASK, client.go_on)
+    assert client.went_on == 1
+    path = flip(client.piece)
+    client.now += limits.FILE_FRESH_MS
+    client.checking.saved(TASK, client.go_on)
+    assert client.went_on == 1
+    client.core.inputs_lost.assert_called_once_with(TASK, [path], client.now)
+
+
+def test_a_task_does_not_go_on_from_a_damaged_checkpoint(client: Client) -> None:
+    assign = SimpleNamespace(job=1, task=2, attempt=1, checkpoint=SimpleNamespace(name=99))
+    run: Any = SimpleNamespace(node=7, assign=assign, checkpoint=client.piece)
+    client.checking.restoring(run, client.go_on)
+    assert client.went_on == 1
+    run.node = 8
+    client.checking.restoring(run, client.go_on)
+    assert client.went_on == 1, "the attempt has gone to another node meanwhile"
+    run.node, path = 7, flip(client.piece)
+    client.checking.restoring(run, client.go_on)
+    assert client.went_on == 1, "though the file is fresh: an earlier attempt may have written into it"
+    client.core.result_lost.assert_called_once_with(1, 2, 99, client.now)
+    client.core.inputs_lost.assert_called_once_with(TASK, [path], client.now)
 
 
 def test_large_files_are_hashed_in_a_thread_and_once(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -59,6 +59,12 @@ def test_a_large_one_is_served_until_the_view_says_that_it_is_not_needed() -> No
     assert harness.did(effects.DropResult) == [effects.DropResult(JOB, JOB_ID, *NAME[1:])]
 
 
+def test_who_asks_for_one_that_is_gone_hears_that_at_once() -> None:
+    harness = running()
+    harness.client.fetches_requested(1, wire.Fetch(1, JOB_ID, *NAME[1:], "checkpoint"), harness.now)
+    assert harness.did(effects.ServeGone) == [effects.ServeGone(1, 1, "lost", "the checkpoint is gone")]
+
+
 def test_an_attempt_waits_for_its_checkpoint_and_asks_who_has_it_in_turn() -> None:
     harness = ClientHarness()
     last = Restore(NAME[2], True, b"", [("a", "a:1"), ("b", "b:1")])

@@ -34,3 +34,14 @@ def test_the_next_attempt_goes_on_from_the_checkpoint(tmp_path: Path, all_die: b
             assert 0 < values["began"] < STEPS
 
     uvloop.run(scenario())
+
+
+def test_no_attempt_goes_on_from_a_checkpoint_that_is_not_what_it_was(tmp_path: Path) -> None:
+    """The third attempt finds the damage, and goes back.  Nobody else has a copy, so the fourth begins anew."""
+
+    async def scenario() -> None:
+        async with field(tmp_path, clients=1, slots=1) as at:
+            ended = await at.end(await at.start(*jobs.program("spoiler", {})))
+            assert json.loads(ended.values) == {"found": [4, None]}
+
+    uvloop.run(scenario())

@@ -298,10 +298,15 @@ class Agent:
         node.start()
 
     def _do_run(self, effect: effects.Run) -> None:
-        if len(effect.inputs) <= STEP_INPUTS:
-            self._run(effect, node_inputs(effect.inputs))
+        if effect.checkpoint is not None and effect.checkpoint.path is not None:
+            self.checking.restoring(effect, partial(self._run_in_steps, effect))
+        elif len(effect.inputs) > STEP_INPUTS:
+            self._run_in_steps(effect)
         else:
-            self.turns.in_steps(written(effect.inputs, partial(self._run, effect)), effect)
+            self._run(effect, node_inputs(effect.inputs))
+
+    def _run_in_steps(self, effect: effects.Run) -> None:
+        self.turns.in_steps(written(effect.inputs, partial(self._run, effect)), effect)
 
     def _run(self, effect: effects.Run, inputs: list[node_talk.Input] | bytes) -> None:
         assign = effect.assign
@@ -392,8 +397,11 @@ class Agent:
         self.making.checkpoint(self._attempt(node, run), run, checkpoint.content)
 
     def saved(self, attempt_id: AttemptId, number: int, piece: Piece) -> None:
-        self.core.checkpoint_made(attempt_id, number, piece, self.now_ms())
-        self.soon()
+        def counts() -> None:
+            self.core.checkpoint_made(attempt_id, number, piece, self.now_ms())
+            self.soon()
+
+        self.checking.saved(attempt_id, counts)
 
     def not_saved(self, attempt_id: AttemptId, error: str) -> None:
         job, task, attempt = attempt_id

@@ -5,10 +5,13 @@ Another client hashes what it gets.  What stays on this machine would only be re
 - when the task has ended that has read it.  Its bytes are in memory then, and no node waits for them.  A task that has
   failed may owe this to its inputs.  Else a file is left out that was hashed a short time ago: it has been in memory
   since then, and the disk has had no part in it.  But one that somebody wrote to before the task began is hashed;
+- when that task saves a checkpoint, after the same time: the next attempt would go on from what was made of them;
 - when another client wants to link the file, after the same time; or says that what it got was damaged.
 
 A result with such a file is lost, like one whose file is gone: the task that made it runs again, and the one that has
 read it, too.
+
+The file of a checkpoint is hashed before a task goes on from it, and not afterwards: the task may write into it.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from tasksprint import limits
+from tasksprint.client.effects import Run
 from tasksprint.client.job_logs import JobLogs
 from tasksprint.client.records import AttemptId
 from tasksprint.storage.shelf import is_whole
@@ -53,9 +57,9 @@ class Checking:
         for piece in pieces:
             piece.hashed_ms = now_ms
 
-    def is_due(self, piece: Piece) -> bool:
-        """Whether its file may have left the memory since it was hashed."""
-        rest_ms = max(limits.FILE_FRESH_MS, piece.size // BYTES_A_MS)
+    def is_due(self, piece: Piece, together: int = 0) -> bool:
+        """Whether its file may have left the memory since it was hashed.  `together`: bytes of all that are hashed."""
+        rest_ms = max(limits.FILE_FRESH_MS, (together or piece.size) // BYTES_A_MS)
         return not piece.hashed_ms or self._owner.now_ms() - piece.hashed_ms >= rest_ms
 
     def ended(self, node: int, attempt_id: AttemptId, go_on: Callable[[], None], *, failed: bool = False) -> None:
@@ -68,6 +72,29 @@ class Checking:
             self.check(files, partial(self._judge, attempt_id, go_on), always=failed)
         else:
             go_on()
+
+    def saved(self, attempt_id: AttemptId, go_on: Callable[[], None]) -> None:
+        """A node has saved a checkpoint.  `go_on` is called, unless an input was damaged."""
+        attempt = self._owner.core.live(attempt_id)
+        inputs = attempt.inputs.values() if attempt is not None else ()
+        files = [piece for _, _, piece in inputs if piece.path is not None]
+        together = sum(piece.size for piece in files)  # a task may save all the time
+        due = [piece for piece in files if self.is_due(piece, together)]
+        self.check(due, partial(self._judge, attempt_id, go_on), always=False)
+
+    def restoring(self, run: Run, go_on: Callable[[], None]) -> None:
+        """A node is to go on from a checkpoint in a file.  `go_on` is called, unless that is damaged."""
+        assert run.checkpoint is not None
+        self.check([run.checkpoint], partial(self._judge_checkpoint, run, go_on))
+
+    def _judge_checkpoint(self, run: Run, go_on: Callable[[], None], damaged: list[str]) -> None:
+        core, assign = self._owner.core, run.assign
+        attempt = core.live((assign.job, assign.task, assign.attempt))
+        if attempt is None or attempt.node != run.node:
+            return  # it was cancelled meanwhile, or its node has ended
+        if damaged and assign.checkpoint is not None:  # the next attempt asks the other clients that have it
+            core.result_lost(assign.job, assign.task, assign.checkpoint.name, self._owner.now_ms())
+        self._judge(attempt.id, go_on, damaged)
 
     def _judge(self, attempt_id: AttemptId, go_on: Callable[[], None], damaged: list[str]) -> None:
         if damaged:

@@ -14,6 +14,7 @@ from tasksprint.client import effects
 from tasksprint.client.effects import Effect
 from tasksprint.client.records import AttemptId
 from tasksprint.client.results import Results
+from tasksprint.view.checkpoints import is_name
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import WHOLE, Result, contents
 
@@ -58,7 +59,11 @@ class Requests:
         result = self._held(*attempt_id)
         if result is not None:
             return self.serve(link, message, attempt_id, result)
-        self.wait(link, message, now_ms)
+        if is_name(message.attempt) and message.job_id in self._numbers:
+            # The view names us as a holder of a checkpoint only when we have said so.  So it will not come.
+            self._effects.append(effects.ServeGone(link, message.request, "lost", "the checkpoint is gone"))
+        else:
+            self.wait(link, message, now_ms)
         return None
 
     def serve(self, link: int, message: wire.Fetch, attempt_id: AttemptId, result: Result) -> wire.Piece | None:
