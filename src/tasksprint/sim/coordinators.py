@@ -77,6 +77,7 @@ class WatchedCore(Coordinator):
             self.host.world.fail(Beyond())
             return
         wrong.discard(self.host.voter)
+        self.host.cluster.disk_faults.installed[self.host.voter] = index
         if wrong:
             self.host.cluster.disk_faults.no_witnesses.add(self.host.voter)
         self.host.watch.tell("restored", self.host, index, self.machine.digest)

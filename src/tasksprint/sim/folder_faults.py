@@ -17,6 +17,7 @@ from tasksprint.storage.snapshots import PREFIX as SNAPSHOT
 
 if TYPE_CHECKING:
     from tasksprint.coordinator.core import Coordinator
+from tasksprint.coordinator.divergence import ENTRIES_IN_DOUBT
 
 
 def flip_digest(core: Coordinator) -> None:
@@ -36,7 +37,8 @@ class FolderFaults(DiskFaults):
         self.dice = World(self.world.seed)  # of its own: a run without these faults is what it would be anyway
         self.wrong: set[int] = set()  # coordinators whose memory is wrong
         self.no_witnesses: set[int] = set()  # ... and those that took another's snapshot meanwhile
-        self.were_wrong: set[int] = set()  # ... or may be again, with the next start: its snapshot may be wrong, too
+        self.installed: dict[int, int] = {}  # coordinator → the index of the last snapshot that it took from another
+        self.were_wrong: set[int] = set()  # they may be wrong again with the next start, from their own snapshot
         self._damaged: set[int] = set()  # coordinators whose next start will find damage, or nothing
 
     def begin(self) -> None:
@@ -117,3 +119,6 @@ class FolderFaults(DiskFaults):
             self.wrong.add(seat.voter)
             self.were_wrong.add(seat.voter)
             flip_digest(seat.core)
+            # Who has just taken a snapshot cannot know that the difference is younger than that.
+            recent = seat.core.machine.index - ENTRIES_IN_DOUBT
+            self.no_witnesses.update(voter for voter, index in self.installed.items() if index >= recent)
