@@ -64,6 +64,17 @@ def test_a_change_of_the_view_that_raises_fails_its_attempt(monkeypatch: pytest.
     assert list(harness.client.jobs[1].attempts) == [(1, 2, 1)]
 
 
+def test_an_attempt_that_runs_is_not_reported_as_failed_when_it_is_named_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One that waits for a node fails, and never begins."""
+    harness = ClientHarness(slots=1)
+    harness.join(assign(1), assign(2))
+    assert [run.assign.task for run in harness.run()] == [1]
+    monkeypatch.setattr(Client, "_assign", lambda *what: 1 / 0)
+    harness.view(INFO, assign(1), assign(2), whole=True)
+    assert [report.task for report in harness.told(Failed)] == [2]  # type: ignore[union-attr]
+    assert list(harness.client.jobs[1].attempts) == [(1, 1, 1)]
+
+
 def test_an_attempt_that_cannot_be_started_fails_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     harness = ClientHarness()
     harness.join(assign(1), assign(2))

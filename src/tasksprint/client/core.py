@@ -35,7 +35,7 @@ from tasksprint.client.effects import Effect
 from tasksprint.client.kept_outputs import KeptOutputs
 from tasksprint.client.offering import Offering
 from tasksprint.client.records import Attempt, AttemptId, Job, PieceId, State, running
-from tasksprint.client.requests import Requests, Wanted
+from tasksprint.client.requests import Requests
 from tasksprint.client.results import Results
 from tasksprint.client.session import Session
 from tasksprint.client.side_effects import SideEffects
@@ -43,7 +43,7 @@ from tasksprint.client.slots import Slots
 from tasksprint.client.supplies import Supplies
 from tasksprint.defects import described
 from tasksprint.view.checkpoints import is_name
-from tasksprint.view.operations import GIVEN, AnyReport, Failed, Held, Lost, Returned
+from tasksprint.view.operations import GIVEN, AnyReport, Failed, Lost, Returned
 from tasksprint.view.part import (
     AnyChange,
     Assign,
@@ -92,7 +92,7 @@ class Client:
         self._side_effects = SideEffects(self.session, self._effects)
         self.slots = Slots(slots, self._effects, self._side_effects, self._broke)
         self.checkpoints = Checkpoints(self._effects, self.results, self._report, self.slots.add)
-        self._requests = Requests(self._effects, self.numbers, self.results.get, self._is_made_here)
+        self._requests = Requests(self._effects, self.numbers, self.results.get, self.live)
         self.session.memory = self.slots.memory = memory
         self.session.dial(now_ms)
 
@@ -147,7 +147,7 @@ class Client:
         self._coming.break_off()
         if self.session.incarnation:
             self.session.resume()
-            self._offer(self._offering.again())
+            self.session.offer(self._offering.again())
         else:
             self.session.register(self._offering.first(), running(self.jobs.values()))
         for job in self.jobs.values():  # another coordinator may lead now, and what the last one was told is not logged
@@ -170,7 +170,7 @@ class Client:
             case wire.Registered():
                 self.session.fresh(now_ms)
                 if self.session.registered(message):
-                    self._offer(self._offering.parts())
+                    self.session.offer(self._offering.parts())
             case wire.Offered():
                 self.session.fresh(now_ms)
                 if message.incarnation == self.session.incarnation:
@@ -207,15 +207,11 @@ class Client:
         self._offering.anew()
         self.session.register(self._offering.first(), running(self.jobs.values()))
 
-    def _offer(self, parts: list[tuple[int, list[Held]]]) -> None:
-        for part, held in parts:
-            self.session.offer(part, held)
-
     def _offered(self, part: int) -> None:
         if self._offering.acknowledged(part):  # now the view knows all that is here, and can say what is not wanted
             self.session.needs_whole = True
             self.session.poll()
-        self._offer(self._offering.parts())
+        self.session.offer(self._offering.parts())
 
     # --- what changed in the view -----------------------------------------------------------------------
 
@@ -240,7 +236,7 @@ class Client:
             except Exception as error:  # at the next start it would come again: it costs one attempt at most
                 self._effects.append(effects.Defect(f"{type(change).__name__} was left out", error))
                 if isinstance(change, Assign):
-                    self._report(Failed(change.job, change.task, change.attempt, "client", described(error)))
+                    self._not_taken((change.job, change.task, change.attempt), error)
         self.session.known = view.number
 
     def _whole(self, changes: list[AnyChange]) -> None:
@@ -348,6 +344,14 @@ class Client:
         self._effects.append(effects.Defect(f"task {attempt.id[1]} of job {attempt.id[0]} was not started", error))
         self.fail(attempt, "client", described(error))
 
+    def _not_taken(self, attempt_id: AttemptId, error: Exception) -> None:
+        """A whole part names running attempts, too.  Those go on: a failure would let them run twice at once."""
+        attempt = self.live(attempt_id)
+        if attempt is None:
+            self._report(Failed(*attempt_id, "client", described(error)))
+        elif attempt.state is not State.SENT:
+            self.fail(attempt, "client", described(error))
+
     def _return(self, attempt: Attempt, *, at_once: bool = False) -> None:
         """It is nobody's fault that it did not run here."""
         self.checkpoints.flush(attempt.id)
@@ -441,7 +445,7 @@ class Client:
         for (task, key), (supplier, _, piece) in list(attempt.inputs.items()):
             if piece.path is not None and str(piece.path) in files and not self.supplies.lose(attempt, task, key):
                 self.result_lost(attempt_id[0], task, supplier, now_ms)
-        self._return(attempt)
+        self._return(attempt, at_once=attempt.assign.side_effects)  # it still runs, if a checkpoint showed the damage
 
     def node_stopped(self, number: int, attempt_id: AttemptId, now_ms: int) -> None:
         """A cancelled task has ended, the node lives."""
@@ -492,7 +496,3 @@ class Client:
     def fetch_stopped(self, link: int, request: int | None) -> None:
         """The fetcher lost interest in one request, or (None) its link is gone."""
         self._requests.stopped(link, request)
-
-    def _is_made_here(self, wanted: Wanted) -> bool:
-        job_id, task, attempt = wanted
-        return self.live((self.numbers.get(job_id, 0), task, attempt)) is not None

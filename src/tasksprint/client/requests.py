@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from tasksprint import limits
 from tasksprint.client import effects
 from tasksprint.client.effects import Effect
-from tasksprint.client.records import AttemptId
+from tasksprint.client.records import Attempt, AttemptId
 from tasksprint.client.results import Results
 from tasksprint.view.checkpoints import is_name
 from tasksprint.wire import messages as wire
@@ -35,11 +35,11 @@ class Requests:
         asked: list[Effect],
         numbers: Mapping[str, int],
         held: Callable[[int, int, int], Result | None],
-        is_made_here: Callable[[Wanted], bool],
+        live: Callable[[AttemptId], Attempt | None],
     ) -> None:
         """`numbers`: of the jobs by their ids."""
         self._effects = asked
-        self._numbers, self._held, self._is_made_here = numbers, held, is_made_here
+        self._numbers, self._held, self._live = numbers, held, live
         self._ended: OrderedDict[str, None] = OrderedDict()  # job ids that are over
         self._waiting: dict[Wanted, dict[Name, wire.Fetch]] = {}
         self._links: dict[int, dict[int, Wanted]] = {}  # link → request → what it waits for
@@ -141,6 +141,10 @@ class Requests:
 
     def next_wake(self) -> int | None:
         return self._unknown[0][0] if self._unknown else None
+
+    def _is_made_here(self, wanted: Wanted) -> bool:
+        job_id, task, attempt = wanted
+        return self._live((self._numbers.get(job_id, 0), task, attempt)) is not None
 
     def _of_job(self, job_id: str) -> list[Wanted]:
         return [wanted for wanted in self._waiting if wanted[0] == job_id]

@@ -233,9 +233,10 @@ class Session:
     def poll(self) -> None:
         self._send(wire.Poll(self.client, self.incarnation, 0 if self.needs_whole else self.known))
 
-    def offer(self, part: int, held: list[Held]) -> None:
-        """Further results that are here; answered with Offered."""
-        self._send(wire.OfferResults(self.client, self.incarnation, part, held))
+    def offer(self, parts: list[tuple[int, list[Held]]]) -> None:
+        """Further results that are here, in numbered parts; each is answered with Offered."""
+        for part, held in parts:
+            self._send(wire.OfferResults(self.client, self.incarnation, part, held))
 
     def acknowledged(self, sequence: int) -> None:
         while self._batches and self._batches[0][0] <= sequence:
