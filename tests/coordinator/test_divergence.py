@@ -6,7 +6,7 @@ import pytest
 from tests.coordinator.harness import CoreHarness
 
 from tasksprint.coordinator.core import Coordinator
-from tasksprint.coordinator.divergence import Divergence
+from tasksprint.coordinator.divergence import Divergence, question
 from tasksprint.coordinator.effects import Halt, SendPeer
 from tasksprint.coordinator.news import NO_MAJORITY, News
 from tasksprint.view import Machine
@@ -97,10 +97,24 @@ def test_who_has_its_state_from_another_is_no_second_witness() -> None:
     for index in range(7, 200, 10):  # 3 and 2 differ for as long as they run
         judge.hear(2, index, b"a")
         judge.hear(3, index, b"b")
-        assert judge.look(Digests(**{f"_{index}": b"a"})) == []
+        asked = StateDigest(index, question(1))
+        assert judge.look(Digests(**{f"_{index}": b"a"})) == [SendPeer(2, asked), SendPeer(3, asked)]
     assert judge.is_unsettled
     judge.hear(2, 300, b"a")
-    assert len(judge.look(Digests(_300=b"a"))) == 2, "a new difference: by then our state is our own"
+    told = StateDigest(300, b"a")
+    assert judge.look(Digests(_300=b"a"))[0] == SendPeer(2, told), "a new difference: by then our state is our own"
+
+
+def test_who_goes_wrong_soon_after_a_snapshot_asks_the_others_and_stops() -> None:
+    wrong, right = Divergence(3, (1, 2)), Divergence(2, (1, 3))
+    wrong.inherit(5)
+    wrong.hear(1, 7, b"right")  # in a tick
+    asked = wrong.look(Digests(_7=b"wrong"))[-1]
+    assert isinstance(asked, SendPeer) and asked.message == StateDigest(7, question(3))
+    right.hear(3, 7, question(3))
+    assert right.look(Digests(_7=b"right"))[-1] == SendPeer(3, StateDigest(7, b"right"))
+    wrong.hear(2, 7, b"right")
+    assert [type(effect) for effect in wrong.look(Digests(_7=b"wrong"))] == [Halt]
 
 
 def test_what_it_said_itself_before_its_last_start_is_no_witness() -> None:

@@ -5,8 +5,9 @@ know which of the two is wrong: a bit may have flipped in the leader's memory.  
 and whoever hears of that tells its own.  A coordinator stops when a majority of all has another digest than it has,
 whether it leads or not.  While no majority agrees, because too few of them run, nobody stops.
 
-A coordinator that got its state from another one, as a snapshot, is no second witness for it.  So it says nothing
-while a difference lasts that showed soon after the snapshot.
+A coordinator that got its state from another one, as a snapshot, is no second witness for it.  So it tells no digest
+while a difference lasts that showed soon after the snapshot.  It only asks the others for theirs, since its own
+state may be the wrong one.
 """
 
 from __future__ import annotations
@@ -22,10 +23,16 @@ ENTRIES_IN_DOUBT = 32  # after a snapshot: two ticks of the leader at least
 TICKS_UNSETTLED = 10
 
 
+def question(source: int) -> bytes:
+    """Stands in place of a digest.  No two coordinators send the same, so it never makes a majority."""
+    return b"%d?" % source
+
+
 class Divergence:
     """`hear` of another digest, then `look` whenever there may be news."""
 
     def __init__(self, id: int, others: Sequence[int] = ()) -> None:
+        self._id = id
         self.others = others  # that vote
         self.index = 0  # the last entry after which digests differed
         self._heard: dict[int, bytes] = {}  # coordinator → its digest there; empty when that is settled
@@ -52,7 +59,7 @@ class Divergence:
                 self._in_doubt = index + ENTRIES_IN_DOUBT
             self._unsettled = self._unsettled + 1 if self._heard else 0
             self.index, self._heard, self._told = index, {source: digest}, False
-        elif index == self.index and self._heard:
+        elif index == self.index and self._heard and digest != question(source):
             self._heard[source] = digest
 
     @property
@@ -68,11 +75,13 @@ class Divergence:
         effects: list[SendPeer | Halt] = []
         # What we said before our last start, and who was removed since, are no witnesses: a tick stays in the log.
         witnesses = [told for source, told in self._heard.items() if source in self.others]
-        if self.index > self._in_doubt:
+        is_witness = self.index > self._in_doubt
+        if is_witness:
             witnesses.append(own)
-            if not self._told:
-                self._told = True
-                effects += [SendPeer(other, StateDigest(self.index, own)) for other in self.others]
+        if not self._told:
+            self._told = True
+            said = StateDigest(self.index, own if is_witness else question(self._id))
+            effects += [SendPeer(other, said) for other in self.others]
         digest, count = next(iter(Counter(witnesses).most_common(1)), (own, 0))
         if count >= self.quorum:
             if digest != own:
