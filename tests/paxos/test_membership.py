@@ -186,3 +186,11 @@ def test_who_was_removed_is_told_when_it_asks() -> None:
     for voter, is_removed in ((1, False), (2, True)):
         third.step(voter, output.messages[0][1], 0)
         assert third.membership.is_removed == is_removed
+
+
+def test_who_was_removed_asks_also_those_that_its_own_table_lacks() -> None:
+    """It has tried to remove the third.  That was never decided, and the others have removed it instead."""
+    second = Replica(2, THREE.without(3), TIMING, 2, 0)
+    second.step(1, said.Removed(2, THREE.without(2)), 0)
+    second.tick(second.next_wake())
+    assert {to for to, message, _ in second.take().messages if isinstance(message, said.PreVote)} == {1, 3}

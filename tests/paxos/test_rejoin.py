@@ -223,6 +223,16 @@ def test_with_five_one_that_is_down_keeps_no_lost_disk_out() -> None:
     assert cluster.committed[lost] == [b"a", b"b"], "its vote counts"
 
 
+def test_a_candidate_that_meets_skipped_ballots_goes_on_at_once() -> None:
+    one = Replica(1, founders((1, 2, 3)), TIMING, 1, 0)
+    one.tick(now_ms := one.next_wake())
+    one.step(2, said.PreVoteReply(1, one.election.asked, True, (0, 0)), now_ms)
+    one.step(3, said.Reject(1, (1 << 40, 0)), now_ms)
+    assert (one.role, one.ballot) == ("preparing", ((1 << 40) + 1, 1))
+    one.step(3, said.Reject(1, (1 << 41, 2)), now_ms)
+    assert one.role == "follower", "it makes way for another candidate"
+
+
 def test_with_five_a_lost_disk_waits_for_the_leader() -> None:
     cluster = Cluster(5)
     cluster.start(1, 2, 3, 4, 5)

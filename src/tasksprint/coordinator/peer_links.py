@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from tasksprint import limits
 from tasksprint.members import NOBODY, Members
 from tasksprint.names import is_address
+from tasksprint.paxos.messages import Removed
 from tasksprint.transport import Dialer, Handlers, Identity, Link, Pulse, Turns, Verdict
 from tasksprint.wire import messages as wire
 
@@ -47,6 +48,7 @@ class PeerLinks:
         self._dialers: dict[int, Dialer] = {}
         self._absent: dict[int, str] = {}  # coordinators without a link from here, and why
         self._members = self._heard_of = NOBODY  # as our log says, and the newest table that others have told
+        self._without_us = NOBODY  # a decided table, as a `Removed` has told it
         self.addresses = {id: own.address}  # as each coordinator has told its own
         self._is_reached = False  # by one of the others
 
@@ -69,7 +71,7 @@ class PeerLinks:
 
     def _known(self) -> dict[int, str]:
         """Where the members are."""
-        known = {member.id: member.address for member in self._members.table}
+        known = {member.id: member.address for member in (*self._without_us.table, *self._members.table)}
         if self._heard_of.number > self._members.number:
             known.update({member.id: member.address for member in self._heard_of.table})
         return known
@@ -114,6 +116,9 @@ class PeerLinks:
                 return
             else:
                 self._hear(source, said.messages)
+                if said.messages and isinstance(last := said.messages[-1], Removed):
+                    self._without_us = last.members  # our log may hold another table of its number, never decided
+                    self._dial()
 
     def _hear_of(self, source: int, said: wire.Introduction) -> None:
         if is_address(said.address):

@@ -61,6 +61,10 @@ class Membership:
             self._told.add(source)
             self._without_us = max(self._without_us, message.members, key=lambda members: members.number)
 
+    def further_voters(self) -> list[int]:
+        """Those of a decided table without us that our own table lacks: we end only on the word of its majority."""
+        return [voter for voter in self._without_us.voters if self.last.get(voter) is None]
+
     def why_not(self, members: Members, proposer: Proposer, since_ms: int) -> str:
         """Why this leader must not propose this table now; empty when it may."""
         last = self.last

@@ -333,7 +333,9 @@ class Replica:
     def _ask_for_votes(self, ballot: Ballot) -> None:
         """ZERO: nobody would promise that."""
         acceptor = self.acceptor
-        self._tell_others(PreVote(self.config, ballot, acceptor.accepted, acceptor.log.length, acceptor.decided))
+        question = PreVote(self.config, ballot, acceptor.accepted, acceptor.log.length, acceptor.decided)
+        self._tell_others(question)
+        self._messages += [(voter, question, 0) for voter in self.membership.further_voters()]
 
     def _on_prevote(self, source: int, message: PreVote, now_ms: int) -> None:
         granted = self._would_promise(message, now_ms)
@@ -432,6 +434,10 @@ class Replica:
             return
         if self.role is LEADER:
             self._step_down(now_ms, 0)
+        elif self.role is PREPARING and message.promised[1] == 0:
+            # A voter has skipped ballots when it rejoined.  No other candidate has this one, so we need not make way.
+            self.election.ask(self.acceptor.promised, now_ms)
+            self._prepare(now_ms)
         elif self.role is PREPARING:
             self._follow(now_ms)
 
