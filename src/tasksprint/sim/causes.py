@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Protocol
 
+from tasksprint.paxos.rejoin import BALLOTS_BEYOND
 from tasksprint.sim.coordinators import SimulatedCoordinator
 from tasksprint.sim.faults import Faults
 from tasksprint.sim.network import Network
@@ -29,6 +30,7 @@ class Causes:
     def __init__(self, cluster: Surroundings) -> None:
         self._cluster = cluster
         self._hanging: list[tuple[str, Process]] = []  # (job id, a copy of its scheduler)
+        self._skips = 0  # how often a voter with a lost disk has skipped ballots
 
     def hangs(self, job_id: str, scheduler: Process) -> None:
         """This copy answers no more, until its coordinator loses patience with it."""
@@ -42,6 +44,10 @@ class Causes:
         if cluster.world.now_us - cluster.network.repeated_us <= LOOK_US:
             return "an old sign of life has come, perhaps of a client that is dead by now"
         voting = [host for host in cluster.coordinators.values() if host in cluster.faults.healed and host.votes]
+        skips = max((host.replica.promised[0] // BALLOTS_BEYOND for host in voting), default=0)
+        if skips > self._skips:
+            self._skips = skips
+            return "a voter has skipped ballots: the next leader gives every client a full time-out anew"
         proposers = [host.replica.proposer for host in voting if host.leads]
         # Who gets a snapshot accepts nothing meanwhile, and in some runs its chunks are tiny.
         behind = {one.id for each in proposers if each is not None for one in each.followers.values() if one.transfer}

@@ -107,6 +107,13 @@ def _answer(actions: bytes) -> Answer:
     return line
 
 
+def _killed(seq: int, last: int) -> bytes:
+    """The next task, since an earlier one may have ended: to kill that does nothing."""
+    actions = b'{"action":"start_task","task":#,"name":"square"},{"action":"kill_task","task":#},'
+    actions += b'{"action":"finish","files":[[#,"value"]]}'
+    return _answer(actions.replace(b"#", b"1" if seq == 1 else b"4"))(seq, last)
+
+
 def _start(more: bytes, *, before: bytes = b"") -> Answer:
     """The next task, with something wrong.  An `IllegalScheduler` has started none at its first event, and then 3."""
     action = b'%b{"action":"start_task","task":%d,"name":"square",%b}'
@@ -150,7 +157,5 @@ WRONG_ANSWERS: dict[str, Answer] = {
     "a result that was released": _answer(
         b'{"action":"release","task":1},{"action":"finish","files":[[1,"value"]]}'
     ),
-    "the result of a task that was killed": _answer(
-        b'{"action":"kill_task","task":1},{"action":"finish","files":[[1,"value"]]}'
-    ),
+    "the result of a task that was killed": _killed,
 }

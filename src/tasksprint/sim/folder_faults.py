@@ -106,7 +106,8 @@ class FolderFaults(DiskFaults):
 
     def is_settled(self, voters: Collection[int]) -> bool:
         """No voter has wrong memory, or no majority has computed a state of its own that could say so."""
-        witnesses = set(voters) - self.wrong - self.no_witnesses
+        healed = {seat.voter for seat in self.seats if seat in self.faults.healed}
+        witnesses = healed.intersection(voters) - self.wrong - self.no_witnesses
         return self.wrong.isdisjoint(voters) or len(witnesses) <= len(voters) // 2
 
     def _flip(self) -> None:
