@@ -4,6 +4,7 @@ All of CPython's run here, and a part of the others'; `python -m tests.peers.sui
 """
 
 import asyncio
+import gc
 import unittest
 
 import pytest
@@ -99,7 +100,12 @@ def test_while_a_coordinator_and_a_client_are_killed(tmp_path):
             assert shots >= 2
             assert not result.failures + result.errors, "\n".join(text for _, text in result.failures + result.errors)
 
-    asyncio.run(story())
+    # One of their tests collects garbage thirty times.  With all that earlier tests have left, that may take minutes.
+    gc.freeze()
+    try:
+        asyncio.run(story())
+    finally:
+        gc.unfreeze()
 
 
 def test_joblib():

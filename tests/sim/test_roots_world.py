@@ -88,25 +88,26 @@ class Shooting(JobCluster):
                     client.crash()
                     self.world.after(700 * MS_US, client.start_again, client.life)
                     break
-        self.world.after(300 * MS_US, self._shoot)
+        self.world.after(100 * MS_US, self._shoot)
 
 
-@pytest.mark.parametrize("seed", [1])
-def test_leader_and_clients_die_and_the_bytes_are_the_same(seed: int, programs: SdkPrograms) -> None:
+def test_leader_and_clients_die_and_the_bytes_are_the_same(programs: SdkPrograms) -> None:
+    """Seed after seed, until one has lost a result that was needed: most do."""
     programs.takes = None  # as long as the faults last
     quiet = undisturbed_run(programs, search(QUICK))
     made: list[Shooting] = []
 
     def build(world: World) -> Shooting:
         made.append(Shooting(world, programs, search(QUICK), quiet, Fleet(clients=3)))
-        return made[0]
+        return made[-1]
 
-    outcome = run_seed(seed, build=build)
-    assert outcome.ok, outcome.failure
-    (cluster,) = made
-    assert "leader" in cluster.shots and len(cluster.shots) >= 3, "the faults landed amid the job"
-    assert cluster.submitter.values == quiet.answer.values
-    assert outcome.counters["task run again"] > 0
+    for seed in range(8):
+        outcome = run_seed(seed, build=build)
+        assert outcome.ok, outcome.failure
+        assert made[-1].submitter.values == quiet.answer.values
+        if "leader" in made[-1].shots and len(made[-1].shots) >= 3 and outcome.counters["task run again"]:
+            return
+    pytest.fail("the faults never landed amid the job")
 
 
 def test_a_search_whose_answer_hangs_on_the_copy_is_found(

@@ -87,13 +87,14 @@ def save_leaves_gap(patch: Patch) -> None:
 @plant("save-starves-copy", "a new leader's copy that is behind the log is not fed while a save is due", "crash leader")
 def save_starves_copy(patch: Patch) -> None:
     def due(copy: Copy, state: JobState) -> bool:
-        return copy.can_save and copy.answered - max(state.saved[0], copy.asked) >= limits.SAVE_EVERY_EVENTS
+        # Soon, where the copy is behind: else the last leader would have saved, and nothing would be due.
+        every = 3 if copy.answered < state.decided else limits.SAVE_EVERY_EVENTS
+        return copy.can_save and copy.answered - max(state.saved[0], copy.asked) >= every
 
     patch.set(Copy, "is_save_due", due)
     # Copies are fed few events at a time, and those of a new leader late: so one is behind, amid what is to be saved.
     patch.set(copies, "FEED_EVENTS", 5)
     patch.set(feeding, "WARM_FEED_MS", 300)
-    patch.set(limits, "SAVE_EVERY_EVENTS", 3)
 
 
 @plant(
