@@ -101,8 +101,8 @@ def test_who_has_its_state_from_another_is_no_second_witness() -> None:
         assert judge.look(Digests(**{f"_{index}": b"a"})) == [SendPeer(2, asked), SendPeer(3, asked)]
     assert judge.is_unsettled
     judge.hear(2, 300, b"a")
-    told = StateDigest(300, b"a")
-    assert judge.look(Digests(_300=b"a"))[0] == SendPeer(2, told), "a new difference: by then our state is our own"
+    told = [SendPeer(other, StateDigest(300, b"a")) for other in (2, 3)]
+    assert judge.look(Digests(_300=b"a")) == told, "a new difference: by then our state is our own"
 
 
 def test_who_goes_wrong_soon_after_a_snapshot_asks_the_others_and_stops() -> None:

@@ -14,9 +14,9 @@ from tasksprint.sdk import Node, Scheduler
 from tasksprint.sdk.loading import load
 from tasksprint.sim.campaign import Outcome, run_seed
 from tasksprint.sim.counters import Counters
-from tasksprint.sim.job_world import Job, QuietCluster, Result, Shape, under_fire, undisturbed_run
+from tasksprint.sim.job_world import Job, Result, Shape, under_fire, undisturbed_run
 from tasksprint.sim.sdk_programs import SdkPrograms
-from tasksprint.sim.world import SECOND_US, Violation, World
+from tasksprint.sim.world import SECOND_US, Violation
 from tasksprint.view import second_attempts
 
 pytestmark = pytest.mark.slow
@@ -173,18 +173,18 @@ def test_a_right_program_answers_alike_under_all_faults(tmp_path: Path) -> None:
 def test_a_machine_that_is_20_times_slower_does_not_hold_up_the_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Twelve tasks of about a second on seven machines.  Each seed has other lengths, so twelve runs are added up."""
-    seconds = {True: 0.0, False: 0.0}
+    """Twelve tasks of about a second on seven machines.  Each seed has other lengths, so there are twelve runs."""
+    seconds: dict[bool, list[float]] = {True: [], False: []}
     with programs(tmp_path, FIRST_COME) as (made, job):
         for hurries in (True, False):
             if not hurries:
                 monkeypatch.setattr(second_attempts, "look_around", lambda world: None)
             for seed in range(12):
-                cluster = QuietCluster(World(seed), made, job, Shape(clients=7, slow=1, task_us=SECOND_US))
-                cluster.run()
-                assert cluster.result().answer.state == "done"
-                seconds[hurries] += cluster.result().virtual_us / SECOND_US
-    assert seconds[True] < 0.8 * seconds[False]
+                result = undisturbed_run(made, job, Shape(clients=7, slow=1, task_us=SECOND_US), seed)
+                assert result.answer.state == "done"
+                seconds[hurries].append(result.virtual_us / SECOND_US)
+    assert sum(seconds[True]) < 0.8 * sum(seconds[False])
+    assert any(hurried < 7 < 9 < other for hurried, other in zip(seconds[True], seconds[False], strict=True))
 
 
 def test_an_answer_that_depends_on_who_was_faster_is_found(tmp_path: Path) -> None:

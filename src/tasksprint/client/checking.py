@@ -65,9 +65,7 @@ class Checking:
     def ended(self, node: int, attempt_id: AttemptId, go_on: Callable[[], None], *, failed: bool = False) -> None:
         """A node has answered, and is free.  `go_on` is called, unless an input was damaged."""
         self._owner.core.node_done(node, attempt_id, self._owner.now_ms())
-        attempt = self._owner.core.live(attempt_id)
-        inputs = attempt.inputs.values() if attempt is not None else ()
-        files = [piece for _, _, piece in inputs if piece.path is not None and (failed or self.is_due(piece))]
+        files = [piece for piece in self._input_files(attempt_id) if failed or self.is_due(piece)]
         if files:
             self.check(files, partial(self._judge, attempt_id, go_on), always=failed)
         else:
@@ -75,10 +73,9 @@ class Checking:
 
     def saved(self, attempt_id: AttemptId, go_on: Callable[[], None]) -> None:
         """A node has saved a checkpoint.  `go_on` is called, unless an input was damaged."""
-        attempt = self._owner.core.live(attempt_id)
-        inputs = attempt.inputs.values() if attempt is not None else ()
-        files = [piece for _, _, piece in inputs if piece.path is not None]
-        together = sum(piece.size for piece in files)  # a task may save all the time
+        files = self._input_files(attempt_id)
+        # A task may save very often.  So all its files together get 1 % of the time, and not each of them.
+        together = sum(piece.size for piece in files)
         due = [piece for piece in files if self.is_due(piece, together)]
         self.check(due, partial(self._judge, attempt_id, go_on), always=False)
 
@@ -86,6 +83,11 @@ class Checking:
         """A node is to go on from a checkpoint in a file.  `go_on` is called, unless that is damaged."""
         assert run.checkpoint is not None
         self.check([run.checkpoint], partial(self._judge_checkpoint, run, go_on))
+
+    def _input_files(self, attempt_id: AttemptId) -> list[Piece]:
+        attempt = self._owner.core.live(attempt_id)
+        inputs = attempt.inputs.values() if attempt is not None else ()
+        return [piece for _, _, piece in inputs if piece.path is not None]
 
     def _judge_checkpoint(self, run: Run, go_on: Callable[[], None], damaged: list[str]) -> None:
         core, assign = self._owner.core, run.assign

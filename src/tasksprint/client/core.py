@@ -345,7 +345,7 @@ class Client:
         self.fail(attempt, "client", described(error))
 
     def _not_taken(self, attempt_id: AttemptId, error: Exception) -> None:
-        """A whole part names running attempts, too.  Those go on: a failure would let them run twice at once."""
+        """Its Assign has raised.  An attempt that already runs goes on: else its task could run twice at once."""
         attempt = self.live(attempt_id)
         if attempt is None:
             self._report(Failed(*attempt_id, "client", described(error)))
@@ -445,7 +445,8 @@ class Client:
         for (task, key), (supplier, _, piece) in list(attempt.inputs.items()):
             if piece.path is not None and str(piece.path) in files and not self.supplies.lose(attempt, task, key):
                 self.result_lost(attempt_id[0], task, supplier, now_ms)
-        self._return(attempt, at_once=attempt.assign.side_effects)  # it still runs, if a checkpoint showed the damage
+        # The check at a checkpoint finds damage while the task runs.  Side effects must end before it runs elsewhere.
+        self._return(attempt, at_once=attempt.assign.side_effects)
 
     def node_stopped(self, number: int, attempt_id: AttemptId, now_ms: int) -> None:
         """A cancelled task has ended, the node lives."""

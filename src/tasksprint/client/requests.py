@@ -60,7 +60,7 @@ class Requests:
         if result is not None:
             return self.serve(link, message, attempt_id, result)
         if is_name(message.attempt) and message.job_id in self._numbers:
-            # The view names us as a holder of a checkpoint only when we have said so.  So it will not come.
+            # Nobody asks for a checkpoint before we have reported it.  So one that is not here is lost.
             self._effects.append(effects.ServeGone(link, message.request, "lost", "the checkpoint is gone"))
         else:
             self.wait(link, message, now_ms)

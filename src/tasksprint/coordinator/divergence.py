@@ -59,7 +59,7 @@ class Divergence:
                 self._in_doubt = index + ENTRIES_IN_DOUBT
             self._unsettled = self._unsettled + 1 if self._heard else 0
             self.index, self._heard, self._told = index, {source: digest}, False
-        elif index == self.index and self._heard and digest != question(source):
+        elif index == self.index and self._heard and digest != question(source):  # it must not replace a digest
             self._heard[source] = digest
 
     @property

@@ -62,7 +62,7 @@ class Membership:
             self._without_us = max(self._without_us, message.members, key=lambda members: members.number)
 
     def further_voters(self) -> list[int]:
-        """Those of a decided table without us that our own table lacks: we end only on the word of its majority."""
+        """Voters that our own table lacks, of the table that removed us.  We end when its majority has told us."""
         return [voter for voter in self._without_us.voters if self.last.get(voter) is None]
 
     def why_not(self, members: Members, proposer: Proposer, since_ms: int) -> str:

@@ -435,7 +435,7 @@ class Replica:
         if self.role is LEADER:
             self._step_down(now_ms, 0)
         elif self.role is PREPARING and message.promised[1] == 0:
-            # A voter has skipped ballots when it rejoined.  No other candidate has this one, so we need not make way.
+            # Id 0: a voter skipped ballots when it rejoined, and no candidate owns this one.  So we try again at once.
             self.election.ask(self.acceptor.promised, now_ms)
             self._prepare(now_ms)
         elif self.role is PREPARING:

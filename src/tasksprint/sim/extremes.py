@@ -107,17 +107,22 @@ def _answer(actions: bytes) -> Answer:
     return line
 
 
+def _next_task(seq: int) -> int:
+    """An `IllegalScheduler` has started no task at its first event, and then 3."""
+    return 1 if seq == 1 else 4
+
+
 def _killed(seq: int, last: int) -> bytes:
-    """The next task, since an earlier one may have ended: to kill that does nothing."""
+    """It kills a new task.  An earlier one may be done already, and then its result stays."""
     actions = b'{"action":"start_task","task":#,"name":"square"},{"action":"kill_task","task":#},'
     actions += b'{"action":"finish","files":[[#,"value"]]}'
-    return _answer(actions.replace(b"#", b"1" if seq == 1 else b"4"))(seq, last)
+    return _answer(actions.replace(b"#", b"%d" % _next_task(seq)))(seq, last)
 
 
 def _start(more: bytes, *, before: bytes = b"") -> Answer:
-    """The next task, with something wrong.  An `IllegalScheduler` has started none at its first event, and then 3."""
+    """The next task, with something wrong."""
     action = b'%b{"action":"start_task","task":%d,"name":"square",%b}'
-    return lambda seq, last: _answer(action % (before, 1 if seq == 1 else 4, more))(seq, last)
+    return lambda seq, last: _answer(action % (before, _next_task(seq), more))(seq, last)
 
 
 ILLEGAL_ANSWERS: dict[str, Answer] = {

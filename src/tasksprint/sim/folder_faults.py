@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Any
 
+from tasksprint.coordinator.divergence import ENTRIES_IN_DOUBT
 from tasksprint.sim.disk_faults import DiskFaults
 from tasksprint.sim.world import SECOND_US, World
 from tasksprint.storage.recovery import PREFIX
@@ -17,7 +18,6 @@ from tasksprint.storage.snapshots import PREFIX as SNAPSHOT
 
 if TYPE_CHECKING:
     from tasksprint.coordinator.core import Coordinator
-from tasksprint.coordinator.divergence import ENTRIES_IN_DOUBT
 
 
 def flip_digest(core: Coordinator) -> None:
@@ -38,7 +38,7 @@ class FolderFaults(DiskFaults):
         self.wrong: set[int] = set()  # coordinators whose memory is wrong
         self.no_witnesses: set[int] = set()  # ... and those that took another's snapshot meanwhile
         self.installed: dict[int, int] = {}  # coordinator → the index of the last snapshot that it took from another
-        self.were_wrong: set[int] = set()  # they may be wrong again with the next start, from their own snapshot
+        self.were_wrong: set[int] = set()  # had wrong memory once: their own snapshot may bring it back
         self._damaged: set[int] = set()  # coordinators whose next start will find damage, or nothing
 
     def begin(self) -> None:

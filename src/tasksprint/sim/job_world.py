@@ -159,9 +159,9 @@ class QuietCluster(OneJob):
         return Result(answer, outcome.error, job.started, submitter.ended_us - submitter.began_us)
 
 
-def undisturbed_run(programs: SdkPrograms, job: Job, shape: Shape | None = None) -> Result:
+def undisturbed_run(programs: SdkPrograms, job: Job, shape: Shape | None = None, seed: int = 0) -> Result:
     """Raises Violation when the job does not end."""
-    cluster = QuietCluster(World(0), programs, job, shape)
+    cluster = QuietCluster(World(seed), programs, job, shape)
     cluster.run()
     return cluster.result()
 

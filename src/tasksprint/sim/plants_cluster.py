@@ -87,7 +87,7 @@ def save_leaves_gap(patch: Patch) -> None:
 @plant("save-starves-copy", "a new leader's copy that is behind the log is not fed while a save is due", "crash leader")
 def save_starves_copy(patch: Patch) -> None:
     def due(copy: Copy, state: JobState) -> bool:
-        # Soon, where the copy is behind: else the last leader would have saved, and nothing would be due.
+        # Only a copy that is behind saves early.  If the last leader did so too, no save would be due after it.
         every = 3 if copy.answered < state.decided else limits.SAVE_EVERY_EVENTS
         return copy.can_save and copy.answered - max(state.saved[0], copy.asked) >= every
 
