@@ -54,3 +54,17 @@ def test_the_signs_of_life_stop_after_ten_seconds(cluster: OneCluster) -> None:
 def test_a_stopped_client_is_dead_as_soon_as_ever(cluster: OneCluster) -> None:
     cluster.client.pause(5_000 * MS_US)
     assert not session_after(cluster, 2_000)
+
+
+def test_a_stall_that_begins_before_the_first_sign_of_life_on_a_link_is_covered(cluster: OneCluster) -> None:
+    agent, before = cluster.client.daemon, session_after(cluster, 0)
+    signed_ms = agent.core.session._alive_ms
+    while agent.core.session._alive_ms == signed_ms:
+        session_after(cluster, 1)
+    signed_ms, link = agent.core.session._alive_ms, agent.dialling.link
+    cluster.client.loop.outside(link.abort, "it breaks")
+    session_after(cluster, 250)
+    assert agent.dialling.link not in (None, link), "it has a new link"
+    assert agent.core.session._alive_ms == signed_ms, "and has sent no sign of life on it"
+    cluster.client.pause(5_000 * MS_US, threads=False)
+    assert session_after(cluster, 4_000) == before > 0

@@ -250,6 +250,8 @@ class Agent:
         elif (sign := session.due_sign(self.now_ms())) is not None:
             self.dialling.link.send(wire.encode(sign))
             self.lifeline.sent(sign, session.coordinators)
+        elif self.lifeline.is_resting:  # the session or the link is new, and the loop may hang before a sign is due
+            self.lifeline.sent(wire.Alive(session.client, session.incarnation, [], self.now_ms()), session.coordinators)
 
     def _ask_program(self, hash: str, offset: int) -> None:
         if self.dialling.link is not None:

@@ -27,8 +27,12 @@ class Lifeline:
         self._last: tuple[wire.Alive, Sequence[str]] | None = None
 
     def sent(self, sign: wire.Alive, coordinators: Sequence[str]) -> None:
-        """The client's loop has sent this."""
+        """The client's loop has sent this, or could have."""
         self._last = (wire.Alive(sign.client, sign.incarnation, [], sign.sent_ms), tuple(coordinators))
+
+    @property
+    def is_resting(self) -> bool:
+        return self._last is None
 
     def rest(self) -> None:
         """The loop turns, and has no link or no session.  It is silent for a reason, and the thread must be so too."""
