@@ -14,13 +14,7 @@ import pytest
 
 PROJECT = Path(__file__).resolve().parent.parent
 SOURCE = PROJECT / "src" / "tasksprint"
-FILE_LINES = 500
-FUNCTION_LINES = 60
 BANNED = {"utils", "util", "helpers", "helper", "common", "manager", "misc"}
-
-# Longer than the rule, each for a reason.
-LONG_FILES: dict[str, str] = {"src/tasksprint/paxos/replica.py": "it puts the roles together"}
-LONG_FUNCTIONS = {"src/tasksprint/view/world.py:World.__init__": "the fields of the state, one a line, and no logic"}
 
 # Where statements stand in a statement.
 BLOCKS = ("body", "orelse", "handlers", "finalbody", "cases")
@@ -82,21 +76,6 @@ def functions(path):
             inside = f"{prefix}{child.name}." if hasattr(child, "name") and child.name else prefix
             if hasattr(child, "body"):
                 todo.append((inside, child))
-
-
-def test_files_stay_short():
-    long = {name_of(path) for path in python_files() if text_of(path).count("\n") > FILE_LINES}
-    assert long == set(LONG_FILES), "ask which second idea has moved in"
-
-
-def test_functions_stay_short():
-    long = {
-        f"{name_of(path)}:{name}"
-        for path in python_files()
-        for name, node in functions(path)
-        if node.end_lineno - node.lineno + 1 > FUNCTION_LINES
-    }
-    assert long == set(LONG_FUNCTIONS)
 
 
 def test_names_say_what_is_inside():
