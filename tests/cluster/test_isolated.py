@@ -1,0 +1,31 @@
+"""The clients of the isolated cluster really share no files.  Other tests rely on that."""
+
+import os
+import tempfile
+from pathlib import Path
+
+import pytest
+from tests.cluster.isolated import isolated_cluster
+
+pytestmark = pytest.mark.cluster
+
+
+def test_clients_share_only_one_directory(tmp_path, monkeypatch):
+    def directories():
+        return [os.getcwd(), str(Path.home()), tempfile.gettempdir()]
+
+    monkeypatch.setenv("ONLY_THE_CALLER", "1")
+    (tmp_path / "script.py").touch()
+    with isolated_cluster(tmp_path) as cluster, cluster.executor() as executor:
+        first, second = (executor.options(labels=[name]) for name in cluster.clients)
+        of_first, of_second = first.submit(directories).result(), second.submit(directories).result()
+        assert len({*directories(), *of_first, *of_second}) == 9
+        assert first.submit(os.getenv, "ONLY_THE_CALLER").result() is None
+
+        first.submit(Path.write_text, cluster.shared / "note", "hello").result()
+        assert second.submit(Path.read_text, cluster.shared / "note").result() == "hello"
+
+        if cluster.hides_files:
+            for path in (tmp_path / "script.py", __file__, *of_first):
+                assert os.path.exists(path)
+                assert not second.submit(os.path.exists, path).result(), path
