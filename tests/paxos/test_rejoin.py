@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections import defaultdict, deque
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tasksprint.members import founders
 from tasksprint.paxos import Replica, Timing
@@ -16,7 +18,7 @@ PATIENCE_MS = 2 * TIMING.election_ms
 
 
 class Cluster:
-    """Replicas whose messages arrive at once, and whose disks need no time."""
+    """Replicas whose messages arrive at once and whose disks need no time, unless they are `held` or `stalled`."""
 
     def __init__(self, count: int = 3) -> None:
         self.voters = tuple(range(1, count + 1))
@@ -25,10 +27,16 @@ class Cluster:
         self.disks = {voter: 100 + voter for voter in self.voters}
         self.up: dict[int, Replica] = {}
         self.committed: dict[int, list[bytes]] = {}
+        self.held: set[tuple[int, int]] = set()  # (source, target)
+        self.stalled: set[int] = set()
+        self._links: dict[tuple[int, int], deque[AnyMessage]] = defaultdict(deque)
+        self._unsynced: dict[int, list[AnyRecord]] = {}
+        self._outbox: dict[int, list[tuple[int, AnyMessage, int]]] = {}
+        self._chosen: dict[int, bytes] = {}
 
     def start(self, *voters: int, trusted: bool = True) -> None:
         for voter in voters:
-            self.committed[voter] = []
+            self.committed[voter], self._unsynced[voter], self._outbox[voter] = [], [], []
             self.up[voter] = Replica(
                 voter, founders(self.voters), TIMING, voter, self.now, records=self.journals[voter],
                 disk=self.disks[voter], trusted=trusted,
@@ -37,6 +45,15 @@ class Cluster:
     def stop(self, *voters: int) -> None:
         for voter in voters:
             del self.up[voter]
+            self.stalled.discard(voter)
+            for pair, queue in self._links.items():
+                if voter in pair:
+                    queue.clear()
+
+    def replace_disk(self, voter: int) -> None:
+        self.stop(voter)
+        self.lose_disk(voter)
+        self.start(voter)
 
     def lose_disk(self, voter: int) -> None:
         self.journals[voter], self.disks[voter] = [], self.disks[voter] + 100
@@ -51,18 +68,42 @@ class Cluster:
 
     def _turn(self) -> bool:
         moved = False
-        for voter, replica in list(self.up.items()):
-            output = replica.take()
-            self.journals[voter] += output.records
-            self.committed[voter] += [data for _, data in output.committed]
-            if output.write:
-                replica.written(output.write, self.now)
-                moved = True
-            for to, message, _ in output.messages:
-                if to in self.up:
-                    self.up[to].step(voter, message, self.now)
-                    moved = True
+        for voter, replica in self.up.items():
+            moved |= self._perform(voter, replica)
+            moved |= self._deliver()
         return moved
+
+    def _perform(self, voter: int, replica: Replica) -> bool:
+        output = replica.take()
+        for index, data in output.committed:
+            assert self._chosen.setdefault(index, data) == data, f"two entries were committed at index {index}"
+            self.committed[voter].append(data)
+        self._unsynced[voter] += output.records
+        syncs = bool(self._unsynced[voter]) and voter not in self.stalled
+        if syncs:
+            self.journals[voter] += self._unsynced[voter]
+            self._unsynced[voter] = []
+            replica.written(replica.acceptor.write, self.now)
+        waiting, self._outbox[voter] = self._outbox[voter] + output.messages, []
+        for to, message, after in waiting:
+            if after > replica.acceptor.durable_write:
+                self._outbox[voter].append((to, message, after))
+            elif to in self.up:
+                self._links[voter, to].append(message)
+        return syncs
+
+    def _deliver(self) -> bool:
+        ready = [(pair, queue) for pair, queue in self._links.items() if queue and pair not in self.held]
+        for (source, to), queue in ready:
+            while queue:
+                self.up[to].step(source, queue.popleft(), self.now)
+        return bool(ready)
+
+    def begin(self) -> list[int]:
+        """Start all voters and commit one entry.  Return their ids, the leader's first."""
+        self.start(*self.voters)
+        self.choose(b"first")
+        return sorted(self.voters, key=lambda voter: not self.up[voter].is_leader)
 
     def leader(self, within_ms: int = 1_000) -> Replica:
         for _ in range(within_ms):
@@ -137,13 +178,20 @@ def answer(one: Replica, accepted: tuple[int, int], length: int, promised: tuple
     return said.RejoinReply(1, one.rejoining.life, 1, 7, False, [], 0, promised, accepted, length, tables)
 
 
+def answer_twice(one: Replica, answers: dict[int, said.RejoinReply], now_ms: int = 1) -> None:
+    """Answer a question, and the one that follows it."""
+    for _ in range(2):
+        one.tick(max(now_ms, one.next_wake()))
+        asked = max(message.round for _, message, _ in one.take().messages)
+        for voter, reply in answers.items():
+            assert one.role == "rejoining"
+            one.step(voter, replace(reply, round=asked), now_ms)
+
+
 def rejoined(*records: AnyRecord, trusted: bool = True) -> Replica:
     """Replica 1, after the others have told it that a log of 9 entries was accepted in (5, 2)."""
     one = Replica(1, founders((1, 2, 3)), TIMING, 3, 0, records=records, disk=1, trusted=trusted)
-    one.tick(0)
-    one.step(2, answer(one, (5, 2), 9, (5, 2)), 1)
-    assert one.role == "rejoining"
-    one.step(3, answer(one, (4, 3), 20, (6, 3)), 1)
+    answer_twice(one, {2: answer(one, (5, 2), 9, (5, 2)), 3: answer(one, (4, 3), 20, (6, 3))})
     assert one.role == "follower"
     return one
 
@@ -240,15 +288,10 @@ def test_with_five_a_lost_disk_waits_for_the_leader() -> None:
     leader = cluster.leader()
     lost = next(voter for voter in cluster.voters if voter != leader.id)
     one = Replica(lost, founders(cluster.voters), TIMING, 3, 0, disk=77)
-    one.tick(0)
-    for voter in cluster.voters:
-        if voter not in (lost, leader.id):
-            one.step(voter, answer(one, leader.ballot, 1, leader.ballot), 1)
-    one.tick(PATIENCE_MS)
-    assert one.role == "rejoining"
-    tables = [leader.membership.last]
-    reply = said.RejoinReply(1, one.rejoining.life, 1, 7, False, [], leader.id, leader.ballot, leader.ballot, 1, tables)
-    one.step(leader.id, reply, PATIENCE_MS)
+    reply = replace(answer(one, leader.ballot, 1, leader.ballot), leader=leader.id)
+    followers = {voter: reply for voter in cluster.voters if voter not in (lost, leader.id)}
+    answer_twice(one, followers, PATIENCE_MS)
+    answer_twice(one, {**followers, leader.id: reply}, PATIENCE_MS)
     assert one.role == "follower"
 
 
@@ -262,8 +305,10 @@ def test_an_old_copy_of_a_time_alone_begins_no_second_cluster() -> None:
     assert one.role == "rejoining"
     one.step(2, said.Heartbeat(2, (5, 2), 9, 1), PATIENCE_MS - 1)
     assert one.rejoining.asked == [2]
-    one.step(2, said.RejoinReply(2, one.rejoining.life, 1, 8, False, [], 2, (5, 2), (5, 2), 9, [now]), PATIENCE_MS - 1)
-    one.tick(PATIENCE_MS)
+    reply = said.RejoinReply(2, one.rejoining.life, 1, 8, False, [], 2, (5, 2), (5, 2), 9, [now])
+    one.step(2, reply, PATIENCE_MS - 1)
+    one.tick(2 * PATIENCE_MS)
+    one.step(2, replace(reply, round=2), 2 * PATIENCE_MS)
     assert one.rejoining.waits_for == [3]
 
 
@@ -328,10 +373,8 @@ def test_who_was_removed_stays_until_it_is_waited_for_no_more() -> None:
 
 def test_what_only_a_removed_one_holds_is_not_waited_for() -> None:
     one = Replica(1, founders((1, 2, 3)), TIMING, 3, 0, disk=1)
-    one.tick(0)
-    later = [founders((1, 2, 3)).without(3)]
-    for voter, length in ((3, 12), (2, 9)):
-        one.step(voter, said.RejoinReply(2, one.rejoining.life, 1, 7, False, [], 0, (5, 3), (5, 3), length, later), 1)
+    reply = replace(answer(one, (5, 3), 9, (5, 3)), config=2, members=[founders((1, 2, 3)).without(3)])
+    answer_twice(one, {3: replace(reply, length=12), 2: reply})
     assert one.take().records == [Owes((5, 3), 9, (5, 3))]
 
 
@@ -399,3 +442,63 @@ def test_a_leader_does_not_count_what_was_accepted_on_a_lost_disk() -> None:
     cluster.run(100)
     assert leader.is_leader
     assert cluster.committed[late] == [b"a"]
+
+
+def test_a_leader_does_not_count_messages_of_the_lost_disk_that_arrive_late() -> None:
+    cluster = Cluster()
+    first, lost, other = cluster.begin()
+    leader, life = cluster.up[first], cluster.up[lost].rejoining.life
+    cluster.stop(lost, other)
+    index = leader.propose(b"on one disk")
+    cluster.run(1)
+    assert leader.proposer is not None
+    assert index is not None
+    leader.step(lost, said.Rejoin(1, life + 1, 1), cluster.now)
+    leader.step(lost, said.HeartbeatReply(1, leader.ballot, leader.proposer.round, 1, 1, life), cluster.now)
+    leader.step(lost, said.Promise(1, leader.ballot, ZERO, 0, 0, 0, [], life), cluster.now)
+    leader.step(lost, said.Accepted(1, leader.ballot, index, life), cluster.now)
+    assert leader.decided < index
+
+
+@pytest.mark.parametrize("count", [3, 5])
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_an_entry_that_is_committed_after_an_answer_survives(count: int, is_copy: bool) -> None:
+    cluster = Cluster(count)
+    leader, lost, late, *rest = cluster.begin()
+    old = list(cluster.journals[lost])
+    if count == 3:
+        cluster.stalled = {leader}
+    cluster.held = {(leader, voter) for voter in (late, *rest)}
+    cluster.up[leader].propose(b"acknowledged")
+    cluster.run(5)
+    cluster.stop(lost)
+    cluster.journals[lost], cluster.disks[lost] = (old, cluster.disks[lost]) if is_copy else ([], 999)
+    cluster.start(lost, trusted=not is_copy)
+    cluster.held.add((lost, leader))
+    cluster.run(10)  # The followers answer without the entry.
+    cluster.held = (cluster.held | {(lost, late)}) - {(leader, late)}
+    cluster.run(20)  # The leader counts the acknowledgement of the lost disk.
+    assert cluster.committed[leader][-1] == b"acknowledged"
+    cluster.stop(leader, late)
+    if count == 5:
+        cluster.lose_disk(leader)
+    cluster.held = set()
+    cluster.start(leader)
+    cluster.nobody_leads()
+    cluster.start(late)
+    cluster.choose(b"more")
+    assert all(found == [b"first", b"acknowledged", b"more"] for found in cluster.committed.values())
+
+
+def test_a_second_lost_disk_during_the_refill_makes_the_cluster_wait() -> None:
+    cluster = Cluster()
+    leader, lost, behind = cluster.begin()
+    cluster.held = {(leader, behind)}
+    cluster.choose(b"acknowledged")
+    cluster.replace_disk(lost)
+    while not cluster.up[lost].acceptor.owes:
+        cluster.run(1)
+    cluster.replace_disk(leader)
+    cluster.held = set()
+    cluster.nobody_leads()
+    assert all("jobs may be lost" in cluster.up[voter].rejoining.why() for voter in (leader, lost))

@@ -142,7 +142,7 @@ class RejoinReply(Message, tag="rejoin_reply", frozen=True, gc=False):
     founders: list[int]  # the disks of the cluster's first start, as far as this one knows them
     leader: int  # that it hears, or itself; 0: nobody leads, as far as it knows
     promised: Ballot
-    accepted: Ballot
+    accepted: Ballot  # with `length`: the end of its log, or its debt if that is higher
     length: int
     members: list[Members]  # the decided table, and the last one in its log where that is another
 

@@ -20,6 +20,8 @@ find, and everybody has been heard: then no heartbeat is sent (`is_whole`).
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from tasksprint.limits import SLOT_BYTES, SLOTS_IN_FLIGHT, SPARE_MS
 from tasksprint.members import read_entry
 from tasksprint.paxos.acceptor import MESSAGE_BYTES, Acceptor
@@ -85,10 +87,17 @@ class Follower:
             self.next = received + 1
 
 
+class Fence(NamedTuple):
+    """The only life of a restarted follower whose promise the leader takes."""
+
+    round: int  # a reply to a later heartbeat comes from a life that is at least as new
+    life: int | None  # None until such a reply has arrived
+
+
 class Proposer:
     __slots__ = (
-        "_adopted", "_needed", "_shared", "acceptor", "ballot", "first_length", "followers", "id", "leading",
-        "out", "own_write", "reads_asked", "reads_waiting", "round",
+        "_adopted", "_fences", "_needed", "_shared", "acceptor", "ballot", "first_length", "followers", "id",
+        "leading", "out", "own_write", "reads_asked", "reads_waiting", "round",
     )
 
     def __init__(self, acceptor: Acceptor, id: int, ballot: Ballot, out: list[tuple[int, AnyMessage, int]]) -> None:
@@ -105,6 +114,7 @@ class Proposer:
         self.reads_waiting: list[tuple[int, int]] = []  # (token, index)
         self.reads_asked: list[tuple[int, int, int]] = []  # (round, token, index)
         self._adopted = ballot  # the ballot in which the adopted log was accepted
+        self._fences: dict[int, Fence] = {}  # for the followers that have restarted while we lead
         self._needed: list[Follower] | None = None  # None: it may have changed
         self._shared: Accept | None = None  # followers at the same place get the same message
 
@@ -133,7 +143,9 @@ class Proposer:
 
     def on_promise(self, source: int, message: Promise) -> bool:
         """True when it brought something new."""
-        follower = self.followers[source]
+        follower, fence = self.followers[source], self._fences.get(source)
+        if fence is not None and fence.life != message.life:
+            return False
         if follower.promise is not None and follower.promise.life != message.life:
             follower = self.forget(source)  # its log may be another one now: nothing of both may be mixed
         if follower.promise is None:
@@ -148,6 +160,16 @@ class Proposer:
             return False
         self.try_to_lead()
         return True
+
+    def fence(self, source: int) -> None:
+        """Stop counting the earlier lives of a follower that has restarted, including their messages still in flight.
+
+        Lives are random numbers, so only a reply to a later heartbeat shows which one is running.  A candidate needs no
+        fence, because nothing has been accepted in its ballot yet.
+        """
+        self.forget(source)
+        if self.leading:
+            self._fences[source] = Fence(self.round, None)
 
     def forget(self, source: int) -> Follower:
         """It has started again, and may hold less than we know of: its promise and its acceptances count no more."""
@@ -274,6 +296,8 @@ class Proposer:
         follower = self.followers[source]
         follower.heard_ms = now_ms
         follower.round = max(follower.round, message.round)
+        if source in self._fences and message.round > self._fences[source].round:
+            self._fences[source] = Fence(message.round, message.life)
         if not follower.is_in(message.life):
             self.forget(source)  # the heartbeats bring it a Prepare
             return

@@ -1,45 +1,49 @@
 """Rejoining: what a voter does between its start and its first vote.
 
-The intuition.  Paxos is safe because a voter never forgets what it promised and accepted.  A disk that was lost,
-emptied, rolled back or damaged has forgotten some of it.  But each promise and each acceptance was asked for by one of
-the other voters, and that one has its own side of it on its own disk.  So a voter that starts asks all others what they
-hold, and does not vote before they have answered.  From the answers it takes two things:
+Paxos is safe because a voter never forgets what it promised and accepted.  A disk that was lost, emptied, rolled back
+or damaged has forgotten some of it.  But every promise and acceptance was requested by another voter, which has its own
+record of it.  So a starting voter asks all others what they hold, and does not vote until they have answered.  It takes
+two things from the answers:
 
-1.  The highest promise among them becomes its own.  A candidate promises its ballot to itself, durably, before it asks
-    anybody.  So this is at least as high as each promise of ours that a candidate can still use.
-2.  The highest (accepted, length) among them is its *debt*.  An entry that was chosen with our help is in the log of
-    another voter as well, and that log is no higher than the debt.  Until our own log reaches the debt, we promise only
-    to a candidate whose log does.  So nobody is elected with our vote who lacks what we have forgotten.
+1.  The highest promise becomes its own.  A candidate durably promises its ballot to itself before it asks anybody, so
+    this is at least as high as any promise of ours that a candidate can still use.
+2.  The highest (accepted, length) is its *debt*.  An entry that was chosen with our help is also in another voter's
+    log, and that log is no higher than the debt.  Until our own log reaches the debt, we promise only to a candidate
+    whose log does.  So our vote never elects a leader that lacks what we have forgotten.
 
-Accepting entries needs no such care: what we accept now, we hold.
+Accepting entries needs no such care, because we hold what we accept now.
 
-The complications.
+The complications:
 
-*   With three voters, both others must answer.  With five or more, one that is down must not keep us out for ever.
-    But a missing one may know something alone.  As a candidate it may hold a promise that we have forgotten, and
-    win with it later.  So we promise a ballot far above all that the others know, and keep that old promise
-    without knowing it.  (A leader must be elected anew for that.)  As a leader it may count what we have accepted,
-    together with what another voter accepts after it has answered us.  So the leader of the highest ballot must be
-    among those that answer: what was chosen in lower ballots is in its log.
-*   An intact journal need not wait for long.  After a power failure one of three may stay away, and the other two must
-    go on.  So a voter that trusts its disk stops waiting after two election timeouts, and its debt ends when there has
-    been no leader for as long.  docs/reliability.md says what that leaves open.
-*   A first start looks like the loss of all disks.  When all voters say, at about the same time, that they hold
-    nothing, they begin with nothing.  Each writes down the disks that were there (`Founded`).  One that was too late to
-    see all of them empty finds its own disk in that list, and may begin as well: it has never voted.
-*   If a majority of the disks is empty, and one is not, then what was chosen may be lost.  Nobody can know, so they
-    wait.
-*   A leader knows how far we were before.  `Rejoin` makes it forget that, but messages of our earlier life may still be
-    under way to it, or its answers to them to us.  So each start draws a number, our *life*.  Promises and acceptances
-    carry it, and the leader's first log for us (`AcceptSync`) names the life whose promise it goes by.
-*   A forgotten ballot of our own may still be under way to somebody.  It must not be used again for another log, so we
-    continue far above all that the others know.
-*   What we know of the members may be old.  Each answer brings the last decided table, and the one that may follow it.
-    All others are the voters of the newest decided table, and of those that may follow.  Whoever went before that can
-    lead no more: a majority holds a log that is without him.  Those that we know may all have gone; so we ask also
-    whoever speaks to us, as a leader does.  An old copy may even say that we are alone, and then we wait for that.
-*   A new member begins with a disk that the table of members names.  When an answer names it, and it is still empty,
-    this disk has never voted.
+*   A leader may still count an acknowledgement that we sent before the disk was lost.  Together with a voter that
+    accepts *after* it has answered us, that would choose an entry which no answer mentions.  So we ask twice.  The
+    first question makes a leader discard our acknowledgements (`Proposer.fence`).  An answer is *current* only if its
+    question was sent after every first answer had arrived, and only current answers let us vote.
+*   The voter that answers may itself be refilling a lost disk.  It reports the greater of its log and its debt, or a
+    second loss would erase the only trace of a chosen entry.
+*   With three voters, both others must answer.  With five or more, one that is down must not keep us out for ever, but
+    it may know something that nobody else does.  As a candidate it may hold a promise that we have forgotten, so we
+    promise a ballot far above all that the others know (which forces a new election).  As a leader it may count our old
+    acknowledgements, so the leader of the highest ballot must be among those that answer: its log holds everything
+    that lower ballots can choose.
+*   An intact journal need not wait long.  After a power failure one of three may stay down, and the other two must
+    continue.  So a voter that trusts its disk stops waiting after two election timeouts, and its debt expires when
+    there has been no leader for as long.  docs/reliability.md describes the remaining risk.
+*   A first start looks like the loss of all disks.  When all voters report at about the same time that they hold
+    nothing, they start with an empty log, and each records the disks that took part (`Founded`).  A voter that was too
+    late to see all of them empty finds its own disk in that list and may start too, since it has never voted.
+*   If a majority of the disks is empty and one is not, chosen entries may be lost.  Nobody can tell, so all wait.
+*   Messages to or from our previous process may still be in flight.  So each start draws a number, its *life*.
+    Promises and acceptances carry it, and the leader's first log (`AcceptSync`) names the life whose promise it uses.
+*   A forgotten ballot of our own may still be in flight too.  It must not be reused for another log, so our next ballot
+    is far above all that the others know.
+*   Our table of members may be out of date.  Each answer carries the last decided table and the one that may follow
+    it, and we wait for the voters of the newest decided table and of its possible successors.  A voter that was removed
+    earlier cannot lead again, because a majority holds a log without it.  All voters that we know may have been
+    removed, so we also ask any coordinator that contacts us.  If an old copy says that we are alone, we wait a moment
+    for such a contact.
+*   The table of members names the disk of a new member.  If an answer names our disk and it is still empty, it has
+    never voted.
 """
 
 from __future__ import annotations
@@ -86,6 +90,7 @@ class Rejoining:
         self._patience_ms = 2 * election.timing.election_ms
         self._began_ms = now_ms
         self._round = 0
+        self._fenced_round = 0  # the last round that was asked before some peer's first answer arrived
         self._ask_ms = now_ms
         self._write = 0  # what this disk must know before we vote is durable with it
         self._debt: Reach = (ZERO, 0)  # that of a trusted disk: it ends with `_patience_ms`
@@ -119,16 +124,25 @@ class Rejoining:
     @property
     def waits_for(self) -> list[int]:
         """The others that must answer before we vote."""
-        return [] if self.is_over else [other for other in self.others if other not in self._answers]
+        current = self._current_answers()
+        return [] if self.is_over else [other for other in self.others if other not in current]
+
+    def _current_answers(self) -> dict[int, RejoinReply]:
+        """Return the answers that were given after every answering peer had discarded our old acknowledgements."""
+        return {voter: answer for voter, answer in self._answers.items() if answer.round > self._fenced_round}
 
     def why(self) -> str:
         """For people, about this coordinator: "does not vote yet: ..."; empty when it does."""
         if self.is_over and not self.acceptor.owes:
             return ""
-        reason = "it gets from the others what its disk has lost" if self.is_over else self._reason()
-        return f"does not vote yet: {reason}"
+        return f"does not vote yet: {self._reason()}"
 
     def _reason(self) -> str:
+        if self.is_over:
+            return (
+                "it gets from the others what its disk has lost; if no leader is elected although all coordinators "
+                "run, another disk was lost too and jobs may be lost: put it back, or `tasksprint restore` a backup"
+            )
         if self._has_lost_all:
             remedy = "`tasksprint restore` a backup, or empty the data folder to begin without any job"
             return f"its journal is lost, and it knows no other coordinator that has one; {remedy}"
@@ -183,15 +197,29 @@ class Rejoining:
         acceptor = self.acceptor
         tables = [decided] if config == decided.number else [decided, acceptor.log.configuration.members]
         founders = acceptor.founders + [member.disk for member in decided.table if member.disk]
+        accepted, length = self._reach()
         return RejoinReply(
             config, question.life, question.round, self.disk, self.is_new, founders, leader,
-            acceptor.promised, acceptor.accepted, acceptor.log.length, tables,
+            acceptor.promised, accepted, length, tables,
         )  # fmt: skip
 
-    def on_answer(self, source: int, answer: RejoinReply) -> None:
+    def _reach(self) -> Reach:
+        """Return how far this voter's log reaches, or may have reached on a disk that was lost."""
+        acceptor = self.acceptor
+        return max((acceptor.accepted, acceptor.log.length), acceptor.debt)
+
+    def on_answer(self, source: int, answer: RejoinReply, now_ms: int) -> None:
         known = self._answers.get(source)
-        if answer.life == self.life and (known is None or known.round < answer.round):
-            self._answers[source] = answer
+        if answer.life != self.life or (known is not None and known.round >= answer.round):
+            return
+        self._answers[source] = answer
+        if known is None:
+            self._fenced_round = self._round
+            if self._has_all_first_answers():
+                self._ask_ms = now_ms
+
+    def _has_all_first_answers(self) -> bool:
+        return all(other in self._answers for other in self.others)
 
     # --- beginning to vote --------------------------------------------------------------------------
     def try_to_join(self, now_ms: int) -> bool:
@@ -215,7 +243,7 @@ class Rejoining:
         if not self.others and (not waited or self._has_lost_all):
             return False  # the copy may be of a time when we were alone: then somebody speaks to us
         if self.acceptor.is_empty:
-            if self._found(answers, everybody):
+            if self._found(answers):
                 return True
         elif everybody or (self._trusted and waited):
             return True
@@ -224,7 +252,7 @@ class Rejoining:
     def _is_everybody(self) -> bool:
         return not self.waits_for
 
-    def _found(self, answers: list[RejoinReply], everybody: bool) -> bool:
+    def _found(self, answers: list[RejoinReply]) -> bool:
         """A first start: this disk has never voted, so it has nothing to remember."""
         for answer in answers:
             if self.disk in answer.founders and self._trusted:
@@ -232,6 +260,7 @@ class Rejoining:
                 return True
         timing = self._election.timing
         since = self._round - timing.election_ms * ASKS_A_HEARTBEAT // timing.heartbeat_ms
+        everybody = self._has_all_first_answers()
         recent = all(answer.is_new and answer.round > since for answer in answers)
         if everybody and recent:
             self.acceptor.found(sorted([self.disk, *(answer.disk for answer in answers)]))
@@ -239,7 +268,7 @@ class Rejoining:
 
     def _can_learn(self) -> bool:
         """Whether one of them at least holds each entry that a quorum with us has chosen."""
-        holding = {voter for voter, answer in self._answers.items() if not answer.is_new}
+        holding = {voter for voter, answer in self._current_answers().items() if not answer.is_new}
         return all(
             len(holding.intersection(members.voters)) > len(members.voters) - (len(members.voters) // 2 + 1)
             for members in self._tables()
@@ -248,7 +277,7 @@ class Rejoining:
     def _has_heard_leader(self) -> bool:
         """Whether who leads in the highest ballot is among those that have answered."""
         highest = self._highest_promise(list(self._answers.values()))
-        answer = self._answers.get(highest[1])
+        answer = self._current_answers().get(highest[1])
         return answer is not None and answer.promised == highest and answer.leader == highest[1]
 
     def _owe(self, answers: list[RejoinReply]) -> None:
@@ -264,7 +293,8 @@ class Rejoining:
             return
         if not self._is_everybody():
             promised = (promised[0] + BALLOTS_BEYOND, 0)  # above all that the missing ones can have asked us for
-        acceptor.owe(debt, promised)  # on disk: the next life could not know that this one began with so little
+        # The debt is written to disk, because the next life cannot tell that this one began with so little.
+        acceptor.owe(max(debt, acceptor.debt), promised)
         self._election.saw((promised[0] + Dice(self.life).below(BALLOTS_SKIPPED), 0))
 
     def _highest_promise(self, answers: list[RejoinReply]) -> Ballot:

@@ -301,14 +301,14 @@ class Replica:
 
     def _on_rejoin(self, source: int, message: Rejoin, now_ms: int) -> None:
         if self.proposer is not None and self._leads(source):
-            self.proposer.forget(source)
+            self.proposer.fence(source)
         leader = self.leader if self.role is LEADER or self.election.hears(now_ms) else 0
         answer = self.rejoining.answer(message, leader, self.config, self.membership.decided)
         self._messages.append((source, answer, self.durable_after()))
 
     def _on_rejoin_reply(self, source: int, message: RejoinReply, now_ms: int) -> None:
         if self.role is REJOINING:
-            self.rejoining.on_answer(source, message)
+            self.rejoining.on_answer(source, message, now_ms)
             self._try_to_join(now_ms)
 
     def _on_removed(self, source: int, message: Removed, now_ms: int) -> None:

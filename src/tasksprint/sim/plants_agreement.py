@@ -280,3 +280,4 @@ def absent_candidate_ignored(patch: Patch) -> None:
 def earlier_life_counts(patch: Patch) -> None:
     patch.set(Follower, "is_in", lambda self, life: self.promise is not None)
     patch.set(Proposer, "forget", lambda self, source: self.followers[source])
+    patch.set(Proposer, "fence", lambda self, source: None)
