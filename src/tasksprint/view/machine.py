@@ -26,6 +26,7 @@ from tasksprint.view import (
     messages,
     parts,
     placement,
+    release_0_1,
     reports,
     retiring,
     snapshot,
@@ -84,6 +85,7 @@ class Machine:
         self._kept: snapshot.Kept = {}
         self._log_bytes = self._outcomes = 0  # since the last snapshot was begun
         self._ended_count = 0  # of jobs, at that time
+        self._is_release_0_1 = False  # the last leader in the log was of that release
 
     @property
     def index(self) -> int:
@@ -130,6 +132,15 @@ class Machine:
         self.seal()
         world = self.world
         assert index == world.index + 1, f"entry {index} cannot follow {world.index}"
+        if self._is_release_0_1 and release_0_1.begins_later_release(data):
+            world = self.world = release_0_1.upgrade(world)
+            self._is_release_0_1 = False
+        elif self._is_release_0_1 or (world.ballot == (0, 0) and release_0_1.begins_release(data)):
+            self._is_release_0_1 = True
+            release_0_1.apply(world, index, data)
+            self._unsealed = data
+            self._log_bytes += len(data)
+            return
         try:
             operations = unpack_entry(data)
         except msgspec.DecodeError as error:
@@ -349,7 +360,7 @@ class Machine:
     @property
     def is_snapshot_due(self) -> bool:
         """Whether it would take long to apply again what came after the last one."""
-        return (
+        return not self._is_release_0_1 and (  # a snapshot cannot say that entries of that release follow it
             self._log_bytes >= limits.SNAPSHOT_EVERY_BYTES
             or self._outcomes >= limits.SNAPSHOT_EVERY_OUTCOMES
             or self.world.ended_count - self._ended_count >= limits.SNAPSHOT_EVERY_JOBS
@@ -375,7 +386,9 @@ class Machine:
     def restore(cls, pieces: Pieces, rulebook: Rulebook = RULES) -> Machine:
         """Raises Corrupt, or UnknownRules."""
         machine = cls(rulebook)
-        machine.world = snapshot.read(pieces, rulebook)
+        machine._is_release_0_1 = release_0_1.is_snapshot(pieces)
+        read = release_0_1.read_snapshot if machine._is_release_0_1 else snapshot.read
+        machine.world = read(pieces, rulebook)
         machine._ended_count = machine.world.ended_count
         return machine
 
