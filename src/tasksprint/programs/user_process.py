@@ -25,6 +25,7 @@ from tasksprint.wire.node_talk import quoted
 _logger = logging.getLogger(__name__)
 WANTED = frozenset(["closed", "killed"])  # ends that are no fault of the program
 TOGETHER_S = 0.1  # between the first and the last process of a machine that is told to end
+TIMER_STEP_MS = 2_000  # long timers run in steps; a step that ends later than this again was suspended, and is repeated
 
 
 class Talk(Protocol):
@@ -141,8 +142,19 @@ class UserProcess(ABC):
         self._end("start", f"{self.NOUN} did not say 'ready' within {START_MS / 1000:g} s")
 
     def _set_timer(self, delay_ms: float, call: Callable[[], None]) -> None:
+        """Call after a delay.  Time during which this process was suspended does not count against the program."""
         self._stop_timer()
-        self._timer = self._loop.call_later(delay_ms / 1000, call)
+        step_ms = min(delay_ms, TIMER_STEP_MS)
+        due_s = self._loop.time() + step_ms / 1000
+        self._timer = self._loop.call_later(step_ms / 1000, self._step_timer, delay_ms, step_ms, due_s, call)
+
+    def _step_timer(self, delay_ms: float, step_ms: float, due_s: float, call: Callable[[], None]) -> None:
+        late_ms = (self._loop.time() - due_s) * 1000
+        left_ms = delay_ms if late_ms > TIMER_STEP_MS else delay_ms - step_ms - max(late_ms, 0)
+        if left_ms > 0:
+            self._set_timer(left_ms, call)
+        else:
+            call()
 
     def _stop_timer(self) -> None:
         if self._timer is not None:
