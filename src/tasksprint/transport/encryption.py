@@ -17,8 +17,12 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
+from tasksprint.wire.frames import HEADER_BYTES
+
 READ_BYTES = 1 << 14  # a record: `read` gives one at a time, and room for more makes it take three times as long
 RECORDS = (b"\x15", b"\x16")  # with which a side may begin: an alert, a handshake
+PLAIN_HELLO = b"\x96\xa5hello"  # follows the length of the first frame that release 0.1 sends
+UPGRADE = "stop all processes of release 0.1, install this release there, and start them with the same folders"
 
 
 class NotEncrypted(Exception):
@@ -60,6 +64,8 @@ class Encryption:
 
     def receive(self, data: bytes) -> tuple[list[bytes], bytes]:
         """(what the other side said, in parts; what must be sent now).  Raises NotEncrypted."""
+        if not self._begun and data.startswith(PLAIN_HELLO, HEADER_BYTES):
+            raise NotEncrypted(f"the other side is TaskSprint 0.1, which does not encrypt its links: {UPGRADE}")
         if not self._begun and data[:1] not in RECORDS:
             raise NotEncrypted("this is no encrypted link: are both sides TaskSprint, of one release?")
         self._begun = True
@@ -71,6 +77,12 @@ class Encryption:
         except ssl.SSLError as error:
             raise NotEncrypted(_explained(error)) from None
         return said, self._outgoing.read()
+
+    def explain_hang_up(self) -> str:
+        """Return a hint for a link that the other side has closed, or nothing."""
+        if self._dials and not self._begun:  # release 0.1 takes our first bytes for a frame that is too long
+            return f" before it answered the TLS handshake, as TaskSprint 0.1 does; if it is that release, {UPGRADE}"
+        return ""
 
     def seal(self, *parts: bytes | memoryview) -> bytes:
         for part in parts:

@@ -113,7 +113,8 @@ class Link(asyncio.Protocol):
     __slots__ = (
         "_closing", "_decoder", "_encryption", "_ended", "_flushing", "_full", "_gathered", "_gathered_bytes",
         "_handlers", "_handshake", "_kinds", "_loop", "_reading", "_reason", "_refused", "_socket", "_timer",
-        "_transport", "_up", "address", "bearer", "data", "heard", "kind", "near", "paused", "sender", "version",
+        "_transport", "_up", "address", "bearer", "data", "heard", "hung_up", "kind", "near", "paused", "sender",
+        "version",
     )  # fmt: skip
 
     def __init__(
@@ -143,6 +144,7 @@ class Link(asyncio.Protocol):
         self._full = ""
         self._up = False
         self.heard = False  # bytes have come since the user cleared this, be it only a part of a message
+        self.hung_up = False  # the other side closed the link, as opposed to a timeout or an error on this side
         self.near = False
         self.paused = False
         self.address = ""
@@ -323,7 +325,9 @@ class Link(asyncio.Protocol):
             self._handlers.on_drain(self)
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._end(_lost(error) if not self._reading.pending else f"{_lost(error)}, in the middle of a message")
+        self.hung_up = not self._closing and (error is None or isinstance(error, ConnectionError))
+        hint = self._encryption.explain_hang_up() if self.hung_up and self._encryption is not None else ""
+        self._end(_lost(error) + (", in the middle of a message" if self._reading.pending else hint))
         self._socket = -1
         if self._timer is not None:
             self._timer.cancel()
