@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+from msgspec.structs import replace
 from tests.coordinator.harness import COMMAND, JOB_ID, CoreHarness
 
 from tasksprint import limits
+from tasksprint.coordinator.callers import HUNG_UP_MS
 from tasksprint.coordinator.core import Coordinator
 from tasksprint.view.operations import Done, JobSpec, SetTimer, StartTask, pack_actions
 from tasksprint.wire import messages as wire
@@ -73,25 +76,53 @@ def test_a_job_without_a_name_ends_soon_after_its_caller() -> None:
     leader = trio.leader()
     opened(trio, leader)
     leader.link_closed(COMMAND)
-    trio.later(limits.CALLER_GONE_MS // 2)
+    trio.later(HUNG_UP_MS // 2)
     opened(trio, leader, link=OTHER, again=True)  # it was its link alone
-    trio.later(2 * limits.CALLER_GONE_MS)
+    trio.later(2 * HUNG_UP_MS)
     assert trio.job(leader).state == "running"
     leader.link_closed(OTHER)
-    trio.later(limits.CALLER_GONE_MS + 2 * limits.TICK_IDLE_MS)
+    trio.later(HUNG_UP_MS + 2 * limits.TICK_IDLE_MS)
     assert (trio.job(leader).state, trio.job(leader).error) == ("cancelled", "its caller has gone")
     assert "is cancelled: its caller has gone" in opened(trio, leader, again=True).error
 
 
-def test_a_new_leader_gives_callers_time_to_find_it() -> None:
+@pytest.mark.parametrize("silence", ["link stays", "link times out", "leader changes"])
+def test_a_silent_caller_keeps_its_job_for_its_grace_time(silence: str) -> None:
     trio = CoreHarness(lambda id, event: [])
-    first = trio.leader()
-    opened(trio, first)
-    trio.crash(first.id)
-    leader = trio.leader(but=first.id)
-    trio.later(2 * limits.CALLER_GONE_MS)
+    leader = trio.leader()
+    opened(trio, leader, replace(OWNED, grace_ms=8_000))
+    if silence == "link times out":
+        leader.link_closed(COMMAND, hung_up=False)
+    elif silence == "leader changes":
+        trio.crash(leader.id)
+        leader = trio.leader(but=leader.id)
+    trio.later(7_000)
     assert trio.job(leader).state == "running"
-    trio.later(limits.CALLER_SEEKS_MS)
+    trio.later(2_000)
+    assert trio.job(leader).state == "cancelled"
+
+
+def test_heartbeats_keep_a_job_and_stay_out_of_the_log() -> None:
+    trio = CoreHarness(lambda id, event: [])
+    leader = trio.leader()
+    job = opened(trio, leader, replace(OWNED, grace_ms=2_000)).job
+    for _ in range(4):
+        trio.later(1_000)
+        index = leader.machine.index
+        trio.tell(leader, wire.SendCalls(job, 1, 0, 0, b""), COMMAND)
+        assert leader.machine.index == index
+    assert trio.job(leader).state == "running"
+
+
+def test_a_caller_of_an_earlier_release_needs_no_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tasksprint.coordinator.callers.OLD_GRACE_MS", 1_000)
+    trio = CoreHarness(lambda id, event: [])
+    leader = trio.leader()
+    opened(trio, leader)
+    trio.later(2_000)
+    assert trio.job(leader).state == "running"
+    leader.link_closed(COMMAND, hung_up=False)
+    trio.later(2_000)
     assert trio.job(leader).state == "cancelled"
 
 
@@ -101,9 +132,9 @@ def test_callers_have_more_time_where_elections_have() -> None:
     opened(trio, leader)
     trio.tell(leader, wire.ChangeMembers(1, 0, election_ms=4 * limits.ELECTION_MS), OTHER)
     leader.link_closed(COMMAND)
-    trio.later(3 * limits.CALLER_GONE_MS)
+    trio.later(3 * HUNG_UP_MS)
     assert trio.job(leader).state == "running"
-    trio.later(2 * limits.CALLER_GONE_MS)
+    trio.later(2 * HUNG_UP_MS)
     assert trio.job(leader).state == "cancelled"
 
 
@@ -116,7 +147,7 @@ def test_a_named_job_stays_and_goes_to_whoever_asks_last() -> None:
     leader.link_closed(COMMAND)
     assert opened(trio, leader, NAMED, session=4, link=9).names == ["work"]
     done(trio, leader, incarnation, 1)
-    trio.later(10 * limits.CALLER_GONE_MS)
+    trio.later(10 * HUNG_UP_MS)
     assert opened(trio, leader, NAMED, session=2, link=OTHER).next_task == 2
     assert [end.task for news in told(trio, leader, wire.CallsEnded, OTHER) for end in news.ends] == [1]
     opened(trio, leader, NAMED, session=3)

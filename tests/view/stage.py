@@ -20,6 +20,7 @@ from tasksprint.view.operations import (
     Failed,
     Held,
     JobSpec,
+    NewRules,
     Register,
     Reports,
     Returned,
@@ -33,6 +34,7 @@ from tasksprint.view.operations import (
 )
 from tasksprint.view.part import Assign, Cancel, Change, Drop, GiveBack, JobEnded, JobInfo, Keep, Supplier, Suppliers
 from tasksprint.view.records import Lane
+from tasksprint.view.rules import FIRST
 from tasksprint.view.world import World
 
 
@@ -46,13 +48,13 @@ def spec(**changes: Any) -> JobSpec:
 
 
 class ViewHarness:
-    def __init__(self, *, checked: bool = True) -> None:
+    def __init__(self, *, checked: bool = True, rules: int = FIRST) -> None:
         self.machine = Machine()
         self.ballot = (1, 1)
         self.checked = checked
         self.entries: list[bytes] = []
         self.actors: dict[str, FakeClient] = {}
-        self.apply(Begin(self.ballot))
+        self.apply(Begin(self.ballot), *([NewRules(rules)] if rules > FIRST else []))
 
     def apply(self, *operations: AnyOperation) -> None:
         data = pack_entry(list(operations))

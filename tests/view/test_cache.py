@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from tests.view.stage import ViewHarness, task
+from tests.view.stage import ViewHarness, spec, task
 
 from tasksprint import limits
-from tasksprint.view import Machine, cache
-from tasksprint.view.operations import CancelJob
+from tasksprint.view import RULES, Machine, cache
+from tasksprint.view.operations import Adopt, Calls, CancelJob, NewRules, pack_actions
 
 
 def point(number: int, *inputs: int, x: int = 1, version: str = "v1", **more: Any) -> Any:
@@ -84,3 +84,52 @@ def test_the_latest_are_remembered_also_by_a_snapshot(monkeypatch: pytest.Monkey
     stage.start(job, point(6, x=1), point(7, x=2), point(8, x=3))
     assert client.numbers(job) == [7]
     assert world.known_bytes < limits.KNOWN_BYTES
+
+
+def is_served(stage: ViewHarness, job_id: str, **changes: Any) -> bool:
+    job = stage.submit(job_id, **changes)
+    stage.start(job, point(1))
+    return stage.ends(job) == [("task_done", 1)]
+
+
+def cached(rules: int, **report: Any) -> ViewHarness:
+    """Ann has computed a point under this version of the rules, and now the newest are in force."""
+    stage = ViewHarness(rules=rules)
+    client = stage.join("a", slots=8)
+    assert not is_served(stage, "first", owner="ann")
+    client.done(1, **report)
+    stage.apply(NewRules(RULES.newest))
+    return stage
+
+
+def test_an_entry_serves_only_its_owner() -> None:
+    stage = cached(RULES.newest)
+    assert not is_served(stage, "bob", owner="bob")
+    assert not is_served(stage, "root", owner="root", privileged=True)
+    assert not is_served(stage, "nobody", privileged=True)
+    assert is_served(stage, "again", owner="ann")
+
+
+def test_an_entry_without_an_owner_serves_only_holders_of_the_secret() -> None:
+    stage = cached(5)
+    assert not is_served(stage, "ann", owner="ann")
+    assert is_served(stage, "root", owner="root", privileged=True)
+    assert len({job.tasks[1].seed for job in stage.machine.running_jobs()}) == 1
+
+
+@pytest.mark.parametrize("mark", [{"cacheable": False}, {"unfit": "no numpy"}], ids=str)
+def test_a_marked_result_counts_but_is_not_cached(mark: dict[str, Any]) -> None:
+    stage = cached(RULES.newest, **mark)
+    assert stage.ends() == [("task_done", 1)]
+    assert not is_served(stage, "again", owner="ann")
+
+
+@pytest.mark.parametrize(("value", "served"), [(b'"vgAVLAS4="', True), (b'"egAVLAS4="', False), (b'"bgAV"', False)])
+def test_an_exception_that_an_earlier_release_cached_is_not_served(value: bytes, served: bool) -> None:
+    stage = ViewHarness(rules=5)
+    client, named = stage.join("a"), {"name": "work", "caller": "detached"}
+    stage.apply(Adopt("job", 1, spec(**named)), Calls(1, 1, 1, 0, pack_actions([task(1, keys=["value"], cache="v")])))
+    client.done(1, values={"value": value})
+    stage.apply(NewRules(RULES.newest), Adopt("later", 2, spec(**named, privileged=True)))
+    stage.apply(Calls(1, 2, 1, 0, pack_actions([task(2, keys=["value"], cache="v")])))
+    assert client.numbers() == ([] if served else [2])

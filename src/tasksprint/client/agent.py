@@ -364,6 +364,8 @@ class Agent:
         attempt_id = self._attempt(node, run)
         if self._trace.is_on:
             self._trace.add(self.loop.time(), "done", *attempt_id)
+        if done.unfit or not done.cache:
+            self.core.result_marked(attempt_id, done.unfit, cacheable=done.cache)
         self.checking.ended(node.number, attempt_id, lambda: self.making.result(attempt_id, run, done, run_us))
 
     def made(self, attempt_id: AttemptId, pieces: dict[str, Piece], read: int = 0, run_us: int = 0) -> None:

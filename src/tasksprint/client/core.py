@@ -402,6 +402,12 @@ class Client:
         self.now_ms = now_ms
         self.slots.free(number, attempt_id)
 
+    def result_marked(self, attempt_id: AttemptId, unfit: str, *, cacheable: bool) -> None:
+        """Note what the node said about the result that follows; see the fields of a Done report."""
+        attempt = self.live(attempt_id)
+        if attempt is not None:
+            attempt.unfit, attempt.cacheable = unfit, cacheable
+
     def result_made(self, attempt_id: AttemptId, result: Result, now_ms: int) -> None:
         self.now_ms = now_ms
         attempt = self.live(attempt_id)

@@ -42,7 +42,8 @@ def report_of(attempt: Attempt, result: Result, info: JobInfo) -> Done:
         error = f"the values for the scheduler take {size} bytes, more than {allowed}: pass a file to a task"
         raise Unfit("protocol", error)
     inputs = sorted(attempt.made_of)
-    report = Done(*attempt.id, result.digest, result.size, result.read, result.run_us, values, inputs)
+    marks = (attempt.unfit, attempt.cacheable)
+    report = Done(*attempt.id, result.digest, result.size, result.read, result.run_us, values, inputs, *marks)
     if len(inputs) > MANY_INPUTS and len(pack(report)) > REPORT_BYTES:
         raise Unfit("protocol", f"it has too many prerequisites ({len(inputs)}) to be reported: gather them in stages")
     return report

@@ -37,6 +37,8 @@ class Attempt:
     waited_ms: int = 0  # for its inputs
     progress: int = -1  # in thousandths; -1: it has not said
     checkpoint: Piece | None = None  # what it goes on from
+    unfit: str = ""  # as in a Done report, from the node's answer
+    cacheable: bool = True
 
 
 @dataclass(slots=True, eq=False)

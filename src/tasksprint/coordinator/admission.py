@@ -72,6 +72,8 @@ def _spec(spec: JobSpec) -> str:
         return "a command of the job has a NUL character in it"
     if spec.caller not in ("", "attached", "detached"):
         return f"caller is attached, detached or nothing, not {spec.caller[:NAME_CHARS]!r}"
+    if spec.grace_ms < 0:
+        return "the grace time of a caller cannot be negative"
     if not 0 <= spec.values_bytes <= VALUES_MAX_BYTES:
         return f"values_bytes is 0 to {VALUES_MAX_BYTES}"
     return _arguments(spec.args, "the job's")

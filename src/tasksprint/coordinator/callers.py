@@ -4,9 +4,14 @@ A caller opens its job on a link to the leader and sends numbered batches of dec
 is applied, as far as the caller keeps up.  When a link breaks or the lead changes, the caller opens its job again: it
 says which event it has heard last and is told its last batch that took effect, so both go on where they were.
 
-The job of an attached caller ends CALLER_GONE_MS after its link, unless it comes back on another one.  A new leader
-knows no links and waits longer, as the caller has to find it.  Where the cluster has agreed on more time for elections,
-its machines are far from each other, or busy: then callers have as much more time, too.
+The job of an attached caller ends with it.  There are two ways to notice that:
+
+- The caller's machine closes the link, as it does when the process is killed.  The job ends HUNG_UP_MS later, unless
+  the caller has opened it on another link.  A living caller never closes a link before the next one works.
+- Nothing is heard from the caller for its grace time (`JobSpec.grace_ms`).  This covers a sleeping laptop, a broken
+  network and a change of leader, none of which tells whether the caller lives.
+
+Both are measured in cluster time, so a stall of the coordinators does not count against a caller.
 """
 
 from __future__ import annotations
@@ -22,6 +27,9 @@ from tasksprint.view import Event, JobState, Machine
 from tasksprint.view.operations import GIVEN, Adopt, AnyOperation, CallerGone, Calls
 from tasksprint.wire import messages as wire
 
+HUNG_UP_MS = 2_000  # more where the cluster has agreed on a longer election timeout: its machines are distant or busy
+HUNG_UP_MAX_MS = 10_000  # after a silence: the reset may come from a network that has just recovered
+OLD_GRACE_MS = 30_000  # for a caller of an earlier release, which sends no heartbeats: counts from the loss of its link
 ENDS = 1_000  # in one message
 NAMES = 1_000  # of running tasks, which a new caller is told
 ENDS_BYTES = limits.FRAME_BYTES // 4
@@ -40,6 +48,7 @@ class Caller:
     told_ms: int
     heard: int = 0
     acked: int = 0  # the last batch of which it was told that it took effect
+    spoke_ms: int = 0  # cluster time of its last message
     asked: dict[int, int] = field(default_factory=dict)  # task → attempt of which it was told that it waits for data
     ahead: list[tuple[int, int]] = field(default_factory=list)  # (event, bytes) of what was sent and not heard
 
@@ -62,7 +71,7 @@ class Callers:
         """`offer` puts an operation into the log; the callback is called when it is applied while we still lead."""
         self._now, self._send, self._offer = now, send, offer
         self._callers: dict[int, Caller] = {}  # by job
-        self._gone: dict[int, int] = {}  # attached jobs without a caller → when they end
+        self._gone: dict[int, int] = {}  # attached job → cluster time at which it ends, unless its caller is heard
 
     # --- a caller comes ----------------------------------------------------------------------------------
 
@@ -87,11 +96,11 @@ class Callers:
         before = self._callers.get(job.number)
         if before is not None and before.session != message.session:
             self._send(before.link, wire.CallsOver(job.number, "taken", "another caller has taken the job"))
-        self._gone.pop(job.number, None)
         heard = first_unheard(job, message.heard)
         self._callers[job.number] = Caller(
             link, message.session, heard, job.caller[1], self._now.now_ms, heard, job.caller[1]
         )
+        self._hear(job)
         names = [] if message.again else [job.tasks[number].spec.name for number in islice(job.open, NAMES)]
         opened = wire.CallsOpened(
             message.request, "", job.job_id, job.number, job.caller[1], job.next_task, spans(job.open), names
@@ -109,12 +118,17 @@ class Callers:
         caller = self._callers.get(message.job)
         if caller is None or (caller.link, caller.session) != (link, message.session):
             return  # it was told that another one has the job, or it opens the job again
+        job = self._now.machine.job(message.job)
+        if job is not None:
+            self._hear(job)
         if message.number not in (0, caller.offered + 1):
             return  # sent again, and in the log already
         if message.heard > caller.heard:
             caller.heard = message.heard
             caller.ahead = [one for one in caller.ahead if one[0] > message.heard]
             self.feed(message.job)
+        if not message.number and job is not None and message.heard <= job.decided:
+            return  # a heartbeat: there is nothing to log
         caller.offered = message.number or caller.offered
         operation = Calls(message.job, message.session, message.number, message.heard, message.actions)
         large = len(message.actions) >= LARGE_BYTES
@@ -162,7 +176,7 @@ class Callers:
         return wire.CallsWanted(job.number, task, attempt, client.address if client is not None else "")
 
     def expire(self) -> None:
-        """Give signs of life, and end the jobs whose callers do not come back."""
+        """Send heartbeats, and end the jobs whose callers do not come back."""
         now_ms = self._now.now_ms
         for number, caller in self._callers.items():
             job = self._now.machine.job(number)
@@ -173,27 +187,40 @@ class Callers:
                 self._acknowledge(number, job.caller[1])
         for number, ends_ms in list(self._gone.items()):
             job = self._now.machine.job(number)
-            if now_ms >= ends_ms:
+            if job is None or job.state != "running":
                 del self._gone[number]
-                if job is not None and job.state == "running":
-                    self._offer(CallerGone(number, job.caller[0]), None)
+            elif self._now.machine.time_ms >= ends_ms:
+                del self._gone[number]
+                self._offer(CallerGone(number, job.caller[0]), None)
 
     # --- links and leaders ---------------------------------------------------------------------------------
 
-    def drop_link(self, link: int) -> None:
+    def drop_link(self, link: int, *, hung_up: bool) -> None:
+        """`hung_up`: the other side closed the link, as opposed to a timeout or an error on our side."""
         for number in [number for number, caller in self._callers.items() if caller.link == link]:
-            del self._callers[number]
-            self._miss(self._now.machine.job(number), limits.CALLER_GONE_MS)
+            caller, job = self._callers.pop(number), self._now.machine.job(number)
+            if job is not None and hung_up:
+                silent_ms = self._now.machine.time_ms - caller.spoke_ms if job.spec.grace_ms else 0
+                least_ms = HUNG_UP_MS * self._now.replica.timing.election_ms // limits.ELECTION_MS
+                self._end_after(job, max(least_ms, min(silent_ms, HUNG_UP_MAX_MS)))
+            elif job is not None and not job.spec.grace_ms:
+                self._end_after(job, OLD_GRACE_MS)
 
     def lead(self) -> None:
-        """Nobody has opened a job here yet."""
+        """Give every caller its full grace time to find this leader."""
         for job in self._now.machine.running_jobs():
-            self._miss(job, limits.CALLER_SEEKS_MS)
+            self._end_after(job, job.spec.grace_ms or OLD_GRACE_MS)
 
-    def _miss(self, job: JobState | None, patience_ms: int) -> None:
-        if job is not None and job.spec.caller == "attached" and job.state == "running":
-            longer_ms = patience_ms * self._now.replica.timing.election_ms // limits.ELECTION_MS
-            self._gone[job.number] = self._now.now_ms + longer_ms
+    def _hear(self, job: JobState) -> None:
+        self._callers[job.number].spoke_ms = self._now.machine.time_ms
+        if job.spec.grace_ms:
+            self._end_after(job, job.spec.grace_ms)
+        else:
+            self._gone.pop(job.number, None)
+
+    def _end_after(self, job: JobState, delay_ms: int) -> None:
+        if job.spec.caller == "attached":
+            self._gone[job.number] = self._now.machine.time_ms + delay_ms
 
     def drop_all(self) -> list[int]:
         """Leadership is lost.  Returns the links of those who must ask somebody else."""

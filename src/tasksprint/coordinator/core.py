@@ -157,8 +157,9 @@ class Coordinator:
             wake = min(wake, self._apply_at + limits.FOLLOW_WAIT_MS)
         return min(wake, self.now_ms) if self._compaction.is_under_way else wake
 
-    def link_closed(self, link: int) -> None:
-        self.waiting.drop_link(link)
+    def link_closed(self, link: int, *, hung_up: bool = True) -> None:
+        """`hung_up`: the other side closed it."""
+        self.waiting.drop_link(link, hung_up=hung_up)
 
     def slow_disk(self, now_ms: int) -> None:
         """The oldest unsynced write is older than DISK_SLOW_MS."""
@@ -269,9 +270,12 @@ class Coordinator:
     def _tick(self) -> None:
         tick = self.ticks.due(self.replica.ballot, self.machine, self.now_ms)
         if tick is not None:
-            for operation in self.membership.newer_rules(self.machine):
-                self._offer(operation)
+            self._offer_newer_rules()
             self._offer(tick, self._ticked)
+
+    def _offer_newer_rules(self) -> None:
+        for operation in self.membership.newer_rules(self.machine):
+            self._offer(operation)
 
     def _ticked(self) -> None:
         self.waiting.heard(self.machine, self.ticks.applied(self.machine))
@@ -297,6 +301,7 @@ class Coordinator:
         self.leading = True
         self.elections += 1
         self.ticks.lead(self.now_ms)
+        self._offer_newer_rules()  # before any request, so that the first job already runs under them
         self._unfed.feed()
         self.copies.leadership(True)
         self.waiting.callers.lead()

@@ -286,9 +286,9 @@ class Waiting:
                 del self.watches[job_id]
         self.acknowledge(machine)
 
-    def drop_link(self, link: int) -> None:
+    def drop_link(self, link: int, *, hung_up: bool = True) -> None:
         self.refused.pop(link, None)
-        self.callers.drop_link(link)
+        self.callers.drop_link(link, hung_up=hung_up)
         self.polls = {client: held for client, held in self.polls.items() if held.link != link}
         self.registering = {client: who for client, who in self.registering.items() if who[0] != link}
         for job_id, watches in list(self.watches.items()):

@@ -72,6 +72,8 @@ def admitted(
 
     Raises Refused for what the role is not there for, and for jobs that are known to be somebody else's.
     """
+    if isinstance(message, wire.SubmitJob | wire.OpenCalls):
+        message = replace(message, spec=replace(message.spec, privileged=bearer.role == COORDINATOR))
     if bearer.role == COORDINATOR:
         return message
     if not isinstance(message, _MESSAGES.get(bearer.role, ())):

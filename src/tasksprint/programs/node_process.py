@@ -65,7 +65,7 @@ class NodeOwner(Protocol):
     def node_done(self, node: NodeProcess, run: Run, done: Done, run_us: int) -> None: ...
 
     def node_failed(self, node: NodeProcess, run: Run, kind: str, error: str) -> None:
-        """`kind`: error (the task said so) | timeout | crash | protocol."""
+        """`kind`: error (the task said so) | unfit (it blames its machine) | timeout | crash | protocol."""
 
     def node_cancelled(self, node: NodeProcess, run: Run) -> None:
         """The cancelled run is over: nothing of it counts."""
@@ -228,7 +228,7 @@ class NodeProcess(UserProcess):
         elif isinstance(message, Done):
             self._owner.node_done(self, run, message, run_us)
         else:
-            self._owner.node_failed(self, run, "error", node_talk.shortened(message))
+            self._owner.node_failed(self, run, "unfit" if message.unfit else "error", node_talk.shortened(message))
 
     def _heard_stderr(self, data: bytes) -> None:
         self._head_said = (self._head_said + data)[-STDERR_TAIL_BYTES:]

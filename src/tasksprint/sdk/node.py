@@ -74,6 +74,21 @@ class Node:
         """What the last attempt of this task gave to `checkpoint`: the value, or a `File`. None: there was none."""
         return self._sprint.restored
 
+    def mark_unfit(self, reason: str) -> None:
+        """Report that this machine cannot run the current task, for example because a library is missing.
+
+        Call it before the task returns or raises. The task then moves to another client without using up a retry, and
+        this client gets no tasks of the job for a while. If no other client can run the task, what it returned or
+        raised here counts as usual, but is not cached.
+
+        `reason` says what the machine lacks; `tasksprint status` and the job's log show it.
+        """
+        self._sprint.unfit = str(reason) or "no reason given"
+
+    def mark_uncacheable(self) -> None:
+        """Keep the result of the current task out of the cache, even if the task was started with `cache=`."""
+        self._sprint.cacheable = False
+
     def log(self, text: str) -> None:
         """A line for the job's log, with the task's number. `print` does the same."""
         self._sprint.log(str(text))

@@ -134,11 +134,14 @@ class Work:
         self.seed = 0
         self.tries = 0
         self.read = 0
+        self.unfit = ""
+        self.cacheable = True
         self.restored: Any = None
         self._checkpoints = 0
         self._seeded = seeding.watch(lambda: self.seed)
 
     def begin(self, run: dict[str, Any]) -> None:
+        self.unfit, self.cacheable = "", True
         if "seed" not in run or "folder" not in run:
             raise ValueError(f"the run has no {'folder' if 'seed' in run else 'seed'}")
         self._path = run["folder"]
@@ -351,19 +354,22 @@ def outcome(tasks: dict[str, Any], run: dict[str, Any], work: Work) -> str:
             return _failed(number, f"the arguments of a task are keywords: an object, not {type(args).__name__}", "")
         inputs = [each["value"] if "value" in each else File(each["$file"]) for each in run.get("inputs", ())]
         pieces = work.pieces(call(*inputs, **args))
-        read = f',"read":{work.read}' if work.read else ""
-        line = f'{{"type":"done","task":{number},"result":{pieces}{read}}}\n'
+        more = f',"read":{work.read}' if work.read else ""
+        if work.unfit or not work.cacheable:
+            more += f',"unfit":{json.dumps(_valid(work.unfit))},"cache":{json.dumps(work.cacheable)}'
+        line = f'{{"type":"done","task":{number},"result":{pieces}{more}}}\n'
         if len(line) * 4 > LINE_BYTES and len(line.encode()) > LINE_BYTES:
             return _failed(number, f"the result takes more than {LINE_BYTES // MIB} MiB as JSON: return a File", "")
         return line
     except Exception as error:
         from tasksprint.sdk.faults import described
 
-        return _failed(number, *described(error))
+        return _failed(number, *described(error), work.unfit)
 
 
-def _failed(number: int, error: str, trace: str) -> str:
-    return json.dumps({"type": "failed", "task": number, "error": _valid(error), "trace": _valid(trace)}) + "\n"
+def _failed(number: int, error: str, trace: str, unfit: str = "") -> str:
+    message = {"type": "failed", "task": number, "error": _valid(error), "trace": _valid(trace)}
+    return json.dumps({**message, "unfit": _valid(unfit)} if unfit else message) + "\n"
 
 
 def _valid(text: str) -> str:

@@ -27,6 +27,7 @@ from tasksprint.view.operations import JobSpec, StartTask, pack
 AT_ONCE = 8  # calls that are on their way
 PAUSE_MS = 500  # between two looks at what ended
 AWAY_MS = (0, 3_000)  # between two lives of a caller
+GRACE_S = 20.0  # longer than the faults last, so a caller that lives never loses its job
 WRONG: tuple[dict[str, Any], ...] = (  # each fails its own call, and no other
     {"name": ""}, {"name": "n" * (NAME_CHARS + 1)}, {"cores": -1}, {"cores": CORES_MAX + 1}, {"memory": -1},
     {"retries": RETRIES_MAX + 1}, {"replicas": 0}, {"quorum": 2}, {"labels": ["l" * (NAME_CHARS + 1)]},
@@ -59,6 +60,7 @@ class SimulatedCaller(Host):
         self.shared: dict[int, int] = {}  # calls that others make, too → their argument
         self.job_ids: list[str] = []
         self.over = False
+        self.is_dead = False  # for good
         self.error = ""
 
     # --- its lives ---------------------------------------------------------------------------------------
@@ -76,14 +78,14 @@ class SimulatedCaller(Host):
         if self.stays:
             self.world.after(self.world.between(*AWAY_MS) * MS_US, self.start)
         else:
-            self.over = True
+            self.over = self.is_dead = True
 
     async def _call(self) -> None:
         identity = Identity(SECRET, NAME, "command")
         asking = Asking(list(self.cluster.addresses.values()), identity, patience_ms=self.cluster.patience_ms)
         spec = JobSpec(self.name, [], ["node"], b"{}", self.seed)
         try:
-            calls = await Calls.open(asking, spec, self.name if self.stays else "")
+            calls = await Calls.open(asking, spec, self.name if self.stays else "", grace_s=GRACE_S)
             self.job_ids.append(calls.job_id)
             await self._drive(calls)
             await calls.close()
@@ -209,7 +211,7 @@ class SimulatedCaller(Host):
         return self.over and (self.stays or not any(job is not None and job.state == "running" for job in jobs))
 
     def judge(self) -> None:
-        if self.stays and (self.error or len(self.known.keys() | self.released) < self.count):
+        if not self.is_dead and (self.error or len(self.known.keys() | self.released) < self.count):
             self.world.violate("calls", f"{self.name} knows {len(self.known)} of {self.count} calls: {self.error}")
 
     def _job(self, job_id: str) -> JobState | None:

@@ -69,7 +69,7 @@ from tasksprint.storage import disk
 from tasksprint.transfer import large, serve
 from tasksprint.transport import link as links
 from tasksprint.transport import server
-from tasksprint.view import RULES, Machine, pauses
+from tasksprint.view import RULES, Machine
 from tasksprint.view.liveness import silent_ms
 from tasksprint.view.operations import Submit, unpack_entry
 from tasksprint.view.part import Assign
@@ -477,5 +477,4 @@ class Cluster:
         states = [state for state in map(self.shadow.client, others) if state is not None and state.alive]
         # One that is about to count as dead would be gone before the failure is reported.
         heard = [state for state in states if 2 * silent_ms(self.shadow.world, state) < state.timeout_ms]
-        # One that was sick may be well again, but the view does not count on it before its pause is over.
-        return any(state.draining is None and not pauses.in_force(self.shadow.world, state) for state in heard)
+        return any(state.draining is None for state in heard)

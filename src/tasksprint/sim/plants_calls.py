@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from tasksprint import limits
 from tasksprint.coordinator import callers
 from tasksprint.sim.patch import Patch
 from tasksprint.sim.planting import plant
@@ -32,8 +31,7 @@ def heard_ends_forgotten(patch: Patch) -> None:
     "crash leader",
 )
 def job_outlives_caller(patch: Patch) -> None:
-    patch.set(limits, "CALLER_GONE_MS", limits.FINISHING_MS)
-    patch.set(limits, "CALLER_SEEKS_MS", limits.FINISHING_MS)
+    patch.set(callers.Callers, "_end_after", lambda self, job, delay_ms: None)
 
 
 @plant(

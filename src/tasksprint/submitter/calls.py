@@ -1,8 +1,10 @@
 """A job whose scheduler is this process: calls go out in batches, ends come back in the order of the log.
 
-One link leads to the leader.  When it breaks, or nothing came on it for CLIENT_SWITCH_MS, the next coordinator is
-asked, the job is opened there again, and what was not acknowledged is sent again.  So neither a call nor an end is
-lost, and none counts twice.
+One link leads to the leader.  When it breaks, or is silent for CLIENT_SWITCH_MS, the job is opened again at the next
+coordinator and the unacknowledged batches are sent again.  So no call or end is lost, and none counts twice.
+
+A coordinator takes a closed link as the death of the caller (`coordinator/callers.py`).  A silent link therefore stays
+open until another one works: its coordinator may only have stalled.
 """
 
 from __future__ import annotations
@@ -27,7 +29,8 @@ from tasksprint.submitter.following import new_job_id, owned, put_program
 from tasksprint.submitter.giving import Giving
 from tasksprint.submitter.outputs import held_piece
 from tasksprint.transfer.fetch import Fetcher
-from tasksprint.transport import Handlers, Link, LinkError, connect_once
+from tasksprint.transport import Handlers, Link, LinkAbsent, LinkError, LinkRefused, connect_once
+from tasksprint.view.calls import GONE
 from tasksprint.view.operations import GIVEN, AnyCall, Finish, JobSpec, KillTask, Release, StartTask, Want
 from tasksprint.wire import messages as wire
 from tasksprint.wire.messages import CallEnd as End
@@ -38,8 +41,13 @@ HEARD_BYTES = limits.MIB  # ... unless they are as large as this
 AGAIN_MS = 50  # a result that is made again is asked for after this, ...
 AGAIN_MAX_MS = 1_000  # ... and then ever less often, up to this
 CLOSE_S = 5.0  # a job that is closed waits for the cluster's word
+GRACE_S = 600.0  # how long a job without a name outlives the silence of its caller, by default
+GRACE_MIN_S = 5.0
+GRACE_MAX_S = 1e12  # stands for infinity
+HEARTBEAT_MS = 1_000  # an idle caller sends one about this often
+ROUND_MAX_S = 10.0  # a try to reach a coordinator never takes longer, unless this process was suspended
 
-__all__ = ["Calls", "End"]
+__all__ = ["GRACE_S", "Calls", "End"]
 
 
 class Calls:
@@ -63,6 +71,10 @@ class Calls:
         self._told = 0  # ... and that the cluster has heard of
         self._untold_bytes = 0
         self._link: Link | None = None  # on which the job is open
+        self._trying: Link | None = None  # the latest link: only its messages count
+        self._silent: dict[str, Link] = {}  # by address: earlier links, which stay open until the latest one works
+        self._turned_away = False  # the latest link led to a coordinator that does not lead
+        self._sent_ms = 0  # when the last message went to the leader
         self._left = asyncio.Event()  # the present link is of no use any more
         self._fresh = False  # the leader has spoken since we looked
         self._opened = asyncio.Event()
@@ -77,13 +89,21 @@ class Calls:
     # --- life ------------------------------------------------------------------------------------------
 
     @classmethod
-    async def open(cls, asking: Asking, spec: JobSpec, name: str = "", program: bytes = b"") -> Calls:
-        """A new job; or, with a name, the one that runs under it: the ends of its calls come again.
+    async def open(
+        cls, asking: Asking, spec: JobSpec, name: str = "", program: bytes = b"", *, grace_s: float = GRACE_S
+    ) -> Calls:
+        """Start a job, or take over the one that runs under `name`, whose ended calls are then reported again.
 
-        `program`: the packed files that the spec names by their hash.  Raises SubmitterError.
+        `program` is the packed files that the spec names by their hash.  A job without a name ends when the cluster
+        has heard nothing from this process for `grace_s` seconds, which may be `math.inf`.  It ends within seconds
+        when this process is killed.
+
+        Raises SubmitterError, or ValueError for a grace time under GRACE_MIN_S.
         """
-        caller = "detached" if name else "attached"
-        spec = msgspec.structs.replace(owned(asking, spec), name=name or spec.name, caller=caller)
+        if not grace_s >= GRACE_MIN_S:
+            raise ValueError(f"the grace time must be at least {GRACE_MIN_S:g} seconds, not {grace_s!r}")
+        caller, grace_ms = "detached" if name else "attached", int(min(grace_s, GRACE_MAX_S) * 1000)
+        spec = msgspec.structs.replace(owned(asking, spec), name=name or spec.name, caller=caller, grace_ms=grace_ms)
         await put_program(asking, spec, program)
         calls = cls(asking, spec, new_job_id())
         calls._keeping = calls._loop.create_task(calls._keep())
@@ -92,6 +112,7 @@ class Calls:
         except asyncio.CancelledError:
             calls._keeping.cancel()
             await asyncio.wait([calls._keeping])
+            calls._close_links()
             raise
         if calls._over:
             await calls.close()
@@ -111,8 +132,7 @@ class Calls:
         self._keeping.cancel()
         if self._flushing is not None:
             self._flushing.cancel()
-        if self._link is not None:
-            self._link.close()
+        self._close_links()
         self._fetcher.close()
         self._giving.close()
         if self._folder is not None:
@@ -213,7 +233,7 @@ class Calls:
             self._flushing = self._loop.call_later(max(due_ms - now_ms, 1) / 1000, self._flush)
 
     def _send(self, link: Link, number: int, actions: bytes) -> None:
-        self._told, self._untold_bytes = self._heard, 0
+        self._told, self._untold_bytes, self._sent_ms = self._heard, 0, self._now_ms()
         link.send(wire.encode(wire.SendCalls(self._job, self._session, number, self._heard, actions)))
 
     def _tell_heard(self) -> None:
@@ -223,48 +243,79 @@ class Calls:
     # --- the link -----------------------------------------------------------------------------------------
 
     async def _keep(self) -> None:
-        """Have the job open at the leader, until it is over."""
+        """Keep the job open at the leader until it is over.
+
+        It gives up when the coordinators are known to be down for as long as a submitter waits.  Mere silence may be a
+        fault of our own network, so that is waited out for the grace time.
+        """
         addresses, place, pause_ms = self._asking.coordinators, 0, 0
-        lost_s = self._loop.time()
+        down_s = waited_s = 0.0
         trouble = ""
         while not self._over:
             if self._target not in addresses:
                 place += 1
             address = self._target if self._target in addresses else addresses[place % len(addresses)]
             self._target = ""
-            self._left.clear()
+            began_s = self._loop.time()
             try:
-                link = await connect_once(address, "submit", self._asking.identity, self._handlers())
+                is_down = await self._try(address)
             except LinkError as error:
-                trouble = str(error)
+                trouble, is_down = str(error), isinstance(error, LinkAbsent | LinkRefused)
+            if self._link is not None:
+                self._link, pause_ms, down_s, waited_s = None, 0, 0.0, 0.0
             else:
-                again = self._job != 0
-                opening = wire.OpenCalls(0, self.job_id, self._session, self._spec, self._heard, again)
-                link.send(wire.encode(opening))
-                await self._until_left(link)
-                if self._link is not None:
-                    self._link, pause_ms, lost_s = None, 0, self._loop.time()
-                link.close("another coordinator is asked")
-            if self._loop.time() - lost_s > self._asking.patience_ms / 1000:
-                seconds = self._asking.patience_ms / 1000
-                self._end("lost", f"no coordinator answered within {seconds:g} s ({trouble}): is a majority running?")
-            await asyncio.sleep(pause_ms / 1000)
+                await asyncio.sleep(pause_ms / 1000)
+                round_s = min(self._loop.time() - began_s, ROUND_MAX_S)
+                down_s, waited_s = down_s + round_s * is_down, waited_s + round_s
+            patience_s = self._asking.patience_ms / 1000
+            limit_s = max(patience_s, self._spec.grace_ms / 1000) if self._job and down_s <= patience_s else patience_s
+            if waited_s > limit_s:
+                self._end("lost", f"no coordinator answered within {limit_s:g} s ({trouble}): is a majority running?")
             pause_ms = min(pause_ms + limits.RECONNECT_MIN_MS, limits.RECONNECT_MAX_MS // 2)
 
+    async def _try(self, address: str) -> bool:
+        """Open the job at this coordinator and stay while that works.  Returns whether it is not the leader."""
+        handlers = Handlers(on_messages=self._messages, on_closed=self._closed)
+        link = self._trying = await connect_once(address, "submit", self._asking.identity, handlers)
+        self._turned_away = False
+        self._left.clear()
+        link.send(wire.encode(wire.OpenCalls(0, self.job_id, self._session, self._spec, self._heard, self._job != 0)))
+        await self._until_left(link)
+        self._trying = None
+        key = "" if link is self._link else address  # a link that never worked must not replace the one that did
+        if key in self._silent:
+            self._silent.pop(key).close("a newer link replaces it")
+        self._silent[key] = link
+        return self._turned_away
+
     async def _until_left(self, link: Link) -> None:
-        """Until the link breaks, the other side names another leader, or says nothing for too long."""
+        """Wait until the link breaks, the other side names another leader, or it is silent for too long."""
         self._fresh = True
-        while self._fresh and link.up:
+        while self._fresh and link.up and not self._over:
             self._fresh = False
+            if link is self._link and self._now_ms() - self._sent_ms >= HEARTBEAT_MS:
+                self._send(link, 0, b"")
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(limits.CLIENT_SWITCH_MS / 1000):
                     await self._left.wait()
                     return
 
-    def _handlers(self) -> Handlers:
-        return Handlers(on_messages=self._messages, on_closed=lambda link, reason: self._left.set())
+    def _closed(self, link: Link, reason: str) -> None:
+        if link is self._trying:
+            self._left.set()
+
+    def _close_links(self) -> None:
+        if self._trying is not None:
+            self._trying.close()
+        self._close_silent()
+
+    def _close_silent(self) -> None:
+        while self._silent:
+            self._silent.popitem()[1].close()
 
     def _messages(self, link: Link, payloads: list[bytes]) -> None:
+        if link is not self._trying:
+            return
         self._fresh = True
         for payload in payloads:
             match wire.decode_from_coordinator(payload):
@@ -280,7 +331,7 @@ class Calls:
                 case wire.CallsOver() as over:
                     self._end(over.state, over.error or f"job {self.job_id} is {over.state}")
                 case wire.NotLeader() as other:
-                    self._target = other.address
+                    self._target, self._turned_away = other.address, True
                     self._left.set()
                 case wire.Answer() as answer if answer.error:
                     self._end("failed", answer.error)
@@ -298,6 +349,7 @@ class Calls:
             self.next_task, self.names = opened.next_task, opened.names
             self.running = [task for first, last in opened.running for task in range(first, last + 1)]
         self._link = link
+        self._close_silent()
         self._batches.acknowledged(opened.number)
         self._send_again(link)
         self._opened.set()
@@ -326,6 +378,9 @@ class Calls:
 
     def _end(self, state: str, reason: str) -> None:
         if not self._over:
+            if reason.endswith(GONE):
+                grace_s = self._spec.grace_ms / 1000
+                reason += f": its connection was closed, or this process was silent for {grace_s:g} s (the grace time)"
             self._over, self._state = reason, state
             self._news.set()
             self._opened.set()

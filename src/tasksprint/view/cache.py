@@ -1,9 +1,12 @@
-"""Tasks that were made before, in this job or an earlier one, and need not be made again.
+"""The result cache: tasks that ran before, in this job or an earlier one, and need not run again.
 
-A task that names a version has an identity: the job's node, the task's name, its arguments and the version, and the
-same of every task whose result it takes.  Its seed follows from these, so that it gives the same result in every
-job.  What the scheduler was shown of the result is kept, the latest up to KNOWN_BYTES.  The result itself went with its
-job: whoever needs more of it than its values has it made again.
+A task that names a version has an identity: the job's node command, the task's name, its arguments, the version, and
+the identities of its prerequisites.  Its seed follows from the identity, so it gives the same result in every job.  The
+cache keeps the values that the scheduler saw, the most recently used up to KNOWN_BYTES.  The full result went with its
+job, and is recomputed if a task needs it.
+
+An entry is stored under the identity and the job's owner, so it serves only that user.  Entries from before version 6
+of the rules have no owner and serve only holders of the cluster secret.
 """
 
 from __future__ import annotations
@@ -46,22 +49,41 @@ def wrong_inputs(job: JobState, action: StartTask) -> str:
     return ""
 
 
-def find(world: World, task: Task) -> Known | None:
-    """What is known of its result, if that is all that the scheduler wants to see."""
-    known = world.known.pop(task.identity, None)
+def key_of(world: World, job: JobState, task: Task) -> bytes:
+    if not world.rules.cache_by_owner:
+        return task.identity
+    return codec.digest(b"owner", job.spec.owner.encode(), task.identity)
+
+
+def find(world: World, job: JobState, task: Task) -> Known | None:
+    """Look up the task's result.  An entry counts only if it has all the values that the scheduler wants to see."""
+    key = key_of(world, job, task)
+    if key not in world.known and may_use_unowned(world, job, task):
+        key = task.identity
+    known = world.known.pop(key, None)
     if known is None:
         return None
-    world.known[task.identity] = known  # the latest used stays longest
+    world.known[key] = known  # the most recently used entry is evicted last
     world.known_changes += 1
-    return known if all(key in known.values for key in task.spec.keys) else None
+    return known if all(name in known.values for name in task.spec.keys) else None
 
 
-def keep(world: World, task: Task, report: Done) -> None:
+def may_use_unowned(world: World, job: JobState, task: Task) -> bool:
+    """Whether there is an entry without an owner that may serve the job."""
+    known = world.known.get(task.identity) if job.spec.privileged else None
+    # The Executor's nodes used to cache exceptions, as JSON strings that begin with "e" or "b".
+    return known is not None and not (job.spec.caller and known.values.get("value", b"").startswith((b'"e', b'"b')))
+
+
+def keep(world: World, job: JobState, task: Task, report: Done) -> None:
     if any(key not in report.values for key in task.spec.keys):
-        return  # what is too large for the log is not here
-    before = world.known.pop(task.identity, None)
+        return  # a value was too large for the log
+    if world.rules.cache_by_owner and (report.unfit or not report.cacheable):
+        return
+    key = key_of(world, job, task)
+    before = world.known.pop(key, None)
     world.known_bytes += size_of(report.values) - (size_of(before.values) if before is not None else 0)
-    world.known[task.identity] = Known(report.digest, report.size, report.values)
+    world.known[key] = Known(report.digest, report.size, report.values)
     world.known_changes += 1
     if world.known_bytes > KNOWN_BYTES:
         # A dictionary is slow to find its first key behind many deleted ones.  So it is seldom asked.

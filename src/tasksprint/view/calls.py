@@ -10,6 +10,8 @@ heard is dropped.  A detached job keeps the end of each call until the call is r
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from tasksprint.limits import NAME_CHARS
 from tasksprint.view import decisions, dependencies, events, jobs, tasks
 from tasksprint.view.operations import (
@@ -57,6 +59,8 @@ def adopt(world: World, operation: Adopt) -> None:
         job = world.jobs[world.numbers[operation.job_id]]
     if job.state == "running" and job.spec.caller and job.caller[0] != operation.session:
         job.caller = (operation.session, 0)
+        if world.rules.cache_by_owner and job.spec.privileged != operation.spec.privileged:
+            job.spec = replace(job.spec, privileged=operation.spec.privileged)  # the right is the present caller's
         world.note("caller", job.number, operation.session)
         world.touch(job)
 

@@ -380,7 +380,7 @@ def ended(world: World, job: JobState) -> None:
     if len(job.events) > FEW:
         world.rubbish.append(job.events)
     job.open, job.stopping, job.lineage, job.ending = Numbers(), Numbers(), Numbers(), None
-    job.tasks, job.events, job.clients = {}, [], {}
+    job.tasks, job.events, job.clients, job.proven = {}, [], {}, {}
     job.parked, job.withheld, job.timers, job.early, job.answers, job.checkpoints = {}, {}, {}, [], [], {}
     job.parked_count = job.withheld_bytes = job.unanswered_bytes = 0
     job.saved, job.saving = (job.saved[0], b""), (0, [])

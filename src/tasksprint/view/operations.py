@@ -177,15 +177,18 @@ class Done(Report, tag="done", frozen=True, gc=False):
     run_us: int
     values: dict[str, bytes]  # JSON text of the keys that the scheduler wants
     inputs: list[tuple[int, int, bytes]]  # (task, attempt, digest) of each input that was not known to be recorded
+    unfit: str = ""  # what the machine lacks: the result counts only if no other client can run the task
+    cacheable: bool = True
 
 
 class Failed(Report, tag="failed", frozen=True, gc=False):
-    """`start` and `disk` are the client's own fault, and the others the task's.
+    """`start`, `disk` and `unfit` are faults of the machine; the other kinds are faults of the task.
 
-    start: the job's node program cannot start there; disk: the client cannot write or read its files.
+    start: the job's node program cannot start there; disk: the client cannot write or read its files; unfit: the node
+    reports that its machine lacks something that the task needs.
     """
 
-    kind: str  # error | crash | timeout | protocol | missing_key | start | disk
+    kind: str  # error | crash | timeout | protocol | missing_key | start | disk | unfit
     error: str  # for a person: what happened, and the end of stderr
 
 
@@ -276,6 +279,8 @@ class JobSpec(Struct, array_like=True, frozen=True, gc=False):
     owner: str = ""  # the user whose job it is; "": nobody said
     priority: int = 0  # among the jobs of its owner: higher ones first
     keep: bool = False  # its outputs stay when it is over, until somebody removes them
+    grace_ms: int = 0  # how long an attached caller may be silent; 0: it sends no heartbeats (coordinator/callers.py)
+    privileged: bool = False  # its submitter holds the cluster secret; the coordinator sets this
 
 
 # --- operations ------------------------------------------------------------------------------------

@@ -1,17 +1,18 @@
 """Clients that could not run what they were given, and so get no more of it for a while.
 
-A client reports two kinds of failures that are its own and not the task's.  `start`: the job's node program cannot
-start there (a missing file or library, a folder that it may not write to).  That pauses the client for the job alone.
-`disk`: the client cannot write or read its own files.  That pauses it for every job.
+Three kinds of failure are the machine's and not the task's.  `start`: the job's node program cannot start there.
+`unfit`: the node reports that its machine lacks something, such as a library.  Both pause the client for that job
+alone.  `disk`: the client cannot write or read its own files, which pauses it for every job.  `failover` decides what
+becomes of the task.
 
-Other failures are the task's.  But a client that fails at MISFITS tasks of a job in a row, which others can do, lacks
-something: a file that the tasks read, or a program that they call.  That pauses it for the job, too.
+Other failures are the task's.  But a client that fails MISFITS tasks of a job in a row, all of which succeed elsewhere,
+evidently lacks a file or a program.  That pauses it for the job, too.
 
-- A pause lasts PAUSE_MS.  When the same trouble comes back soon after its end, the next one lasts twice as long.
-- The others of its attempts that have not started are asked back, so that they do not wait for the same failure.
-- Where no other client may run a task, `placement` ignores pauses: a program that is wrong everywhere fails its job as
-  quickly as on a single client.  But a job that has got on somewhere waits for a client that has just gone
-  (`may_return`): a machine that restarts must not leave its jobs to a sick one.
+- A pause lasts PAUSE_MS.  When the same fault returns soon after its end, the next pause lasts twice as long.
+- The client is asked to give back the attempts that it has not started, so that they do not run into the same fault.
+- When no other client may run a task, `placement` ignores pauses, so a program that is wrong everywhere fails its job
+  as quickly as on a single client.  The exception is a job that expects a client back (`may_return`): a machine that
+  restarts or recovers must not leave its jobs to a faulty one.
 
 Time is cluster time, so all replicas agree on who is paused.
 """
@@ -31,11 +32,12 @@ EVERY_JOB: Final = 0  # in Client.pauses, instead of a job's number
 ERROR_CHARS: Final = 800
 SENTENCES_SHOWN: Final = 20
 MISFITS: Final = 3
-CLIENTS_OWN: Final = ("start", "disk")  # kinds of a Failed report that are the client's fault
+CLIENTS_OWN: Final = ("start", "disk", "unfit")  # kinds of a Failed report that are the machine's fault
+BLOCKING: Final = ("start", "disk")  # kinds of failure after which a client can run no task of the job
 
 
-def begin(world: World, job: JobState, client: Client, kind: str, error: str) -> None:
-    """The client failed at a task of this job, by its own fault."""
+def begin(world: World, job: JobState, client: Client, kind: str, error: str, *, transient: bool = False) -> None:
+    """Pause a client that failed a task of this job because of its machine."""
     number = EVERY_JOB if kind == "disk" else job.number
     last = client.pauses.get(number)
     if last is not None and world.time_ms < last.until_ms:
@@ -44,6 +46,8 @@ def begin(world: World, job: JobState, client: Client, kind: str, error: str) ->
     if last is not None and world.time_ms < last.until_ms + 2 * last.length_ms:
         length_ms = min(2 * last.length_ms, PAUSE_MAX_MS)
     pause = Pause(world.time_ms + length_ms, length_ms, f"{kind}: {shortened(error)}")
+    if world.rules.fails_over:
+        pause.blocks, pause.transient = kind in BLOCKING, transient
     client.pauses[number] = pause
     job.has_paused |= number == job.number
     heappush(world.pauses, (pause.until_ms, client.id))
@@ -68,7 +72,9 @@ def done_elsewhere(world: World, job: JobState, task: Task, client: Client) -> N
 
 
 def may_return(world: World, job: JobState) -> bool:
-    """Whether a client has gone a moment ago, in a job whose program has run at some client."""
+    """Whether the job waits for a client that is recovering, or that died a moment ago after the job made progress."""
+    if world.time_ms < job.recovery_ms:
+        return True
     if not job.done or not world.dead:
         return False
     return world.time_ms < returns_until(world.clients[next(reversed(world.dead))])
@@ -115,23 +121,23 @@ def ends(client: Client) -> list[int]:
 
 def is_paused(world: World, client: Client, job: int) -> bool:
     """Whether the client gets no task of this job at the moment."""
-    return any(
-        world.time_ms < pause.until_ms
-        for number in (job, EVERY_JOB)
-        if (pause := client.pauses.get(number)) is not None
-    )
+    return any(world.time_ms < pause.until_ms for pause in of_job(client, job))
+
+
+def of_job(client: Client, job: int) -> list[Pause]:
+    """The client's latest pauses that concern the job, whether or not they are over."""
+    return [client.pauses[number] for number in (job, EVERY_JOB) if number in client.pauses]
 
 
 def is_suspect(client: Client, job: int) -> bool:
     """Whether the client was paused, and has done no task of the job since."""
-    return any(number in client.pauses and not client.pauses[number].overcome for number in (job, EVERY_JOB))
+    return any(not pause.overcome for pause in of_job(client, job))
 
 
 def overcome(client: Client, job: int) -> None:
     """The client has done a task of the job."""
-    for number in (job, EVERY_JOB):
-        if number in client.pauses:
-            client.pauses[number].overcome = True
+    for pause in of_job(client, job):
+        pause.overcome = True
 
 
 def in_force(world: World, client: Client) -> list[tuple[int, Pause]]:

@@ -34,7 +34,7 @@ from tasksprint.limits import (
     SHUNNED_MAX_MS,
     SHUNNED_MS,
 )
-from tasksprint.view import ballots, checkpoints, pauses, sharing, supply
+from tasksprint.view import ballots, checkpoints, failover, pauses, sharing, supply
 from tasksprint.view.attempts import attach
 from tasksprint.view.lanes import (
     awaited_lane,
@@ -320,6 +320,10 @@ def anywhere(world: World, job: JobState, task: Task, kind: int) -> Client | Non
     """
     need, shunned = need_of(task), shunned_by(world, job, task)
     taken = [attempt.client for attempt in task.attempts]
+    if task.unfit and not taken:
+        prospect, client = failover.best(world, job, task, kind)
+        if client is not None:
+            return None if prospect is failover.Prospect.RECOVERING else client
     # Where all attempts have voted, nothing else would end the wait.
     may_wait = any(not (world.rules.suspects_vote and attempt.voted) for attempt in task.attempts)
     allowed = [unpaused(job, kind, need, windows=False)]

@@ -82,6 +82,8 @@ class Pause(Struct, array_like=True, gc=False):
     length_ms: int
     error: str
     overcome: bool = False  # the client has done a task of the kind since
+    blocks: bool = False  # the client can run no task of the job at all, as opposed to some of them
+    transient: bool = False  # the fault is expected to pass (failover.py)
 
 
 class Draining(Struct, array_like=True, gc=False):
@@ -170,6 +172,8 @@ class Task(Struct, array_like=True, gc=False):
     like: int = -1  # an earlier task with the same inputs, whose counts are also those of this one
     sharers: Sharers | None = None  # of a task with many inputs that is like no other
     readers: int = 0  # tasks that have this one among few inputs, and are not retired (retiring.py)
+    unfit: tuple[str, ...] = ()  # clients that cannot run it (failover.py)
+    setbacks: int = 0  # attempts that failed because of a transient fault of their machine
 
     @property
     def active(self) -> bool:
@@ -359,6 +363,8 @@ class JobState(Struct, array_like=True):
     ending: Ending | None = None  # it will be finishing soon: see jobs.finish_later
     served: dict[int, Need] = {}  # kind of room → the lane that had the last turn
     lineage: Numbers = msgspec.field(default_factory=Numbers)  # tasks that are never retired (retiring.py)
+    proven: dict[str, None] = {}  # clients that have completed one of its tasks (failover.py)
+    recovery_ms: int = 0  # cluster time until which it waits for a client with a transient fault
 
     def counting(self, task: Task) -> Task:
         """The task that counts which of this one's inputs are missing."""

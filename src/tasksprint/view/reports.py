@@ -36,6 +36,7 @@ from tasksprint.view.operations import (
     Saved,
     Unreachable,
 )
+from tasksprint.view.part import Drop
 from tasksprint.view.records import AGAIN, DONE, OPEN, Attempt, Client, Event, JobState, Task
 from tasksprint.view.world import World
 
@@ -111,7 +112,7 @@ def expected_event(world: World, operation: Reports) -> Event | None:
     client, job = session(world, operation.client, operation.incarnation), world.jobs.get(report.job)
     if type(report) is not Done or client is None or job is None or not is_next(client, operation.sequence):
         return None
-    if job.state != "running" or job.spec.caller or (job.ordered and report.task != job.next_end):
+    if report.unfit or job.state != "running" or job.spec.caller or (job.ordered and report.task != job.next_end):
         return None
     task = job.tasks.get(report.task)
     if task is None or task.state is not OPEN or live_attempt(task, report.attempt, client) is None:
@@ -179,11 +180,12 @@ def done(world: World, job: JobState, task: Task, client: Client, report: Done) 
     if attempt is None or not may_end(task):
         world.refuse("stale done", job)
         return
+    if not (report.unfit and world.rules.fails_over):
+        succeeded(world, job, client)
+    elif tasks.fail_over(world, job, task, attempt, client, "unfit", report.unfit):
+        world.tell(client, Drop(job.number, task.number, attempt.number))
+        return
     client.done_since += 1
-    if client.pauses:
-        pauses.overcome(client, job.number)
-    if client.misfits:
-        client.misfits.pop(job.number, None)
     verdict = judge_inputs(job, task, report) if task.inputs else GOOD
     if verdict == EARLY and job.parked_count < PARKED_REPORTS:
         park(world, job, task, attempt, report)
@@ -196,6 +198,16 @@ def done(world: World, job: JobState, task: Task, client: Client, report: Done) 
         tasks.try_failed(world, job, task, attempt, "protocol", wrong)
         return
     accept(world, job, task, attempt, client, report)
+
+
+def succeeded(world: World, job: JobState, client: Client) -> None:
+    """Note that the client is able to run tasks of the job."""
+    if world.rules.fails_over:
+        job.proven[client.id] = None
+    if client.pauses:
+        pauses.overcome(client, job.number)
+    if client.misfits:
+        client.misfits.pop(job.number, None)
 
 
 def accept(world: World, job: JobState, task: Task, attempt: Attempt, client: Client, report: Done) -> None:
@@ -256,9 +268,8 @@ def failed(world: World, job: JobState, task: Task, client: Client, report: Fail
     if attempt is None or not may_end(task):
         world.refuse("stale failed", job)
         return
-    if report.kind in pauses.CLIENTS_OWN:
-        tasks.client_failed(world, job, task, attempt, client, report.kind, report.error)
-    else:
+    is_of_machine = report.kind in pauses.CLIENTS_OWN
+    if not (is_of_machine and tasks.fail_over(world, job, task, attempt, client, report.kind, report.error)):
         tasks.try_failed(world, job, task, attempt, report.kind, report.error)
 
 

@@ -62,6 +62,8 @@ class Rules:
     skips_lanes: int = False  # a job's lanes take turns, and those without room are not looked at (lane_table.py)
     retires: int = False  # released tasks that can never run again leave a few bytes (retiring.py)
     forgets_ids: int = False  # ids of ended jobs go with time, also when no other job ends (World.left)
+    fails_over: int = False  # a machine's fault is not a try while some client may run the task (failover.py)
+    cache_by_owner: int = False  # a cached result serves only the user who computed it (cache.py)
 
 
 class UnknownRules(Exception):
@@ -116,4 +118,6 @@ RULES = Rulebook({
     "skips_lanes": {1: False, 5: True},
     "retires": {1: False, 5: True},
     "forgets_ids": {1: False, 5: True},
+    "fails_over": {1: False, 6: True},
+    "cache_by_owner": {1: False, 6: True},
 })  # fmt: skip

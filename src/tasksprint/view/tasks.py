@@ -18,6 +18,7 @@ from tasksprint.view import (
     checkpoints,
     dependencies,
     events,
+    failover,
     pauses,
     placement,
     retiring,
@@ -73,7 +74,7 @@ def start(world: World, job: JobState, action: StartTask, cause: tuple[int | str
     elif inputs:
         retiring.count_reader(world, job, task)
     stages.count(job, task.spec.name, stages.STARTED)
-    known = cache.find(world, task) if known_as else None
+    known = cache.find(world, job, task) if known_as else None
     if known is not None:
         count_done(world, job, task, known.digest, known.size, known.values)
         return
@@ -166,8 +167,8 @@ def go_on_reading(world: World, job: JobState, task: Task, sharers: Sharers) -> 
 def mark_again(world: World, job: JobState, task: Task) -> None:
     task.state = AGAIN
     task.holders = ()
-    task.tries = task.deaths = 0
-    task.interrupted = ()
+    task.tries = task.deaths = task.setbacks = 0
+    task.interrupted = task.unfit = ()
     job.reruns += 1
     world.outcomes.append(("again", job.number, task.number))
 
@@ -222,7 +223,7 @@ def record(world: World, job: JobState, task: Task, report: Done) -> None:
     if task.inputs:
         deactivate(world, job, task)
     if task.identity:
-        cache.keep(world, task, report)
+        cache.keep(world, job, task, report)
     count_done(world, job, task, report.digest, report.size, report.values)
 
 
@@ -293,22 +294,27 @@ def drop(world: World, job: JobState, task: Task) -> None:
 # --- failed, killed ---------------------------------------------------------------------------------
 
 
-def client_failed(
-    world: World, job: JobState, task: Task, attempt: Attempt, client: Client, kind: str, error: str
-) -> None:
-    """The client could not run the task.  While another one may, or does, that is no try of the task."""
-    pauses.begin(world, job, client, kind, error)
-    # A second failure at one client counts: else a program that is wrong everywhere could go round for ever.
-    is_first = client.id not in task.shunned
-    elsewhere = len(task.attempts) > 1 or (is_first and placement.may_go_elsewhere(world, job, task))
-    may_have_run = kind == "disk" and task.spec.side_effects
-    if may_have_run or not (elsewhere or pauses.may_return(world, job)):
-        try_failed(world, job, task, attempt, kind, error)
-        return
+def fail_over(world: World, job: JobState, task: Task, attempt: Attempt, client: Client, kind: str, error: str) -> bool:
+    """Move a task that failed because of its machine.  Returns False if it has nowhere to go, so the failure counts."""
+    if world.rules.fails_over:
+        failover.record(world, job, task, client, kind, error)
+        can_move = len(task.attempts) > 1 or failover.can_move(world, job, task)
+    elif kind in pauses.BLOCKING:
+        pauses.begin(world, job, client, kind, error)
+        is_first = client.id not in task.shunned
+        can_move = len(task.attempts) > 1 or (is_first and placement.may_go_elsewhere(world, job, task))
+    else:
+        return False
+    may_have_run = kind != "start" and task.spec.side_effects
+    if may_have_run or not (can_move or pauses.may_return(world, job)):
+        return False
+    if kind == "unfit":
+        pauses.begin(world, job, client, kind, error)
     attempts.detach(world, job, task, attempt, cancel=False)
     placement.shun(world, task, client.id)
     pauses.ask_back(world, client, job)
     place_again(world, job, task)
+    return True
 
 
 def try_failed(world: World, job: JobState, task: Task, attempt: Attempt, kind: str, error: str) -> None:

@@ -30,6 +30,7 @@ from tasksprint.sdk.plain import nested_too_deeply, unsafe_number
 
 QUOTED_BYTES = 120  # of a line that is no message, in the error
 LARGE_BYTES = 256 * KIB  # keys of a longer line are counted first
+UNFIT_CHARS = 800  # of the reason why a machine is unfit
 
 _keys_seen = [0]  # by `_count_keys`
 
@@ -159,12 +160,15 @@ class _Done(Struct, tag_field="type", tag="done"):
     task: int
     result: dict[str, Raw]
     read: Count = 0
+    unfit: str = ""
+    cache: bool = True
 
 
 class Failed(Struct, tag_field="type", tag="failed"):
     task: int
     error: str
     trace: str = ""
+    unfit: str = ""  # what this machine lacks, if that is why the task failed
 
 
 class FilePiece(Struct, frozen=True, gc=False):
@@ -180,6 +184,8 @@ class Done(Struct):
     task: int
     result: dict[str, bytes | FilePiece]  # JSON text, or a file
     read: int  # bytes of input that the task worked through
+    unfit: str = ""  # what this machine lacks: the result counts only if no other machine can run the task
+    cache: bool = True  # the result may be cached
 
 
 class _AnyKey(enum.Enum):
@@ -248,7 +254,7 @@ def decode(line: bytes) -> Message:
     if len(message.result) > KEYS_MAX:
         raise NodeError(f"the result of task {message.task} has {len(message.result)} keys, more than {KEYS_MAX}")
     pieces = {key: _piece(message.task, key, raw) for key, raw in message.result.items()}
-    return Done(message.task, pieces, message.read)
+    return Done(message.task, pieces, message.read, message.unfit[:UNFIT_CHARS], message.cache)
 
 
 def _count_keys(line: bytes) -> None:
