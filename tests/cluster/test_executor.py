@@ -175,6 +175,10 @@ def test_what_cannot_be_opened_fails_its_call_alone(executor):
     assert executor.submit(pow, 2, 3).result() == 8
 
 
+def test_many_results_that_are_too_large_for_the_log_arrive(executor):
+    assert [len(each) for each in executor.map(bytes, [30_000] * 600, timeout=120)] == [30_000] * 600
+
+
 def test_large_results_are_arrays_that_one_may_change(executor):
     array = executor.submit(numpy.arange, 100_000).result()
     array[0] = 5

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tasksprint.submitter.asking import TRY_S, Asking, session
 from tasksprint.submitter.errors import SubmitterError
 from tasksprint.submitter.login import read_login, write_login
-from tasksprint.transport import Identity
+from tasksprint.transport import Identity, LinkError
 from tasksprint.wire import messages as wire
 
 
@@ -86,3 +87,56 @@ def test_what_the_cluster_tells_of_its_coordinators_is_kept(tmp_path: Path, monk
 
     assert asyncio.run(command([])) == ["10.0.0.1:7101"], "a mistake in --coordinators is forgotten"
     assert asyncio.run(command(["10.0.0.2:7101"])) == ["10.0.0.2:7101", "10.0.0.9:7101"]
+
+
+class Coordinators:
+    """Stands in for the network.  `replies` maps an address to what its coordinator does with a batch of requests."""
+
+    def __init__(self, monkeypatch, replies):
+        self.replies, self.dialled = replies, []
+        monkeypatch.setattr("tasksprint.submitter.asking.connect_once", self.connect)
+
+    async def connect(self, address, kind, identity, handlers):
+        self.dialled.append(address)
+        await asyncio.sleep(0)
+        if address not in self.replies:
+            raise LinkError(f"{address}: connection refused")
+        received = []
+
+        def deliver():
+            batch, received[:] = list(received), []
+            handlers.on_messages(link, [wire.encode(reply) for reply in self.replies[address](batch)])
+
+        def send(payload):
+            if not received:
+                asyncio.get_running_loop().call_soon(deliver)
+            received.append(wire.decode_to_coordinator(payload))
+
+        link = SimpleNamespace(up=True, send=send, close=lambda: None)
+        return link
+
+
+def echo_in_reverse(requests):
+    return [wire.Answer(each.request, "", each.what.encode()) for each in reversed(requests)]
+
+
+def ask_at_once(addresses, count):
+    async def story():
+        asking = Asking(addresses, Identity(b"s" * 32, "test", "command"), patience_ms=5_000)
+        questions = (lambda request, n=n: wire.StatusRequest(request, str(n)) for n in range(count))
+        return await asyncio.gather(*map(asking.answer, questions))
+
+    return [int(answer) for answer in asyncio.run(story())]
+
+
+def test_concurrent_requests_share_one_link_and_get_their_own_answers(monkeypatch):
+    network = Coordinators(monkeypatch, {"a:1": echo_in_reverse})
+    assert ask_at_once(["a:1"], 500) == list(range(500))
+    assert network.dialled == ["a:1"]
+
+
+def test_concurrent_requests_fail_over_together(monkeypatch):
+    replies = {"follower:1": lambda _: [wire.NotLeader(3, "leader:1")], "leader:1": echo_in_reverse}
+    network = Coordinators(monkeypatch, replies)
+    assert ask_at_once(["dead:1", "follower:1"], 100) == list(range(100))
+    assert network.dialled == ["dead:1", "follower:1", "leader:1"]

@@ -28,7 +28,7 @@ LOOK_AROUND_S = 1.0  # for clients that have joined
 class Printing:
     def __init__(self, asking: Asking, job_id: str, ended: Callable[[End], None]) -> None:
         """`ended` gets the ends that were held back."""
-        self._asking = Asking(list(asking.coordinators), asking.identity)  # each has one question at a time
+        self._asking = asking
         self._keeping = Keeping(asking.identity)
         self._job_id, self._tell_end = job_id, ended
         self._calls: dict[int, Call] = {}  # by task
@@ -56,7 +56,6 @@ class Printing:
         if self._listening is not None:
             self._listening.cancel()
         self._keeping.close()
-        await self._asking.close()
 
     async def _listen(self) -> None:
         while self._calls:

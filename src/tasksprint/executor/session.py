@@ -43,6 +43,7 @@ NODE = ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.calls.node", "node"]
 NO_CALLS = (GIVEN, MODULES)  # names of tasks that hold data for calls
 # Each release costs an action. So dropped calls wait until they are so many, or their arguments and results so large.
 DROPPED, DROPPED_BYTES = 20_000, 4 * limits.MIB
+FETCHES = 64  # results that are fetched at a time; each needs a request to the leader and an open file
 _logger = logging.getLogger("concurrent.futures")
 
 
@@ -71,6 +72,7 @@ class Session:
         self._dropped_bytes = 0
         self._hearing: asyncio.Task[None]
         self._fetching: set[asyncio.Task[None]] = set()
+        self._fetch_slots = asyncio.Semaphore(FETCHES)
         self._data_numbers = itertools.count(1)
         self._orders: Orders
         self._place_opened: Future[Opened] = Future()
@@ -418,7 +420,8 @@ class Session:
     async def _fetch(self, call: Call, task: int) -> None:
         """A result that is too large for the log."""
         try:
-            path = await self._calls.piece(task, "value")
+            async with self._fetch_slots:
+                path = await self._calls.piece(task, "value")
             assert isinstance(path, Path)
             self._settle(call, lambda: blobs.read_file(path, own=True))
             path.unlink()  # what is mapped stays

@@ -1,10 +1,12 @@
-"""How a submitter talks to a cluster: one request at a time, to whichever coordinator leads, until a time limit.
+"""A submitter's connection to a cluster: requests go to whichever coordinator leads, and are retried for a time.
 
-Every request may be sent twice (a leader may die with our answer in its hands); the operations behind them are made
-so that the second time changes nothing.
+Any number of requests may be in flight.  They share one link, and replies are matched to them by request number.  When
+the link fails, the first request to notice chooses the next coordinator, and all of them are sent again there.
 
-A refusal comes before the other side has proved anything, so anybody on the port of a dead coordinator can send one:
-the next coordinator is asked, and only when all of them refuse is it believed.
+Every request may therefore arrive twice, so the operations behind them are idempotent.
+
+A refusal arrives before the other side has authenticated, so any process on the port of a dead coordinator can send
+one.  It is believed only when all coordinators refuse.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ TRY_S = (limits.HANDSHAKE_MS + TURN_MS) / 1000  # no try of one coordinator can 
 
 
 class Asking:
-    """A submitter's session with the coordinators of one cluster."""
+    """A connection to the coordinators of one cluster.  Tasks of one event loop may use it concurrently."""
 
     def __init__(self, coordinators: list[str], identity: Identity, *, patience_ms: int = limits.SUBMIT_MS) -> None:
         self.coordinators = coordinators
@@ -37,12 +39,14 @@ class Asking:
         self._has_learned = False  # the cluster itself has told where they are
         self.trouble: dict[str, str] = {}  # coordinator → why it did not answer
         self._refused: set[str] = set()  # coordinators whose last answer was a refusal
-        self._singles: dict[str, Asking] = {}  # by coordinator: links of `one` that are not in use
+        self._singles: dict[str, Asking] = {}  # the connections of `one`, by coordinator
         self._target = 0
         self._link: Link | None = None
+        self._connecting = asyncio.Lock()
+        self._failovers = 0  # how often the link was given up; a request sent before the last time just retries
         self._next = 0
-        self._reply: asyncio.Future[Reply | wire.NotLeader] | None = None
-        self._expected = 0
+        self._replies: dict[int, asyncio.Future[Reply | wire.NotLeader]] = {}  # awaited on the link, by request
+        self._answered = 0  # replies received so far
 
     async def answer(self, make: Callable[[int], wire.ToCoordinator]) -> bytes:
         """The answer's data.  Raises SubmitterError with the answer's error, or when nobody answers in time."""
@@ -68,9 +72,7 @@ class Asking:
         singles, self._singles = self._singles, {}
         for single in singles.values():
             await single.close()
-        if self._link is not None:
-            self._link.close()
-            self._link = None
+        self._drop_link("the connection was closed")
 
     def know(self, addresses: list[str]) -> None:
         """The coordinators are there now.  The address that we use is kept: it works."""
@@ -83,16 +85,14 @@ class Asking:
 
     async def one(self, address: str, make: Callable[[int], wire.ToCoordinator]) -> bytes | None:
         """The answer of this very coordinator, leader or not; None when it does not answer."""
-        single = self._singles.pop(address, None) or Asking([address], self.identity, patience_ms=TURN_MS)
-        single._learns = False  # or another one would answer for it when its link breaks
+        single = self._singles.get(address)
+        if single is None:
+            single = self._singles[address] = Asking([address], self.identity, patience_ms=TURN_MS)
+            single._learns = False  # otherwise another coordinator would answer for it when its link breaks
         try:
-            data = await single.answer(make)
+            return await single.answer(make)
         except SubmitterError:
-            await single.close()
             return None
-        if self._singles.setdefault(address, single) is not single:  # the same was asked twice at once
-            await single.close()
-        return data
 
     # --- one request, wherever the leader is ------------------------------------------------------------
 
@@ -102,86 +102,109 @@ class Asking:
         pause = limits.RECONNECT_MIN_MS
         while True:
             self._next += 1
-            began, reply, trouble = loop.time(), None, None
+            began, failovers, reply, trouble = loop.time(), self._failovers, None, None
             try:
                 async with asyncio.timeout(patience - spent):
                     reply = await self._try(make(self._next), self._next)
             except (LinkError, TimeoutError) as error:
                 trouble = error
-            spent += min(loop.time() - began, TRY_S)  # not what the machine has slept meanwhile
-            if trouble is not None:
-                self._note(trouble, late=spent >= patience)
+            if isinstance(reply, wire.Answer | wire.JobUpdate):
+                return reply
+            spent += min(loop.time() - began, TRY_S)  # time in which the machine was asleep does not count
+            if failovers == self._failovers:
+                self._fail_over(reply, trouble, late=spent >= patience)
             if self._refused.issuperset(self.coordinators):
                 reasons = [f"{address}: {self.trouble[address]}" for address in sorted(self._refused)]
                 raise SubmitterError("; ".join(reasons))
-            if isinstance(reply, wire.Answer | wire.JobUpdate):
-                return reply
             if spent >= patience:
                 raise NoAnswer(self._nobody())
-            self._turn(reply)
             await asyncio.sleep(min(pause / 1000, patience - spent))
             spent += pause / 1000
             pause = min(2 * pause, limits.RECONNECT_MAX_MS // 2)
 
     async def _try(self, message: wire.ToCoordinator, request: int) -> Reply | wire.NotLeader:
-        link = self._link
-        if link is None or not link.up:
-            handlers = Handlers(on_messages=self._messages, on_closed=self._closed)
-            address = self.coordinators[self._target]
-            link = self._link = await connect_once(address, "submit", self.identity, handlers)
-            self._refused.discard(address)
-        self._expected = request
-        self._reply = asyncio.get_running_loop().create_future()
-        link.send(wire.encode(message))
-        async with asyncio.timeout(TURN_MS / 1000):
-            return await self._reply
+        link = await self._connected()
+        reply = self._replies[request] = asyncio.get_running_loop().create_future()
+        try:
+            link.send(wire.encode(message))
+            while True:
+                answered = self._answered
+                await asyncio.wait([reply], timeout=TURN_MS / 1000)
+                if reply.done():
+                    return reply.result()
+                if answered == self._answered:  # otherwise the coordinator is working through earlier requests
+                    raise TimeoutError
+        finally:
+            self._replies.pop(request, None)
+            if not reply.cancel():
+                reply.exception()  # this request may have been cancelled just as the link failed
+
+    async def _connected(self) -> Link:
+        """Return the link, connecting first if there is none.  Raises LinkError."""
+        failovers = self._failovers
+        async with self._connecting:
+            if failovers != self._failovers:
+                raise LinkError("another request could not connect")
+            if self._link is None or not self._link.up:
+                handlers = Handlers(on_messages=self._messages, on_closed=self._closed)
+                address = self.coordinators[self._target]
+                self._link = await connect_once(address, "submit", self.identity, handlers)
+                self._refused.discard(address)
+            return self._link
 
     def _messages(self, link: Link, payloads: list[bytes]) -> None:
         for payload in payloads:
             message = wire.decode_from_coordinator(payload)
-            if isinstance(message, wire.Coordinators):  # on a link that is being made
+            if isinstance(message, wire.Coordinators):  # also on a link that is still being set up
                 self.know(message.addresses)
-            if self._reply is None or self._reply.done() or link is not self._link:
+            elif link is not self._link:
                 continue
-            if isinstance(message, wire.Answer | wire.JobUpdate):
-                if message.request == self._expected:
-                    self._reply.set_result(message)
-            elif isinstance(message, wire.NotLeader):
-                self._reply.set_result(message)
+            elif isinstance(message, wire.Answer | wire.JobUpdate):
+                if (reply := self._replies.pop(message.request, None)) is not None:
+                    self._answered += 1
+                    reply.set_result(message)
+            elif isinstance(message, wire.NotLeader):  # it names no request, and applies to all
+                for reply in self._take_replies():
+                    reply.set_result(message)
+
+    def _take_replies(self) -> list[asyncio.Future[Reply | wire.NotLeader]]:
+        replies, self._replies = self._replies, {}
+        return list(replies.values())
 
     def _closed(self, link: Link, reason: str) -> None:
         if link is self._link:
-            self._link = None
-            if self._reply is not None and not self._reply.done():
-                self._reply.set_exception(LinkError(reason))
+            self._drop_link(reason)
 
-    def _note(self, error: BaseException, *, late: bool) -> None:
-        """A try that was cut short (`late`) does not hide what an earlier one has found."""
-        address = self.coordinators[self._target]
-        if not (late and isinstance(error, TimeoutError) and address in self.trouble):
+    def _drop_link(self, reason: str) -> None:
+        link, self._link = self._link, None
+        for reply in self._take_replies():
+            reply.set_exception(LinkError(reason))
+        if link is not None:
+            link.close()
+
+    def _fail_over(self, reply: wire.NotLeader | None, error: Exception | None, *, late: bool) -> None:
+        """Record why the coordinator did not answer, and turn to the leader that it named or to the next in the list.
+
+        `late` means that the time limit cut the try short; that must not hide what an earlier try found.
+        """
+        self._failovers += 1
+        before, address = self._target, self.coordinators[self._target]
+        if reply is not None:
+            self.trouble[address] = reply.reason or "does not lead and knows no leader yet"
+        elif not (late and isinstance(error, TimeoutError) and address in self.trouble):
             self.trouble[address] = str(error).removeprefix(f"{address}: ") or "no answer in time"
         if isinstance(error, LinkRefused):
             self._refused.add(address)
         elif not late:
             self._refused.discard(address)
-        if self._link is not None:
-            self._link.close()
-            self._link = None
-
-    def _turn(self, reply: wire.NotLeader | None) -> None:
-        """Ask the leader that was named, or the next in the list."""
-        before = self._target
-        if reply is not None:
-            self.trouble[self.coordinators[self._target]] = reply.reason or "does not lead and knows no leader yet"
-        if reply is not None and reply.address and reply.address not in self.coordinators:
-            self.coordinators.append(reply.address)  # it has joined, or moved
-        if reply is not None and reply.address in self.coordinators:
+        if reply is not None and reply.address:
+            if reply.address not in self.coordinators:
+                self.coordinators.append(reply.address)  # it has joined, or moved
             self._target = self.coordinators.index(reply.address)
         else:
             self._target = (self._target + 1) % len(self.coordinators)
-        if self._target != before and self._link is not None:
-            self._link.close()
-            self._link = None
+        if reply is None or self._target != before:
+            self._drop_link("another coordinator is asked")
 
     def _nobody(self) -> str:
         seconds = self.patience_ms / 1000
