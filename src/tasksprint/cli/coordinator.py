@@ -14,7 +14,7 @@ import secrets
 import time
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import click
 import msgspec
@@ -45,6 +45,7 @@ class Membership(Struct):
     decided: Members | None = None  # the last that were decided; None: these
     listen: str | None = None  # for the next start without options; None: to be found out again
     advertise: str | None = None  # as the option said
+    version: Literal[1] = 1
 
 
 @click.command()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import json
 import logging
 import os
@@ -12,7 +11,7 @@ import signal
 import threading
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 
 import click
 import msgspec
@@ -154,6 +153,7 @@ class Joined(Struct):
     cluster: str
     secret: str
     coordinators: list[str]
+    version: Literal[1] = 1
 
 
 def which_cluster(
@@ -186,13 +186,20 @@ def read_joined(path: Path) -> Joined:
 
 def admitted(token: Any, path: Path) -> Joined:
     """`path`: of `member.json`.  Who joins again keeps its key, and so its id and what it holds."""
+    from tasksprint.storage.unreadable import set_aside
     from tasksprint.submitter.joining import admission
     from tasksprint.wire.credentials import Holder
 
-    key = b""
-    with contextlib.suppress(OSError, ValueError):  # there is none, or it is damaged; DecodeError is a ValueError
+    key, problem = b"", ""
+    try:
         key = Holder(read_joined(path).secret.encode()).key
+    except FileNotFoundError:
+        pass
+    except (OSError, ValueError) as error:  # msgspec's errors are among them
+        problem = str(error)
     secret, members = asyncio.run(admission(token, "client", key))
+    if problem:
+        set_aside(path, problem)
     addresses = [member.address for member in members.table if member.address]
     return Joined(token.cluster, secret.decode(), list(dict.fromkeys([*addresses, *token.addresses])))
 
@@ -279,17 +286,21 @@ def client(
 ) -> None:
     """The client of this machine: runs nodes for a standing cluster."""
     from tasksprint.client.agent import Agent, Config
-    from tasksprint.client.folder import known_coordinators, make_private
+    from tasksprint.client.folder import known_coordinators, make_private, upgrade
     from tasksprint.client.memory import memory_bytes
     from tasksprint.client.processor import processor_kind
     from tasksprint.programs.cores import available_cores
     from tasksprint.programs.gpus import devices
+    from tasksprint.storage import NotOurs
     from tasksprint.view.gpus import offered
 
     place = Path(os.path.abspath(data_dir or HOME / "client"))  # for nodes, which work elsewhere
     try:
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
         make_private(place)
+        upgrade(place)
+    except NotOurs as error:
+        raise Failure(str(error)) from None
     except OSError as error:
         raise Failure(f"cannot use the folder {place}: {error.strerror}") from None
     if listen is not None:

@@ -59,7 +59,7 @@ def job_row(row: dict[str, Any], now_s: float) -> dict[str, Any]:
         **row,
         "job": row["job"][:SHORT_CHARS],
         "owner": row.get("owner", ""),
-        "began": moment(row["began_s"], now_s),
+        "began": moment(row["began_s"], now_s) if row["began_s"] else "unknown",  # release 0.1 logged no dates
         "took": duration(row["age_ms"] / 1000),
         "tasks": f"{row['done']}/{row['started']}",
         "outputs": outputs(row),

@@ -10,7 +10,7 @@ import importlib
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
 import click
 import msgspec
@@ -39,6 +39,7 @@ class Started(Struct):
     places: dict[str, int]  # what was started where: machine → the number of its coordinator; 0: it has none
     command: str = "tasksprint"  # how it is called there
     settings: dict[str, str] = {}
+    version: Literal[1] = 1
 
 
 def path_of(cluster: str) -> Path:

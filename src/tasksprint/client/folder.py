@@ -1,4 +1,4 @@
-"""What lies in a client's folder: its id, the trace, and what a job leaves there."""
+"""What lies in a client's folder: its format version, its id, the trace, and what a job leaves there."""
 
 from __future__ import annotations
 
@@ -8,8 +8,13 @@ import secrets
 from collections.abc import Collection
 from pathlib import Path
 
+from tasksprint.storage import NotOurs
+from tasksprint.storage.disk import holder
+from tasksprint.storage.unreadable import later_version
 from tasksprint.wire import credentials
 from tasksprint.wire.credentials import Holder
+
+VERSION = 1  # of the layout, the lists of kept outputs and the task logs; folders of releases 0.1 and 0.2 name none
 
 
 def make_private(folder: Path) -> None:
@@ -20,6 +25,23 @@ def make_private(folder: Path) -> None:
     for each in ours:
         each.mkdir(mode=0o700, exist_ok=True)
         each.chmod(0o700)
+
+
+def upgrade(folder: Path) -> None:
+    """Bring a folder of an earlier release up to date.  Raises NotOurs for one of a later release, and OSError."""
+    path = folder / "version"
+    text = path.read_bytes().strip() if path.exists() else b""
+    if text.isdigit() and int(text) > VERSION:
+        raise NotOurs(f"{folder} cannot be used: {later_version(int(text), VERSION)}; use the later release")
+    if text.isdigit() or holder(folder / "lock"):  # a client that is running there keeps its files
+        return
+    for log in folder.glob("jobs/*/log"):  # release 0.1 kept what nodes printed among the files of the job
+        new = folder / "logs" / log.parent.name / log.name
+        if not new.exists():
+            new.parent.mkdir(exist_ok=True)
+            log.rename(new)
+    with contextlib.suppress(OSError):  # a client must start on a full disk, too
+        path.write_text(f"{VERSION}\n")
 
 
 def client_id(folder: Path, proof: bytes) -> str:

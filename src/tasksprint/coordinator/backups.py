@@ -29,11 +29,14 @@ from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.messages import AnyRecord, Decided, Promised, Snapshotted
 from tasksprint.pieces import BadStream, Gatherer, Piece, Pieces, Stream
 from tasksprint.storage import Journal
+from tasksprint.storage.unreadable import later_version
 from tasksprint.view import Machine, mended
 from tasksprint.view.operations import Leave, pack_entry
 from tasksprint.wire import messages as wire
 
-FIRST_LINE = b"a backup of TaskSprint, version 1\n"
+VERSION = 1
+MAGIC = b"a backup of TaskSprint, version "
+FIRST_LINE = b"%s%d\n" % (MAGIC, VERSION)
 READ_BYTES = 1 << 20
 
 
@@ -106,6 +109,9 @@ def read(path: Path) -> tuple[About, Pieces]:
     again = "take another copy of it, or an older backup"
     with open(path, "rb") as file:
         first = file.read(len(FIRST_LINE) + 24)
+        version = first.removeprefix(MAGIC).partition(b"\n")[0]
+        if first.startswith(MAGIC) and version.isdigit() and int(version) > VERSION:
+            raise Refused(f"{path} cannot be read: {later_version(int(version), VERSION)}; use the later release")
         if first[: len(FIRST_LINE)] != FIRST_LINE[: len(first)] or not first:
             raise Refused(f"{path} is no backup of TaskSprint: `tasksprint backup FILE` makes one")
         size = int.from_bytes(first[len(FIRST_LINE) : len(FIRST_LINE) + 8], "little")

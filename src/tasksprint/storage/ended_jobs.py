@@ -8,7 +8,6 @@ All methods are for one thread, which may wait for the disk.
 
 from __future__ import annotations
 
-import contextlib
 import json
 import sqlite3
 import time
@@ -18,10 +17,12 @@ from pathlib import Path
 from typing import TypeVar
 
 from tasksprint.limits import ENDED_JOBS_BYTES, ENDED_JOBS_DAYS
+from tasksprint.storage.unreadable import later_version, set_aside
 
 _Value = TypeVar("_Value")
 
 NAME = "ended.db"
+VERSION = 1  # SQLite's `user_version`; release 0.2 left it at 0
 ROW_BYTES = 100  # of a job, beside its content
 _DAY_S = 86_400
 _COLUMNS = "id TEXT PRIMARY KEY, number INTEGER, ended_s INTEGER, size INTEGER, record BLOB, log BLOB, row BLOB"
@@ -112,7 +113,10 @@ class EndedJobs:
 
     def log(self, job_id: str) -> bytes:
         packed = self._value("log", job_id)
-        return zlib.decompress(packed) if packed else b""
+        try:
+            return zlib.decompress(packed) if packed else b""
+        except zlib.error:
+            return f"tasksprint: the scheduler's output in {self._path} is damaged\n".encode()
 
     def _value(self, column: str, job_id: str) -> bytes | None:
         question = f"SELECT {column} FROM jobs WHERE id = ?"
@@ -132,17 +136,16 @@ class EndedJobs:
             self._file = None
 
     def _do(self, work: Callable[[sqlite3.Connection], _Value], otherwise: _Value) -> _Value:
-        """One transaction.  A file that cannot be read makes way for a new one; any other error costs this answer."""
+        """Run one transaction.  A file that cannot be read is set aside; any other error costs only this answer."""
         try:
             file = self._file or self._open()
             with file:
                 return work(file)
         except sqlite3.OperationalError:
             self.close()
-        except sqlite3.DatabaseError:
-            self.close()
-            with contextlib.suppress(OSError):
-                self._path.unlink()
+        except sqlite3.DatabaseError as error:
+            self.close()  # SQLite moves its write-ahead log into the file
+            set_aside(self._path, str(error))
         except OSError:
             pass
         return otherwise
@@ -150,6 +153,9 @@ class EndedJobs:
     def _open(self) -> sqlite3.Connection:
         self._path.parent.mkdir(exist_ok=True)  # if the coordinator's own folder is gone, it stays so
         file = self._file = sqlite3.connect(self._path, check_same_thread=False)
+        (version,) = file.execute("PRAGMA user_version").fetchone()
+        if version > VERSION:
+            raise sqlite3.DatabaseError(later_version(version, VERSION))
         file.execute("PRAGMA journal_mode = WAL")  # a write needs no sync
         file.execute("PRAGMA synchronous = NORMAL")
         file.execute(f"PRAGMA cache_size = -{CACHE_KIB}")
@@ -158,4 +164,6 @@ class EndedJobs:
             file.execute(_ADDED)
         if file.execute("SELECT 1 FROM sqlite_master WHERE name = 'removed'").fetchone() is None:
             file.executescript(_TOTALS)
+        if version < VERSION:
+            file.execute(f"PRAGMA user_version = {VERSION}")
         return file

@@ -1,6 +1,7 @@
 """The outputs of ended jobs that a client keeps: a folder for each job, with a list of what is in it.
 
 The list is written last, when all files are on the disk.  So a folder with a list is whole, whatever happened.
+Its format has the version of the client's folder (`client.folder`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from tasksprint.names import folder_name, is_id
+from tasksprint.storage.unreadable import set_aside
 
 LIST = "outputs"
 
@@ -59,16 +61,22 @@ class KeptJobs:
         _sync(folder)
 
     def size(self, job_id: str) -> int | None:
-        """Bytes of the job's outputs; None where they are not all here."""
+        """Return the bytes of the job's outputs, or None if they are not all here.  What is left is then set aside."""
         files = self._list(job_id)
         if files is None:
             return None
         folder = self.folder(job_id)
         try:
             there = all((folder / file.name).stat().st_size == file.size for file in files.values())
+        except FileNotFoundError:
+            there = False
         except OSError:
             return None
-        return sum(file.size for file in files.values()) if there else None
+        if not there:
+            del self._lists[job_id]
+            set_aside(folder, "some of the job's outputs are missing or have another size")
+            return None
+        return sum(file.size for file in files.values())
 
     def find(self, job_id: str, task: int, key: str) -> tuple[Path, KeptFile] | None:
         files = self._list(job_id)
@@ -87,7 +95,10 @@ class KeptJobs:
         if job_id not in self._lists:
             try:
                 files = _decode((self.folder(job_id) / LIST).read_bytes())
-            except (OSError, msgspec.DecodeError, ValueError):
+            except OSError:
+                return None
+            except ValueError as error:  # msgspec's errors are among them
+                set_aside(self.folder(job_id), f"its list of outputs is damaged: {error}")
                 return None
             self._lists[job_id] = {(file.task, file.key): file for file in files}
         return self._lists[job_id]

@@ -6,6 +6,9 @@ killed loses the results of its last moment; they can be made again.  A job's en
 Each entry has a checksum.  Within one boot of the machine, what a process wrote is in the system's memory even when
 the process was killed, so a file's size and time of change prove that it is whole.  After another boot they do not, and
 every file is hashed again before its result is offered.
+
+The first entry names the boot, and has the format's version in place of a task number.  Version 2 names files relative
+to the client's folder.  Version 1 (release 0.2) has 0 there, and absolute paths.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ import msgspec
 from tasksprint import limits
 from tasksprint.names import folder_name
 from tasksprint.storage.disk import TEMPORARY
+from tasksprint.storage.unreadable import later_version
 from tasksprint.wire.results import check_small, name_of, task_of
 
 GATHER_S = 0.05
@@ -33,6 +37,7 @@ WAITING_BYTES = 256 * limits.MIB  # on a disk that hangs; what is more than that
 ENTRY_BYTES = 64 * limits.MIB  # a longer entry is damage
 DROPS_MIN = 1_000  # a log with fewer is left as it is
 SUFFIX = ".log"
+VERSION = 2
 
 BOOT, SMALL, LARGE, DROP = range(4)  # kinds of entries
 
@@ -45,7 +50,7 @@ class LoggedPiece(msgspec.Struct, array_like=True, frozen=True, gc=False):
     size: int
     digest: bytes
     value: bytes  # of a value
-    path: str  # of a file
+    path: str  # of a file, relative to the client's folder
     changed_ns: int
     checksum: bytes = b""
 
@@ -80,38 +85,49 @@ def framed(entry: Entry) -> bytes:
 class Found:
     results: dict[int, bytes | Large]
     same_boot: bool
-    size: int  # of what is whole: behind it stands damage
+    size: int  # of the part that is intact
+    version: int = 1
+    problem: str = ""  # why the rest cannot be read; empty also for an incomplete last entry, which a kill leaves
 
 
 def read(path: Path) -> Found:
-    """Nothing, where the file cannot be read."""
+    """Return the results that a log lists, as far as it can be read."""
     try:
         with open(path, "rb") as file:
             return found_in(file)
-    except OSError:
-        return Found({}, False, 0)
+    except OSError as error:
+        return Found({}, False, 0, problem=error.strerror or str(error))
 
 
 def found_in(file: BinaryIO) -> Found:
-    """What was kept and not dropped.  Damage ends the reading: what stands behind it can be made again."""
+    """Return what was kept and not dropped.  Reading stops at damage: later results can be recomputed."""
     found = Found({}, False, 0)
-    with contextlib.suppress(msgspec.DecodeError):
+    try:
         for kind, name, content in _entries(file, found):
             if kind == BOOT:
                 found.same_boot = bool(content) and content == boot_id().encode()
+                found.version = max(found.version, task_of(name)[0])
+                if found.version > VERSION:
+                    return Found({}, False, 0, found.version, later_version(found.version, VERSION))
             elif kind == DROP:
                 found.results.pop(name, None)
             else:
                 found.results[name] = content
+    except ValueError:  # msgspec's errors are among them
+        found.problem = f"the entry at byte {found.size} is damaged"
     return found
 
 
 def _entries(file: BinaryIO, found: Found) -> Iterator[Entry]:
     while len(head := file.read(_frame.size)) == _frame.size:
         size, checksum, task, attempt, kind = _frame.unpack(head)
-        data = file.read(size) if size <= ENTRY_BYTES else b""
-        if len(data) < size or zlib.crc32(data) != checksum or kind > DROP:
+        if size > ENTRY_BYTES or kind > DROP:
+            raise ValueError
+        data = file.read(size)
+        if len(data) < size:
             return
+        if zlib.crc32(data) != checksum:
+            raise ValueError
         if kind == SMALL:
             check_small(data)
         yield kind, name_of(task, attempt), _decode(data) if kind == LARGE else data
@@ -137,7 +153,7 @@ class Writer:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._counts: dict[str, list[int]] = {}  # job id → [kept, dropped] since its log was written anew
-        self._head: Entry = (BOOT, 0, boot_id().encode())
+        self._head: Entry = (BOOT, name_of(VERSION, 0), boot_id().encode())
 
     def path(self, job_id: str) -> Path:
         return self._folder / (folder_name(job_id) + SUFFIX)

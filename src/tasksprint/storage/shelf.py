@@ -6,8 +6,8 @@ changed in place, because others hold it too.  Small results are kept by the cli
 
 Results outlive the process: a log for each job says what is held (`result_log`), so that a client that starts again
 can offer it.  The log is not synced, since a result that is lost can be made again.  But a result that is offered must
-be the one that was made.  So a file must have the size and time of change of then, and after a restart of the machine,
-when that proves nothing, its checksum as well.
+be the one that was made.  So a file is hashed again, unless it has the same modification time and the machine has not
+restarted.  The log names files relative to the client's folder, so a copy of the folder never touches the original.
 
 What is dropped is forgotten at once; its files go later (`remover`).
 """
@@ -17,6 +17,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import hashlib
+import logging
 import os
 import stat
 from collections import OrderedDict
@@ -26,10 +28,11 @@ from itertools import chain
 from pathlib import Path
 
 from tasksprint.limits import LEAF_BYTES, MIB
-from tasksprint.storage import result_log
+from tasksprint.storage import result_index, result_log
 from tasksprint.storage.disk import NearlyFull
 from tasksprint.storage.errors import StorageError
 from tasksprint.storage.remover import Remover
+from tasksprint.storage.unreadable import set_aside
 from tasksprint.view.checkpoints import is_name as is_checkpoint
 from tasksprint.wire.content import Checksum, Digest
 from tasksprint.wire.results import Kept, Piece, Result, name_of, result_digest, task_of
@@ -37,6 +40,8 @@ from tasksprint.wire.results import Kept, Piece, Result, name_of, result_digest,
 SPILL_MIN_BYTES = 1_024  # a smaller value costs more as a file than it frees
 READ_BYTES = 1 * MIB
 REMOVED_AT_ONCE = 1_000  # files
+
+_logger = logging.getLogger(__name__)
 
 
 class ShelfError(StorageError):
@@ -127,12 +132,13 @@ class _Spill:
 
 class Shelf:
     def __init__(self, folder: Path, memory_limit: int, disk_limit: int = 0) -> None:
-        """`disk_limit`: see `check_budget`; 0: there is none."""
+        """`folder` is in the client's folder, as are the results' files.  `disk_limit`: see `check_budget`; 0: none."""
         self.disk = 0  # bytes of files, of values in the logs and of spilled ones, but for those of small results
         self._disk_limit = disk_limit
         self.memory = 0  # bytes of the values that are in memory, but for those of small results
         self.spills = 0
         self._folder = folder
+        self._root = Path(os.path.abspath(folder)).parent
         self._limit = memory_limit
         self._jobs: dict[str, dict[int, _Kept]] = {}  # job id → name → a result that is not small
         self.remover = Remover()
@@ -144,6 +150,8 @@ class Shelf:
         for path in folder.glob("spill-*"):
             path.unlink()  # the logs have what was in them
         self.held: dict[str, dict[int, Kept]] = {}  # what was found when the process began: job id → name → result
+        with contextlib.suppress(OSError):  # a full disk, say: the next start tries again
+            result_index.convert(folder)
         writer = result_log.Writer(folder)
         for path in folder.glob("*" + result_log.SUFFIX):
             self._find_again(writer, path)
@@ -161,7 +169,7 @@ class Shelf:
         if name in self._jobs.get(job_id, ()):
             self._forget(job_id, name)
         self._keep(job_id, name, result)
-        logged = _logged(result)
+        logged = _logged(result, self._root)
         if logged is not None:
             self._log.add(job_id, (result_log.LARGE, name, logged), result.size)
             if is_checkpoint(attempt):
@@ -225,26 +233,30 @@ class Shelf:
     # --- inside ---------------------------------------------------------------------------------------
 
     def _find_again(self, writer: result_log.Writer, path: Path) -> None:
-        """Take back what is still there as it was; the rest is forgotten."""
+        """Take back the results of one log that are still intact."""
         job_id, found = path.name.removesuffix(result_log.SUFFIX), result_log.read(path)
+        if found.problem and set_aside(path, found.problem, copy=bool(found.results)) is None:
+            return
         held: dict[int, Kept] = {}
-        for name, logged in list(found.results.items()):
-            result = logged if isinstance(logged, bytes) else _found_again(logged, found.same_boot)
-            if result is None:
-                del found.results[name]
-                continue
-            held[name] = result
-            if isinstance(result, Result):
+        intact: dict[int, bytes | result_log.Large] = {}
+        for name, logged in found.results.items():
+            if isinstance(logged, bytes):
+                held[name] = intact[name] = logged
+            elif (result := _found_again(logged, self._root, job_id, same_boot=found.same_boot)) is not None:
+                held[name], intact[name] = result, _logged(result, self._root) or logged
                 self._keep(job_id, name, result)
                 if self.memory > self._limit:
                     self._spill()
+        if len(held) < len(found.results):
+            fields = {"count": len(found.results) - len(held), "job": job_id}
+            _logger.warning("files of %(count)s results of job %(job)s are missing or damaged", fields)
         with contextlib.suppress(OSError):  # a full disk, say: it costs what the next restart could have saved
             if not held:
                 writer.remove(job_id)
-            elif found.same_boot:
+            elif found.same_boot and found.version == result_log.VERSION and intact == found.results:
                 writer.go_on(job_id, found)
             else:
-                writer.rewrite(job_id, found.results)
+                writer.rewrite(job_id, intact)
         if held:
             self.held[job_id] = held
 
@@ -349,43 +361,67 @@ def _task_folder(path: Path, name: str) -> Path | None:
     return next((parent for parent in path.parents if parent.name == name), None)
 
 
-def _logged(result: Result) -> result_log.Large | None:
-    """None when a file is gone already: the result will be found missing by whoever wants it."""
+def _logged(result: Result, root: Path) -> result_log.Large | None:
+    """Return the result as its log has it; None if one of its files is gone, or outside the client's folder."""
     pieces = []
     for key, piece in result.pieces.items():
         path, changed_ns, value = "", 0, b""
         try:
             if piece.is_file:
-                path = os.path.abspath(str(piece.path))
-                changed_ns = piece.changed_ns or os.stat(path).st_mtime_ns
+                file = os.path.abspath(str(piece.path))
+                path = file.removeprefix(os.path.join(root, ""))
+                changed_ns = piece.changed_ns or os.stat(file).st_mtime_ns
             else:
                 value = piece.read()
         except OSError:
+            return None
+        if os.path.isabs(path):
             return None
         about = (key, piece.is_file, piece.size, piece.digest)
         pieces.append(result_log.LoggedPiece(*about, value, path, changed_ns, piece.checksum))
     return result_log.Large(result.digest, pieces)
 
 
-def _found_again(logged: result_log.Large, same_boot: bool) -> Result | None:
+def _found_again(logged: result_log.Large, root: Path, job_id: str, *, same_boot: bool) -> Result | None:
     pieces: dict[str, Piece] = {}
     for each in logged.pieces:
-        if each.is_file:
-            piece = pieces[each.key] = Piece(
-                each.size, each.digest, True, path=Path(each.path), changed_ns=each.changed_ns, checksum=each.checksum
-            )
-            if not _looks_as_it_did(each) or not (same_boot or is_whole(piece)):
-                return None
-        else:
+        if not each.is_file:
             pieces[each.key] = Piece(each.size, each.digest, False, value=each.value)
+        elif (piece := _file_again(each, root, job_id, same_boot=same_boot)) is not None:
+            pieces[each.key] = piece
+        else:
+            return None
     if result_digest(pieces) != logged.digest:
         return None
     return Result(logged.digest, pieces, sum(piece.size for piece in pieces.values()))
 
 
-def _looks_as_it_did(piece: result_log.LoggedPiece) -> bool:
+def _file_again(logged: result_log.LoggedPiece, root: Path, job_id: str, *, same_boot: bool) -> Piece | None:
+    """Return the file as a piece, if it is in this client's folder and has the content that was logged."""
+    name = logged.path
+    if os.path.isabs(name):  # earlier releases wrote where the client's folder was at the time
+        name = name[name.rfind(f"/jobs/{job_id}/") + 1 :]
     try:
-        status = Path(piece.path).lstat()
-    except OSError:
-        return False
-    return stat.S_ISREG(status.st_mode) and (status.st_size, status.st_mtime_ns) == (piece.size, piece.changed_ns)
+        path = root / name
+        status = path.lstat()
+        if not path.is_relative_to(root) or ".." in name.split("/"):
+            return None
+        if not stat.S_ISREG(status.st_mode) or status.st_size != logged.size:
+            return None
+        piece = Piece(logged.size, logged.digest, True, path=path, changed_ns=status.st_mtime_ns)
+        piece.checksum = logged.checksum or _checksum_of_release_0_1(piece)
+    except (OSError, ValueError):
+        return None
+    is_unchanged = same_boot and status.st_mtime_ns == logged.changed_ns
+    return piece if is_unchanged or is_whole(piece) else None
+
+
+def _checksum_of_release_0_1(piece: Piece) -> bytes:
+    """Return the checksum of a file whose digest is its plain SHA-256, as in that release; else nothing.
+
+    Today's digest of a large file differs, so the file can be verified only by a checksum.
+    """
+    assert piece.path is not None
+    with open(piece.path, "rb") as file:
+        is_intact = hashlib.file_digest(file, "sha256").digest().startswith(piece.digest)
+    return digest_file(piece.path).checksum if is_intact else b""

@@ -4,6 +4,8 @@ A file is one header page, a table that says where each piece of the state is, a
 has.  It is durable under its name or not there at all, and it never changes.  An older file stays as long as a piece of
 the newest state is in it.  What is left of one that is mostly out of date goes into the next file (`_worn`).  So the
 files together take at most about twice the state, and a piece that does not change is written a few times at most.
+
+A file of version 1 (release 0.1) has no table.  The header describes the whole state, which is read as one piece.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from tasksprint.limits import MIB, SNAPSHOT_VERSION
 from tasksprint.pieces import Piece, Pieces
 from tasksprint.storage.disk import Disk
 from tasksprint.storage.errors import Corrupt, NotOurs
+from tasksprint.storage.unreadable import later_version
 
 HEADER_BYTES = 4_096
 PREFIX = "snapshot-"
@@ -127,10 +130,15 @@ def read_table(disk: Disk, folder: Path, cluster: str, replica: int, index: int)
     end = _header.size + name_size
     if end + _checksum.size > HEADER_BYTES or _checksum.unpack_from(data, end)[0] != zlib.crc32(data[:end]):
         raise Corrupt(path, 0, "the header's checksum is wrong")
-    if version != SNAPSHOT_VERSION:
-        raise NotOurs(f"{path} is of version {version}, this release reads {SNAPSHOT_VERSION}: use the other release")
+    if not 1 <= version <= SNAPSHOT_VERSION:
+        raise NotOurs(f"{path} cannot be read: {later_version(version, SNAPSHOT_VERSION)}; use the later release")
     if (data[_header.size : end].decode(), its_replica, its_index) != (cluster, replica, index):
         raise NotOurs(f"{path} belongs to another coordinator: check who copied it there")
+    if version == 1:
+        state = data[HEADER_BYTES:]
+        if len(state) != count or zlib.crc32(state) != checksum:
+            raise Corrupt(path, HEADER_BYTES, "the state has another length or checksum")
+        return Table([(index, HEADER_BYTES, count, Piece(state).digest)])
     table = data[HEADER_BYTES : HEADER_BYTES + _row.size * count]
     if len(table) != _row.size * count or zlib.crc32(table) != checksum:
         raise Corrupt(path, HEADER_BYTES, "the table of the state's pieces has another length or checksum")

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import os
+import sys
+from functools import cache
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 from msgspec import Struct
@@ -18,6 +21,7 @@ class Login(Struct):
     cluster: str
     coordinators: list[str]
     secret_file: str
+    version: Literal[1] = 1
 
 
 def home() -> Path:
@@ -25,14 +29,37 @@ def home() -> Path:
 
 
 def read_login() -> Login | None:
+    """Return the stored login, or None if there is none.  One that cannot be read is reported on standard error."""
     try:
-        return msgspec.json.decode((home() / "login.json").read_bytes(), type=Login)
-    except (OSError, msgspec.DecodeError):
+        return _stored_login()
+    except (OSError, ValueError) as error:  # msgspec's errors are among them
+        _warn_once(f"tasksprint: {home() / 'login.json'} cannot be read ({error}), so it is ignored")
         return None
 
 
+def _stored_login() -> Login | None:
+    try:
+        login = msgspec.json.decode((home() / "login.json").read_bytes(), type=Login)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    if Path(login.secret_file).parts[-2:] == ("secrets", login.cluster):  # the folder may have been moved since
+        login.secret_file = str(home() / "secrets" / login.cluster)
+    return login
+
+
+@cache
+def _warn_once(text: str) -> None:
+    print(text, file=sys.stderr)
+
+
 def write_login(cluster: str, coordinators: list[str], secret: bytes) -> Login:
-    """Raises OSError."""
+    """Store the login in place of the last one, which is set aside if it cannot be read.  Raises OSError."""
+    try:
+        _stored_login()
+    except (OSError, ValueError) as error:
+        from tasksprint.storage.unreadable import set_aside  # every command imports this module, and few need that
+
+        set_aside(home() / "login.json", str(error))
     secret_file = home() / "secrets" / cluster
     write_private(secret_file, secret + b"\n")
     login = Login(cluster, coordinators, str(secret_file))

@@ -1,0 +1,83 @@
+"""The index in which a client of release 0.1 listed its results, and its conversion to one result log per job.
+
+The index is a sequence of MessagePack entries, each preceded by its length and its CRC-32.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from tasksprint.names import is_id
+from tasksprint.storage import result_log
+from tasksprint.storage.result_log import Large, LoggedPiece
+from tasksprint.storage.unreadable import set_aside
+from tasksprint.wire.results import name_of
+
+NAME = "index"
+
+_frame = struct.Struct("<II")
+
+
+class Put(Struct, array_like=True, tag="put"):
+    job: int
+    job_id: str
+    task: int
+    attempt: int
+    digest: bytes
+    pieces: list[LoggedPiece]
+
+
+class Drop(Struct, array_like=True, tag="drop"):
+    job: int
+    task: int
+    attempt: int
+
+
+class Boot(Struct, array_like=True, tag="boot"):
+    """Not used: every file is hashed once after the conversion."""
+
+
+_decode = msgspec.msgpack.Decoder(Put | Drop | Boot).decode
+
+
+def convert(folder: Path) -> None:
+    """Replace the index in a folder of results, if there is one, by result logs of version 1.  Raises OSError."""
+    path = folder / NAME
+    if not path.is_file():
+        return
+    held: dict[tuple[int, int, int], Put] = {}
+    try:
+        for entry in _entries(path.read_bytes()):
+            if isinstance(entry, Put):
+                held[entry.job, entry.task, entry.attempt] = entry
+            elif isinstance(entry, Drop):
+                held.pop((entry.job, entry.task, entry.attempt), None)
+    except ValueError as error:
+        if set_aside(path, str(error), copy=True) is None:
+            return
+    logs: dict[str, list[bytes]] = {}
+    for put in held.values():
+        frame = result_log.framed((result_log.LARGE, name_of(put.task, put.attempt), Large(put.digest, put.pieces)))
+        logs.setdefault(put.job_id, []).append(frame)
+    for job_id in filter(is_id, logs):
+        (folder / (job_id + result_log.SUFFIX)).write_bytes(b"".join(logs[job_id]))
+    path.unlink()
+
+
+def _entries(data: bytes) -> Iterator[Put | Drop | Boot]:
+    """Raises ValueError at a damaged entry.  An incomplete last one is normal after a kill."""
+    end = 0
+    while end + _frame.size <= len(data):
+        size, checksum = _frame.unpack_from(data, end)
+        start, end = end + _frame.size, end + _frame.size + size
+        if end > len(data):
+            return
+        if zlib.crc32(data[start:end]) != checksum:
+            raise ValueError(f"the entry at byte {start - _frame.size} is damaged")
+        yield _decode(data[start:end])
