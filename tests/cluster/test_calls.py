@@ -81,3 +81,22 @@ def test_a_job_without_a_name_ends_with_its_caller(on_cluster: OnCluster) -> Non
         assert (state["state"], state["error"]) == ("cancelled", "its caller has gone")
 
     on_cluster(story)
+
+
+def test_only_calls_that_no_client_ever_had_are_withdrawn(on_cluster: OnCluster) -> None:
+    async def story(at: ClusterHarness) -> None:
+        calls = await Calls.open(at.asking, NODE)
+        given, _ = await calls.put(b"1")
+        await ends(calls, 1)
+        calls._giving.ask = lambda job_id, wanted: True  # type: ignore[method-assign]
+        held, _ = await calls.put(b"2")  # assigned, and never given
+        for _ in range(3_000):  # no client has this label; each call depends on the one before
+            inputs = [(calls.next_task - 1, "value")]
+            calls.start(StartTask(calls.next_task, "echo", b"{}", inputs, labels=["nowhere"]))
+        everything = range(1, calls.next_task)
+        assert await calls.withdraw(everything) == set(everything) - {given, held}
+        assert await calls.assigned() == {held}
+        assert {end.state for end in (await ends(calls, 3_000)).values()} == {"killed"}
+        await calls.close()
+
+    on_cluster(story)

@@ -11,7 +11,8 @@ from tests.coordinator.harness import COMMAND, JOB_ID, CoreHarness
 from tasksprint import limits
 from tasksprint.coordinator.callers import HUNG_UP_MS
 from tasksprint.coordinator.core import Coordinator
-from tasksprint.view.operations import Done, JobSpec, SetTimer, StartTask, pack_actions
+from tasksprint.view import RULES
+from tasksprint.view.operations import Done, JobSpec, SetTimer, StartTask, Withdraw, pack, pack_actions
 from tasksprint.wire import messages as wire
 
 OWNED = JobSpec("calls", [], ["n"], b"{}", 5, caller="attached")
@@ -49,7 +50,7 @@ def test_a_call_is_decided_and_its_end_comes_back() -> None:
     trio.tell(leader, wire.SendCalls(answer.job, 1, 1, 0, call(1)), COMMAND)
     done(trio, leader, incarnation, 1)
     (news,) = told(trio, leader, wire.CallsEnded)
-    assert news == wire.CallsEnded(1, 1, 1, [wire.CallEnd(1, "done", {"out": b"7"}, "", 10, "c1", "work")])
+    assert news == wire.CallsEnded(1, 1, 1, [wire.CallEnd(1, "done", {"out": b"7"}, "", 10, "c1", "work")], 1)
     trio.agree()
 
 
@@ -173,3 +174,14 @@ def test_what_a_node_could_not_read_does_not_enter_the_log() -> None:
         assert answer.error
         assert "report it" not in answer.error
     assert trio.job(leader).next_task == 1
+
+
+def test_a_withdrawal_stays_out_of_a_log_that_an_earlier_release_reads() -> None:
+    trio = CoreHarness(lambda id, event: [])
+    leader = trio.leader()
+    leader.machine.world.rules = RULES.at(5)
+    leader.membership.rules.clear()
+    answer = opened(trio, leader)
+    assert not answer.withdraws
+    (refusal,) = trio.tell(leader, wire.SendCalls(answer.job, 1, 1, 0, pack([Withdraw(1)])), COMMAND)
+    assert "cannot be withdrawn" in refusal.error

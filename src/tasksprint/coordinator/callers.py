@@ -22,9 +22,10 @@ from itertools import groupby, islice
 from typing import Protocol
 
 from tasksprint import limits
+from tasksprint.coordinator.admission import Refused
 from tasksprint.paxos import Replica
 from tasksprint.view import Event, JobState, Machine
-from tasksprint.view.operations import GIVEN, Adopt, AnyOperation, CallerGone, Calls
+from tasksprint.view.operations import GIVEN, Adopt, AnyOperation, CallerGone, Calls, Withdraw, unpack_calls
 from tasksprint.wire import messages as wire
 
 HUNG_UP_MS = 2_000  # more where the cluster has agreed on a longer election timeout: its machines are distant or busy
@@ -102,10 +103,8 @@ class Callers:
         )
         self._hear(job)
         names = [] if message.again else [job.tasks[number].spec.name for number in islice(job.open, NAMES)]
-        opened = wire.CallsOpened(
-            message.request, "", job.job_id, job.number, job.caller[1], job.next_task, spans(job.open), names
-        )
-        self._send(link, opened)
+        state = (job.job_id, job.number, job.caller[1], job.next_task, spans(job.open), names)
+        self._send(link, wire.CallsOpened(message.request, "", *state, bool(self._now.machine.world.rules.withdraws)))
         self.job_changed(job)
         self.feed(job.number)
 
@@ -129,16 +128,19 @@ class Callers:
             self.feed(message.job)
         if not message.number and job is not None and message.heard <= job.decided:
             return  # a heartbeat: there is nothing to log
+        may_withdraw = self._now.machine.world.rules.withdraws or not message.number
+        if not may_withdraw and any(isinstance(action, Withdraw) for action in unpack_calls(message.actions)):
+            raise Refused("calls cannot be withdrawn while a coordinator of an earlier release takes part")
         caller.offered = message.number or caller.offered
         operation = Calls(message.job, message.session, message.number, message.heard, message.actions)
         large = len(message.actions) >= LARGE_BYTES
         self._offer(operation, (lambda: self._acknowledge(message.job, message.number)) if large else None)
 
     def _acknowledge(self, job: int, number: int) -> None:
-        caller = self._callers.get(job)
-        if caller is not None:
+        caller, state = self._callers.get(job), self._now.machine.job(job)
+        if caller is not None and state is not None:
             caller.acked = number
-            self._send(caller.link, wire.CallsEnded(job, number, caller.sent, []))
+            self._send(caller.link, wire.CallsEnded(job, number, caller.sent, [], state.last_event))
 
     # --- what it is told -----------------------------------------------------------------------------------
 
@@ -155,7 +157,7 @@ class Callers:
             caller.sent, caller.told_ms, caller.acked = events[-1].seq, self._now.now_ms, state.caller[1]
             caller.ahead.append((caller.sent, sum(event.size for event in events)))
             ends = [end_of(state, event) for event in events if event.kind in KINDS]
-            self._send(caller.link, wire.CallsEnded(job, state.caller[1], caller.sent, ends))
+            self._send(caller.link, wire.CallsEnded(job, state.caller[1], caller.sent, ends, state.last_event))
 
     def job_changed(self, job: JobState) -> None:
         caller = self._callers.get(job.number)

@@ -11,7 +11,7 @@ import msgspec
 
 from tasksprint import limits
 from tasksprint.coordinator.admission import Refused, why_refused
-from tasksprint.coordinator.callers import Callers
+from tasksprint.coordinator.callers import Callers, spans
 from tasksprint.coordinator.effects import AskEnded, Defect, Effect, ListEnded, Send
 from tasksprint.coordinator.progress import Progress
 from tasksprint.coordinator.whole_job import why_job, why_task
@@ -424,12 +424,14 @@ def _status_answer(
     if job is not None and (error := not_yours(job_id, job.spec.owner, user)):
         return error, b""
     needs_task = kind == "held" or (kind == "why" and bool(of_task))
-    if kind not in ("job", "why", "held") or not job_id or (needs_task and not task.isdecimal()):
+    if kind not in ("job", "why", "held", "assigned") or not job_id or (needs_task and not task.isdecimal()):
         return f"unknown status request {what!r}", b""
     if number is None or job is None:
         return no_such_job(machine, job_id), b""
     if kind == "held":
         return "", json.dumps(machine.held(number, int(task))).encode()
+    if kind == "assigned":
+        return "", json.dumps(spans(machine.assigned(job))).encode()
     if kind == "job":
         return "", json.dumps({**machine.status_job(job), "running": progress.rows(job)}).encode()
     if not of_task:

@@ -329,7 +329,7 @@ class CoordinatorServer:
     def _link_closed(self, link: Link, reason: str) -> None:
         if self._links.pop(link.data, None) is not None:
             self._backups.drop_link(link.data)
-            self.core.link_closed(link.data)
+            self.core.link_closed(link.data, hung_up=link.hung_up)
             is_usual = reason.startswith(("closed", "the process ends"))
             level = logging.DEBUG if is_usual else logging.WARNING
             self.logger.log(level, "the link to %(sender)s ends: %(reason)s", {"sender": link.sender, "reason": reason})

@@ -22,7 +22,7 @@ from tasksprint.submitter.calls import Calls, End
 from tasksprint.submitter.errors import SubmitterError
 from tasksprint.transport import Identity
 from tasksprint.view import JobState, Machine
-from tasksprint.view.operations import JobSpec, StartTask, pack
+from tasksprint.view.operations import WITHDRAWN, JobSpec, StartTask, pack
 
 AT_ONCE = 8  # calls that are on their way
 PAUSE_MS = 500  # between two looks at what ended
@@ -109,6 +109,8 @@ class SimulatedCaller(Host):
                     await self._give(calls)
                     continue
                 self._start(calls)
+            if self.world.chance(100):
+                await self._withdraw(calls, [task for task in self.used if task < calls.next_task and task not in told])
             if calls._link is not None and self.world.chance(60):  # with what was just decided on its way
                 self.loop.call_later(self.world.between(0, 3) / 1_000, calls._link.abort, "it broke")
             await asyncio.sleep(self.world.between(0, pause_ms) / 1_000)
@@ -123,6 +125,17 @@ class SimulatedCaller(Host):
                 if self.world.chance(100) and not self._is_needed(end.task, calls):
                     self.released.add(end.task)
                     calls.release([end.task])
+
+    async def _withdraw(self, calls: Calls, tasks: list[int]) -> None:
+        """Exactly the calls that `withdraw` returns end as withdrawn, and no client ever had them."""
+        self.killed.update(tasks)
+        withdrawn = await calls.withdraw(tasks)
+        job = self._job(calls.job_id)
+        if any(job is not None and task in job.tasks and job.tasks[task].last_attempt for task in withdrawn):
+            self.world.violate("calls", f"{self.name}: one of the withdrawn calls {withdrawn} had been assigned")
+        ended = {end.task for end in calls._ends if end.error == WITHDRAWN}
+        if not withdrawn <= ended or (self.life == 1 and ended.intersection(tasks) != withdrawn):
+            self.world.violate("calls", f"{self.name}: {withdrawn} are reported as withdrawn, but {ended} ended so")
 
     def _is_needed(self, data: int, calls: Calls) -> bool:
         """Whether a call uses it that has not ended: nobody releases that."""

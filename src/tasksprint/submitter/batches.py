@@ -22,9 +22,13 @@ class Batches:
         self._waiting_bytes = 0
         self._since_ms = 0
         self._number = 0
+        self._ends: deque[int] = deque()  # for each sent batch, how many actions were added up to its end
+        self.added = 0  # actions so far ...
+        self.applied = 0  # ... and how many of them have taken effect
 
     def add(self, action: AnyCall, now_ms: int) -> None:
         packed = pack(action)
+        self.added += 1
         if not self._waiting:
             self._since_ms = now_ms
         self._waiting.append(packed)
@@ -58,8 +62,10 @@ class Batches:
         self._sent_bytes += len(packed)
         self._number += 1
         self.sent.append((self._number, packed))
+        self._ends.append(self.added - len(self._waiting))
         return self.sent[-1]
 
     def acknowledged(self, number: int) -> None:
         while self.sent and self.sent[0][0] <= number:
             self._sent_bytes -= len(self.sent.popleft()[1])
+            self.applied = self._ends.popleft()

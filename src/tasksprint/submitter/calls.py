@@ -15,7 +15,7 @@ import os
 import secrets
 import shutil
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import msgspec
@@ -31,7 +31,18 @@ from tasksprint.submitter.outputs import held_piece
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.transport import Handlers, Link, LinkAbsent, LinkError, LinkRefused, connect_once
 from tasksprint.view.calls import GONE
-from tasksprint.view.operations import GIVEN, AnyCall, Finish, JobSpec, KillTask, Release, StartTask, Want
+from tasksprint.view.operations import (
+    GIVEN,
+    WITHDRAWN,
+    AnyCall,
+    Finish,
+    JobSpec,
+    KillTask,
+    Release,
+    StartTask,
+    Want,
+    Withdraw,
+)
 from tasksprint.wire import messages as wire
 from tasksprint.wire.messages import CallEnd as End
 from tasksprint.wire.results import Piece
@@ -70,6 +81,9 @@ class Calls:
         self._heard = 0  # the last event that is here ...
         self._told = 0  # ... and that the cluster has heard of
         self._untold_bytes = 0
+        self._settled = (0, 0)  # (actions that have taken effect, the job's last event at that time)
+        self._withdraws = False  # the cluster can withdraw calls
+        self._withdrawals: dict[int, set[int]] = {}  # for each `withdraw` under way, what was withdrawn meanwhile
         self._link: Link | None = None  # on which the job is open
         self._trying: Link | None = None  # the latest link: only its messages count
         self._silent: dict[str, Link] = {}  # by address: earlier links, which stay open until the latest one works
@@ -150,6 +164,37 @@ class Calls:
         """Its end comes as `killed`, unless it ended before."""
         self._add(KillTask(task))
 
+    async def withdraw(self, tasks: Sequence[int]) -> set[int]:
+        """Kill those of the calls that were never assigned to a client, and so have certainly not run.
+
+        Returns the calls that were withdrawn; their ends arrive as `killed`.  A cluster with coordinators of an earlier
+        release withdraws none.  Raises SubmitterError if the job is over.
+        """
+        if not (self._withdraws and tasks):
+            return set()
+        withdrawn: set[int] = set()
+        self._withdrawals[id(withdrawn)] = withdrawn
+        try:
+            for task in sorted(tasks, reverse=True):  # dependents first: they would fail with their inputs
+                self._add(Withdraw(task))
+            added = self._batches.added
+            await self._until(lambda: self._settled[0] >= added)
+            latest = self._settled[1]
+            await self._until(lambda: self._heard >= latest)
+        finally:
+            del self._withdrawals[id(withdrawn)]
+        return withdrawn.intersection(tasks)
+
+    async def assigned(self) -> set[int]:
+        """Return the open calls that a client has now, running or queued.  Raises SubmitterError.
+
+        A cluster with coordinators of an earlier release reports none.
+        """
+        if not self._withdraws:
+            return set()
+        data = await self._asking.answer(lambda request: wire.StatusRequest(request, f"assigned:{self.job_id}"))
+        return {task for first, last in msgspec.json.decode(data) for task in range(first, last + 1)}
+
     def release(self, tasks: Sequence[int]) -> None:
         """Their results will not be asked for again: the cluster may forget them."""
         for task in tasks:
@@ -165,13 +210,16 @@ class Calls:
 
     async def ends(self) -> list[End]:
         """What ended since the last call of `ends`, at least one.  Raises SubmitterError when the job is over."""
-        while not self._ends:
+        await self._until(lambda: bool(self._ends))
+        ends, self._ends = self._ends, []
+        return ends
+
+    async def _until(self, is_met: Callable[[], bool]) -> None:
+        while not is_met():
             if self._over:
                 raise SubmitterError(self._over)
             self._news.clear()
             await self._news.wait()
-        ends, self._ends = self._ends, []
-        return ends
 
     async def put(self, source: Path | bytes) -> tuple[int, str]:
         """Data of this process as a prerequisite (task, key) of calls.  It is a file, and travels once to each machine.
@@ -348,7 +396,7 @@ class Calls:
             self.job_id, self._job = opened.job_id, opened.job
             self.next_task, self.names = opened.next_task, opened.names
             self.running = [task for first, last in opened.running for task in range(first, last + 1)]
-        self._link = link
+        self._link, self._withdraws = link, opened.withdraws
         self._close_silent()
         self._batches.acknowledged(opened.number)
         self._send_again(link)
@@ -362,9 +410,12 @@ class Calls:
 
     def _hear(self, news: wire.CallsEnded, size: int) -> None:
         self._batches.acknowledged(news.number)
+        self._settled = (self._batches.applied, news.latest)
         if news.heard > self._heard:
             self._heard = news.heard
             self._ends += news.ends
+            for withdrawn in self._withdrawals.values():
+                withdrawn.update(end.task for end in news.ends if end.error == WITHDRAWN)
             for end in news.ends if self._giving.busy else ():
                 self._giving.ended(end.task)
             if not self._untold_bytes:

@@ -16,6 +16,7 @@ from tasksprint.limits import NAME_CHARS
 from tasksprint.view import decisions, dependencies, events, jobs, tasks
 from tasksprint.view.operations import (
     GIVEN,
+    WITHDRAWN,
     Adopt,
     AnyCall,
     CallerGone,
@@ -27,6 +28,7 @@ from tasksprint.view.operations import (
     StartTask,
     Submit,
     Want,
+    Withdraw,
     unpack_calls,
 )
 from tasksprint.view.records import AGAIN, DONE, OPEN, JobState, Task
@@ -89,10 +91,14 @@ def act(world: World, job: JobState, action: AnyCall) -> None:
     """An action that makes no sense fails its own call, where it has one, and else changes nothing."""
     if isinstance(action, StartTask):
         start(world, job, action)
-    elif isinstance(action, KillTask | Release | Want):
+    elif isinstance(action, KillTask | Release | Want | Withdraw):
         task = job.tasks.get(action.task)
         if task is None:
             world.refuse("no such call", job)
+        elif isinstance(action, Withdraw):
+            if task.state is OPEN and not task.last_attempt:
+                tasks.kill(world, job, task)
+                events.emit(world, job, "task_killed", task.number, task.spec.name, error=WITHDRAWN)
         elif isinstance(action, KillTask):
             if task.state is OPEN:
                 tasks.kill(world, job, task)
@@ -167,6 +173,12 @@ def last_droppable(job: JobState) -> int:
             break
         last = event.seq
     return last
+
+
+def assigned(world: World, job: JobState) -> list[int]:
+    """The open calls that a client has at the moment, running or queued."""
+    clients = (world.clients[name] for name in job.clients if name in world.clients)
+    return sorted({task for client in clients for task in client.attempts.get(job.number, ()) if task in job.open})
 
 
 def caller_gone(world: World, operation: CallerGone) -> None:

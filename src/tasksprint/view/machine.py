@@ -236,6 +236,10 @@ class Machine:
         """The job that a caller means."""
         return calls.find(self.world, job_id, spec)
 
+    def assigned(self, job: JobState) -> list[int]:
+        """The job's open tasks that a client has at the moment."""
+        return calls.assigned(self.world, job)
+
     def next_timer_ms(self) -> int:
         """Until a timer may be due, of cluster time; FINISHING_MS when none is sooner."""
         timers = self.world.timers

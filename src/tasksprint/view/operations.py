@@ -96,12 +96,19 @@ class Want(Action, tag="want", frozen=True, gc=False):
     task: int
 
 
-AnyCall = StartTask | KillTask | Release | Finish | Want  # what a caller decides
+class Withdraw(Action, tag="withdraw", frozen=True, gc=False):
+    """Kill a caller's task if it was never assigned to a client.  Its end then has the error WITHDRAWN."""
+
+    task: int
+
+
+WITHDRAWN = "withdrawn"
+AnyCall = StartTask | KillTask | Release | Finish | Want | Withdraw  # what a caller decides
 pack = msgspec.msgpack.Encoder().encode  # one action, report or operation: `codec.array` makes a list of them
 _actions = msgspec.msgpack.Decoder(list[AnyAction])
 _calls = msgspec.msgpack.Decoder(list[AnyCall])
-_any = msgspec.msgpack.Decoder(AnyAction | Want)
-_all = msgspec.msgpack.Decoder(list[AnyAction | Want])
+_any = msgspec.msgpack.Decoder(AnyAction | AnyCall)
+_all = msgspec.msgpack.Decoder(list[AnyAction | AnyCall])
 _prerequisites = msgspec.msgpack.Decoder(list[tuple[int, str]])
 _items = msgspec.msgpack.Decoder(list[Raw]).decode
 unpack_names = msgspec.msgpack.Decoder(list[str]).decode

@@ -64,6 +64,7 @@ class Rules:
     forgets_ids: int = False  # ids of ended jobs go with time, also when no other job ends (World.left)
     fails_over: int = False  # a machine's fault is not a try while some client may run the task (failover.py)
     cache_by_owner: int = False  # a cached result serves only the user who computed it (cache.py)
+    withdraws: int = False  # a caller can kill a call on condition that it was never assigned (calls.py)
 
 
 class UnknownRules(Exception):
@@ -120,4 +121,5 @@ RULES = Rulebook({
     "forgets_ids": {1: False, 5: True},
     "fails_over": {1: False, 6: True},
     "cache_by_owner": {1: False, 6: True},
+    "withdraws": {1: False, 6: True},
 })  # fmt: skip

@@ -9,6 +9,7 @@ from typing import Any
 from tasksprint.limits import MIB
 from tasksprint.view import ballots, checkpoints, copying, draining, gpus, lanes, pauses, supply
 from tasksprint.view.decisions import cannot_run, is_idle
+from tasksprint.view.fingerprint import fingerprint
 from tasksprint.view.operations import GIVEN
 from tasksprint.view.records import (
     AGAIN,
@@ -120,6 +121,7 @@ def job(world: World, job: JobState) -> dict[str, Any]:
     return {
         **job_row(world, job),
         "scheduler": job.spec.scheduler,
+        "fingerprint": fingerprint(job.spec),
         "generation": job.generation,
         "events": job.last_event,
         "answered": job.decided,

@@ -272,7 +272,7 @@ class KeepRuleRequest(WireMessage, tag="keep_rule", frozen=True, gc=False):
 class StatusRequest(WireMessage, tag="status", frozen=True, gc=False):
     request: int
     # "cluster" | "jobs" | "ended:<number>" (jobs before it) | "job:<id>" | "why:<id>" | "why:<id>:<task>"
-    # | "drain:<client>" | "self" (this one, leader or not)
+    # | "drain:<client>" | "held:<id>:<task>" | "assigned:<id>" | "self" (this one, leader or not)
     what: Text
     user: Text = ""  # who sees no job but his own: a coordinator fills it in when the message comes
 
@@ -366,6 +366,7 @@ class CallsOpened(WireMessage, tag="calls_opened", frozen=True, gc=False):
     next_task: int = 1
     running: list[tuple[int, int]] = []  # unfinished tasks, as (first, last)
     names: list[str] = []  # of the first of them
+    withdraws: bool = False  # the rules in force let the caller withdraw calls
 
 
 class CallEnd(Struct, array_like=True, frozen=True, gc=False):
@@ -385,6 +386,7 @@ class CallsEnded(WireMessage, tag="calls_ended", frozen=True, gc=False):
     number: int  # the caller's last batch that took effect
     heard: int  # the event of the last of these ends
     ends: list[CallEnd]
+    latest: int = 0  # the job's last event, now that batch `number` has taken effect
 
 
 class CallsWanted(WireMessage, tag="calls_wanted", frozen=True, gc=False):
