@@ -12,7 +12,6 @@ import contextlib
 import json
 import logging
 import os
-import secrets
 import shutil
 import socket
 import tempfile
@@ -23,6 +22,7 @@ from typing import Any
 
 from tasksprint.local.errors import LocalError
 from tasksprint.local.log import ClusterLog, last_words
+from tasksprint.local.settings import load_settings
 from tasksprint.names import login_name
 from tasksprint.programs.child import describe_exit
 from tasksprint.programs.processes import Child, SystemProcesses
@@ -65,17 +65,6 @@ def free_ports(count: int) -> list[int]:
                 each.accept()[0].close()  # the side that closes first is the one that waits
                 connection.recv(1)
         return [each.getsockname()[1] for each in listening]
-
-
-def read_settings(path: Path) -> Any:
-    """What an earlier run has written there."""
-    try:
-        settings = json.loads(path.read_text())
-        if isinstance(settings["cluster"], str) and all(isinstance(each, str) for each in settings["coordinators"]):
-            return settings
-    except (ValueError, KeyError, TypeError, OSError):
-        pass
-    raise LocalError(f"{path} cannot be read: restore it, or choose another --data-dir", 2)
 
 
 class LocalCluster:
@@ -153,27 +142,9 @@ class LocalCluster:
         return self.folder
 
     def _load_settings(self) -> None:
-        """Addresses, name and secret: made at first, found again in a kept folder."""
-        path = self.folder / "cluster.json"
-        secret = self.folder / "secret"
-        if path.exists() and secret.exists():
-            settings = read_settings(path)
-            if len(settings["coordinators"]) != self.replicas:
-                count = len(settings["coordinators"])
-                raise LocalError(
-                    f"{self.folder} holds a cluster of {count} coordinators: use --replicas {count}, or another folder",
-                    2,
-                )
-        else:
-            if any(self.folder.iterdir()):
-                raise LocalError(f"{self.folder} is not empty and holds no cluster: choose another --data-dir", 2)
-            addresses = [f"127.0.0.1:{port}" for port in free_ports(self.replicas)]
-            settings = {"cluster": f"local-{secrets.token_hex(4)}", "coordinators": addresses}
-            secret.touch(mode=0o600)
-            secret.write_text(secrets.token_hex(32) + "\n")
-            path.write_text(json.dumps(settings) + "\n")
-        self.coordinators = settings["coordinators"]
-        self.identity = Identity(secret.read_bytes().strip(), settings["cluster"], "command", login_name())
+        settings, secret = load_settings(self.folder, self.replicas, free_ports)
+        self.coordinators = settings.coordinators
+        self.identity = Identity(secret, settings.cluster, "command", login_name())
 
     def _common(self) -> list[str]:
         """For all members.  The programs are those of the cluster's own user, unless he says otherwise."""
