@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from tasksprint.sdk import File, Node, Scheduler, Task, TaskFailed, task
 
 __all__ = ["Executor", "File", "Node", "Scheduler", "Task", "TaskFailed", "count_words", "task"]
-__version__ = "0.1.0"
+__version__ = "0.3.0"
 
 
 def __getattr__(name: str) -> object:
