@@ -502,3 +502,22 @@ def test_a_second_lost_disk_during_the_refill_makes_the_cluster_wait() -> None:
     cluster.held = set()
     cluster.nobody_leads()
     assert all("jobs may be lost" in cluster.up[voter].rejoining.why() for voter in (leader, lost))
+
+
+@pytest.mark.parametrize("state", ["is_new", "is_copy"])
+def test_a_peer_that_has_lost_its_own_disk_is_no_witness(state: str) -> None:
+    """It may have been a candidate that we promised, or a leader that has replaced the one that answers."""
+    one = Replica(1, founders(range(1, 6)), TIMING, 3, 0, disk=1)
+    whole = replace(answer(one, (5, 2), 9, (5, 2)), leader=2)
+    answers = {2: whole, 3: whole, 4: replace(answer(one, ZERO, 0, ZERO), **{state: True})}
+    answer_twice(one, answers, PATIENCE_MS)
+    answer_twice(one, {**answers, 5: whole}, PATIENCE_MS)
+    assert one.role == "follower"
+    assert one.promised > (1 << 40, 0)
+
+
+def test_an_old_copy_says_so_until_it_knows_its_debt() -> None:
+    records = [Promised((5, 2)), Appended((5, 2), 1, [b"a"])]
+    copy = Replica(1, founders((1, 2, 3)), TIMING, 3, 0, records=records, disk=1, trusted=False)
+    for one, is_copy in ((copy, True), (rejoined(*records, trusted=False), False)):
+        assert [reply.is_copy for reply in replies(one, 2, said.Rejoin(1, 5, 1))] == [is_copy]

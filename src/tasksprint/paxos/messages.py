@@ -145,6 +145,7 @@ class RejoinReply(Message, tag="rejoin_reply", frozen=True, gc=False):
     accepted: Ballot  # with `length`: the end of its log, or its debt if that is higher
     length: int
     members: list[Members]  # the decided table, and the last one in its log where that is another
+    is_copy: bool = False  # its disk may be an old copy, and it does not know its debt yet
 
 
 class Removed(Message, tag="removed", frozen=True, gc=False):

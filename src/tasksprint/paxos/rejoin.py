@@ -11,7 +11,8 @@ two things from the answers:
     log, and that log is no higher than the debt.  Until our own log reaches the debt, we promise only to a candidate
     whose log does.  So our vote never elects a leader that lacks what we have forgotten.
 
-Accepting entries needs no such care, because we hold what we accept now.
+Accepting entries needs no such care, because we hold what we accept now.  `tests/models/rejoin.pml` checks these
+rules.
 
 The complications:
 
@@ -20,12 +21,13 @@ The complications:
     first question makes a leader discard our acknowledgements (`Proposer.fence`).  An answer is *current* only if its
     question was sent after every first answer had arrived, and only current answers let us vote.
 *   The voter that answers may itself be refilling a lost disk.  It reports the greater of its log and its debt, or a
-    second loss would erase the only trace of a chosen entry.
+    second loss would erase the only trace of a chosen entry.  Until it knows its debt, it is no witness at all.
 *   With three voters, both others must answer.  With five or more, one that is down must not keep us out for ever, but
     it may know something that nobody else does.  As a candidate it may hold a promise that we have forgotten, so we
     promise a ballot far above all that the others know (which forces a new election).  As a leader it may count our old
     acknowledgements, so the leader of the highest ballot must be among those that answer: its log holds everything
-    that lower ballots can choose.
+    that lower ballots can choose.  A peer that has lost its own disk may have been a candidate too, so its answer does
+    not spare us the skipped ballots.
 *   An intact journal need not wait long.  After a power failure one of three may stay down, and the other two must
     continue.  So a voter that trusts its disk stops waiting after two election timeouts, and its debt expires when
     there has been no leader for as long.  docs/reliability.md describes the remaining risk.
@@ -200,7 +202,7 @@ class Rejoining:
         accepted, length = self._reach()
         return RejoinReply(
             config, question.life, question.round, self.disk, self.is_new, founders, leader,
-            acceptor.promised, accepted, length, tables,
+            acceptor.promised, accepted, length, tables, not (self.is_over or self._trusted),
         )  # fmt: skip
 
     def _reach(self) -> Reach:
@@ -266,11 +268,15 @@ class Rejoining:
             self.acceptor.found(sorted([self.disk, *(answer.disk for answer in answers)]))
         return everybody and recent
 
+    def _witnesses(self) -> set[int]:
+        """Return the peers that have given a current answer, and know all that they ever promised and accepted."""
+        return {voter for voter, answer in self._current_answers().items() if not (answer.is_new or answer.is_copy)}
+
     def _can_learn(self) -> bool:
-        """Whether one of them at least holds each entry that a quorum with us has chosen."""
-        holding = {voter for voter, answer in self._current_answers().items() if not answer.is_new}
+        """Return whether each entry that a quorum with us has chosen is known to at least one witness."""
+        witnesses = self._witnesses()
         return all(
-            len(holding.intersection(members.voters)) > len(members.voters) - (len(members.voters) // 2 + 1)
+            len(witnesses.intersection(members.voters)) > len(members.voters) - (len(members.voters) // 2 + 1)
             for members in self._tables()
         )
 
@@ -291,8 +297,8 @@ class Rejoining:
             if promised > acceptor.promised:
                 acceptor.promise(promised)
             return
-        if not self._is_everybody():
-            promised = (promised[0] + BALLOTS_BEYOND, 0)  # above all that the missing ones can have asked us for
+        if not self._witnesses().issuperset(others):
+            promised = (promised[0] + BALLOTS_BEYOND, 0)  # above all that a silent or forgetful one can have asked for
         # The debt is written to disk, because the next life cannot tell that this one began with so little.
         acceptor.owe(max(debt, acceptor.debt), promised)
         self._election.saw((promised[0] + Dice(self.life).below(BALLOTS_SKIPPED), 0))
