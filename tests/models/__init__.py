@@ -1,0 +1,1 @@
+"""Promela models of the consensus rules, and the configurations in which Spin checks them."""
