@@ -157,7 +157,7 @@ async def run_job(
     """
     from tasksprint.cli.display import display
     from tasksprint.cli.own_dashboard import show
-    from tasksprint.cli.unfinished import Unfinished
+    from tasksprint.cli.unfinished import unfinished_job
     from tasksprint.local.cluster import LocalCluster
     from tasksprint.submitter.asking import Asking
     from tasksprint.submitter.following import follow, new_job_id, submit
@@ -171,12 +171,10 @@ async def run_job(
                 show(cluster, shown.note)
             asking = Asking(cluster.coordinators, cluster.identity, patience_ms=limits.OWN_CLUSTER_MS)
             fetcher = Fetcher(cluster.identity, shares_files=not cluster.keep)  # a kept client's files stay its own
-            unfinished = Unfinished(cluster.folder, job.spec)
 
             async def work() -> Any:
-                job_id = await unfinished.job_id(asking) if cluster.keep else new_job_id()
-                for note in unfinished.notes:
-                    shown.note(note)
+                resumed = await unfinished_job(asking, job.spec, shown.note) if cluster.keep else None
+                job_id = resumed or new_job_id()
                 into = cluster.folder / "outputs" / job_id
                 into.mkdir(parents=True, exist_ok=True)
                 await submit(asking, job_id, job.spec, job.program)
@@ -192,7 +190,6 @@ async def run_job(
             try:
                 outcome: Any = await cluster.unless_failed(asyncio.ensure_future(work()))
                 shown.close()
-                unfinished.over()
                 end(outcome, time.monotonic() - began)
             finally:
                 fetcher.close()

@@ -1,60 +1,53 @@
 """Jobs of a kept cluster (`run --data-dir`) that had not ended when their command did.
 
-The same command again goes on with its job.  What identifies it is what the cluster was asked for: programs, arguments,
-seed.  The file is written before the job is submitted, so that no moment is left in which it could be missed.
+Repeating the command resumes its job.  The job is recognised by its programs, arguments and seed, which the cluster
+knows, so this also works for jobs that an earlier release submitted.
 """
 
 from __future__ import annotations
 
 import json
-from pathlib import Path
+from collections.abc import Callable
 from typing import Any
 
-from tasksprint.storage.programs import content_hash
+from msgspec.structs import replace
+
+from tasksprint.cli.job import encoded
 from tasksprint.submitter.asking import Asking
 from tasksprint.submitter.errors import SubmitterError
-from tasksprint.submitter.following import new_job_id
-from tasksprint.view.operations import JobSpec, pack
+from tasksprint.view.fingerprint import fingerprint
+from tasksprint.view.operations import JobSpec
 from tasksprint.wire import messages as wire
 
-GOES_ON = ("running", "finishing")
+UNFINISHED = ("running", "finishing")
+ADDED_ARGUMENT = "io"  # that `wordcount` and `mapreduce` have had since release 0.3
 
 
-class Unfinished:
-    """In the folder of a cluster."""
+async def unfinished_job(asking: Asking, spec: JobSpec, note: Callable[[str], None]) -> str | None:
+    """Return the id of the unfinished job with this spec, if there is one.  `note` is told of every unfinished job."""
 
-    def __init__(self, folder: Path, spec: JobSpec) -> None:
-        self._file = folder / "unfinished" / content_hash(pack(spec))
-        self.notes: list[str] = []  # for the user
+    async def status(what: str) -> Any:
+        return json.loads(await asking.answer(lambda request: wire.StatusRequest(request, what)))
 
-    async def job_id(self, asking: Asking) -> str:
-        """Of the job that goes on, or a new one."""
-        rows = {row["job"]: row for row in await self._jobs(asking)}
-        earlier = self._file.read_text() if self._file.exists() else ""
-        row = rows.pop(earlier, None)
-        for other in rows.values():
-            if other["state"] in GOES_ON:
-                self.notes.append(
-                    f"job {other['job']} ({other['name']}) of an earlier run in this --data-dir goes on, too"
-                )
-        if row is not None and row["state"] in GOES_ON:
-            self.notes.append(
-                f"goes on with job {earlier} of an earlier run: {row['done']}/{row['started']} tasks are done"
-            )
-            return earlier
-        job_id = new_job_id()
-        self._file.parent.mkdir(exist_ok=True)
-        self._file.write_text(job_id)
-        return job_id
+    try:
+        jobs = [await status(f"job:{row['job']}") for row in await status("jobs") if row["state"] in UNFINISHED]
+    except SubmitterError:  # the submission that follows reports the reason
+        return None
+    found, wanted = None, _fingerprints(spec) if jobs else set()
+    for job in jobs:
+        if found is None and job.get("fingerprint") in wanted:
+            found = str(job["job"])
+            note(f"goes on with job {found} of an earlier run: {job['done']}/{job['started']} tasks are done")
+        else:
+            note(f"job {job['job']} ({job['name']}) of an earlier run in this --data-dir goes on, too")
+    return found
 
-    def over(self) -> None:
-        self._file.unlink(missing_ok=True)
 
-    async def _jobs(self, asking: Asking) -> list[dict[str, Any]]:
-        try:
-            rows: list[dict[str, Any]] = json.loads(
-                await asking.answer(lambda request: wire.StatusRequest(request, "jobs"))
-            )
-        except SubmitterError:  # whoever submits next is told why
-            return []
-        return rows
+def _fingerprints(spec: JobSpec) -> set[str]:
+    """Those that the same command had in this release and in earlier ones."""
+    specs = [spec]
+    if any(word.startswith("tasksprint.apps.") for word in spec.scheduler):
+        args = json.loads(spec.args)
+        if isinstance(args, dict):
+            specs.append(replace(spec, args=encoded({name: args[name] for name in args if name != ADDED_ARGUMENT})))
+    return set(map(fingerprint, specs))
