@@ -8,6 +8,8 @@ from collections.abc import Callable
 from tasksprint.client.checking import Checking
 from tasksprint.coordinator.core import Coordinator
 from tasksprint.coordinator.divergence import Divergence
+from tasksprint.coordinator.effects import Rotate
+from tasksprint.coordinator.server import CoordinatorServer
 from tasksprint.sim.patch import Patch
 from tasksprint.sim.planting import plant
 from tasksprint.sim.virtual_disk import VirtualDisk
@@ -22,6 +24,25 @@ from tasksprint.storage.blocks import Chain
 )
 def damage_taken_for_torn(patch: Patch) -> None:
     patch.set(Chain, "is_later_block_in", lambda self, data, offset: False)
+
+
+@plant(
+    "install-forgets-promise",
+    "the journal after a snapshot from another replica holds nothing but that snapshot",
+    "snapshots",
+)
+def install_forgets_promise(patch: Patch) -> None:
+    def make(old: Callable[..., None]) -> Callable[..., None]:
+        def do_rotate(self: CoordinatorServer, effect: Rotate) -> None:
+            if not effect.write or self.journal.rotating:
+                old(self, effect)
+                return
+            self._append_writes()
+            self.journal.rotate(effect.index, effect.snapshot, effect.records[:1], write=effect.write)
+
+        return do_rotate
+
+    patch.wrap(CoordinatorServer, "_do_rotate", make)
 
 
 @plant("copied-folder-trusted", "a coordinator does not see that its folder is an old copy")
