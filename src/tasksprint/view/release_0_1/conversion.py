@@ -34,7 +34,7 @@ JOB_FIELDS = (
 )  # fmt: skip
 TASK_FIELDS = (
     "number", "spec", "args", "prerequisites", "seed", "state", "inputs", "caused", "last_attempt", "tries", "deaths",
-    "digest", "size", "released", "pinned", "shunned", "error",
+    "digest", "size", "holders", "released", "pinned", "shunned", "error",
 )  # fmt: skip
 STAGE_OF = {DONE: stages.DONE, AGAIN: stages.DONE, GONE: stages.DONE, FAILED: stages.FAILED, KILLED: stages.KILLED}
 
