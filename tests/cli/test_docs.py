@@ -12,6 +12,7 @@ from tasksprint.cli.commands import COMMANDS, program
 from tasksprint.cli.roots import roots
 
 DOCS = (Path(__file__).parents[2] / "docs" / "cli.md").read_text()
+MAP = (Path(__file__).parents[2] / "docs" / "map.md").read_text().split("## Differences")[0]
 ROOTS = (Path(__file__).parents[2] / "docs" / "roots.md").read_text().split("## How good")[0]
 
 
@@ -23,7 +24,7 @@ def test_every_command_and_option_is_described(name: str) -> None:
     for option in command.params:
         if not isinstance(option, click.Option) or option.hidden:
             continue
-        assert re.search(rf"{option.opts[0]}\b", DOCS), f"{name} {option.opts[0]}"
+        assert re.search(rf"{option.opts[0]}\b", MAP if name == "map" else DOCS), f"{name} {option.opts[0]}"
         assert not option.envvar or f"`{option.envvar}`" in DOCS
 
 
@@ -36,7 +37,7 @@ def test_every_option_that_is_described_is_there() -> None:
         names = command.list_commands(context) if isinstance(command, click.Group) else ()
         commands = [command, *(command.get_command(context, each) for each in names)]  # type: ignore[attr-defined]
         known.update(word for one in commands for option in one.params for word in option.opts)
-    assert set(re.findall(r"--[a-z][a-z-]+", DOCS)) <= known
+    assert set(re.findall(r"--[a-z][a-z-]+", DOCS + MAP)) <= known
 
 
 def test_the_root_finders_own_options_are_described() -> None:

@@ -1,143 +1,193 @@
-"""`tasksprint map`: what GNU parallel does with the same words, and what it costs a user to be wrong."""
+"""`tasksprint map` on one machine: its own forms, its refusals and its failures.
+
+test_map_differential.py covers what it shares with GNU parallel.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
-import shutil
+import shlex
 import signal
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
 
 import psutil
 import pytest
 from tests.cluster.harness import awaited
 
-from tasksprint.apps.commands.template import Template
-from tasksprint.cli.commands import Failure
-from tasksprint.cli.map import places
-from tasksprint.cli.mapping.queue import GROUP_BYTES, GROUP_MAX, Queue
-from tasksprint.cli.mapping.words import understood
+from tasksprint.apps.commands.request import Request
+from tasksprint.apps.commands.spawn import Spawner, Streams
+from tasksprint.cli.commands import run_program
+from tasksprint.cli.mapping import options
+from tasksprint.cli.mapping.queue import AHEAD, GROUP_BYTES, GROUP_MAX, Job, Queue
+from tasksprint.submitter.login import write_login
 
 MAP = [sys.executable, "-m", "tasksprint", "map"]
-PARALLEL = shutil.which("parallel")
 
 
-def run(
-    *words: str, given: bytes = b"", where: Path | None = None, **variables: str
-) -> subprocess.CompletedProcess[bytes]:
-    environment = {**os.environ, **variables}
-    return subprocess.run(
-        [*MAP, *words], input=given, cwd=where, env=environment, capture_output=True, timeout=200, check=False
+@pytest.fixture(autouse=True)
+def no_login(tmp_path, monkeypatch):
+    monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path / "home"))
+
+
+def run(*words: str, given: bytes = b"", where: Path | None = None) -> subprocess.CompletedProcess[bytes]:
+    return subprocess.run([*MAP, *words], input=given, cwd=where, capture_output=True, timeout=200, check=False)
+
+
+def script(text: str, where: Path | None = None) -> subprocess.CompletedProcess[bytes]:
+    """Run a bash script, in which MAP stands for the command."""
+    command = ["bash", "-c", text.replace("MAP", shlex.join(MAP)) + "\nexit $?"]
+    return subprocess.run(command, stdin=subprocess.DEVNULL, cwd=where, capture_output=True, timeout=200, check=False)
+
+
+@pytest.fixture
+def in_process(capfd, monkeypatch, tmp_path):
+    """Return a function that runs `map` in this process, for command lines that start no command."""
+
+    def call(*words):
+        monkeypatch.setattr(sys, "argv", ["tasksprint", "map", *words])
+        with pytest.raises(SystemExit) as exited:
+            run_program()
+        return exited.value.code, *capfd.readouterr()
+
+    monkeypatch.chdir(tmp_path)
+    return call
+
+
+# --- the command line ------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("line", "reason"),
+    [
+        ("echo {= s/a/b/ =} ::: a", "{= s/a/b/ =} is not supported"),
+        ("--tagstring {=1=} echo ::: a", "{=1=} is not supported"),
+        ("--line-buffer echo ::: a", "--line-buffer is not supported"),
+        ("-S host echo ::: a", "--coordinators"),
+        ("--plus echo {..} ::: a", "--plus"),
+        ("--timeout 200% echo ::: a", "write seconds"),
+        ("--delay 1auto echo ::: a", "write seconds"),
+        ("-j file echo ::: a", "write a number"),
+        ("--halt now echo ::: a", "now,fail=1"),
+        ("--colsep | echo ::: a", "a literal |"),
+        ("--colsep [[:space:]] echo ::: a", "[:name:]"),
+        ("--colsep ( echo ::: a", "not a regular expression"),
+        ("--results all.csv echo ::: a", "tables of results"),
+        ("--results out -N0 echo ::: a", "out/{#}/"),
+        ("--resume echo ::: a", "--joblog"),
+        ("--pipe wc ::: a", "takes no arguments"),
+        ("--pipe", "needs a command"),
+        ("--pipe -X wc", "-X applies to arguments"),
+        ("--dry-run --link echo ::: a :::", "one of them is empty"),
+        ("echo :::+ a", "begin with one without +"),
+        ("echo ::::", "names of files"),
+        ("echo :::: .", "cannot read arguments from .: Is a directory"),
+        ("gzip -9 a", "-9 may be an argument, or an option of gzip or of map"),
+        ("gzip a -j 4", "-j may be an argument"),
+    ],
+)
+def test_what_is_not_supported_is_refused_in_one_line(in_process, line, reason):
+    code, printed, said = in_process(*line.split())
+    assert (code, printed, said.count("\n")) == (2, "", 1) and reason in said
+
+
+def test_without_a_source_the_words_after_the_command_are_its_arguments(in_process):
+    assert in_process("--dry-run", "cp {} {.}.bak", "a.txt", "b\nc") == (
+        0,
+        "cp a.txt a.bak\ncp 'b\nc' 'b\nc'.bak\n",
+        "",
     )
+    assert in_process("--dry-run", "gzip -9", "a", "b") == (0, "gzip -9 a\ngzip -9 b\n", "")
 
 
-# --- commands from a template ----------------------------------------------------------------------------
+def test_a_file_name_with_a_newline_stays_one_argument(in_process):
+    Path("a\nb").touch()
+    assert in_process("--dry-run", "rm", ":::", "a\nb", "c\nd")[1] == "rm 'a\nb'\nrm c\nrm d\n"
 
 
-@pytest.mark.parametrize(
-    ("template", "arguments", "command"),
-    [
-        ("gzip -9", ["a b"], ["gzip", "-9", "a b"]),
-        ("convert {} {.}.jpg", ["d.x/a.b.png"], ["convert", "d.x/a.b.png", "d.x/a.b.jpg"]),
-        ("x {/} {//} {/.}", ["d/a.png"], ["x", "a.png", "d", "a"]),
-        ("x {//} {.} {/}", ["a"], ["x", ".", "a", "a"]),
-        ("x {.}", ["d.x/.hidden"], ["x", "d.x/"]),
-        ("x {#} {%} {2} {1.} {}", ["a.b", "c"], ["x", "7", "3", "c", "a", "a.b c"]),
-        ("x {3}", ["a"], ["x", ""]),
-        ("cat {} | wc", ["it's"], """cat 'it'"'"'s' | wc"""),
-        ("echo $HOME", ["a;b"], "echo $HOME 'a;b'"),
-        ("A=1 x", ["b"], "A=1 x b"),
-        ("awk '{print $1}' {}", ["b"], "awk '{print $1}' b"),
-        ("", ["ls; pwd"], "ls; pwd"),
-    ],
-)
-def test_a_command_from_its_template(template: str, arguments: list[str], command: Any) -> None:
-    assert Template(template).command(arguments, 7, 3) == command
+def test_the_input_of_a_shell_loop_is_not_taken_for_arguments():
+    done = script("""seq 2 | while read n; do MAP 'echo {}' a$n; MAP echo b$n; done""")
+    assert done.stdout == b"a1\na2\nb2\n"
+    assert done.stderr.count(b"\n") == 1 and b"or the lines of standard input" in done.stderr
 
 
-@pytest.mark.parametrize(
-    ("words", "command", "arguments"),
-    [
-        (["echo {}", "a", "b"], "echo {}", [("a",), ("b",)]),
-        (["gzip", "-9", ":::", "a", "b"], "gzip -9", [("a",), ("b",)]),
-        (["x", ":::", "a", "b", ":::", "1", "2"], "x", [("a", "1"), ("a", "2"), ("b", "1"), ("b", "2")]),
-        (["x", ":::", "a", "b", ":::+", "1", "2"], "x", [("a", "1"), ("b", "2")]),
-        (["x", ":::"], "x", []),
-    ],
-)
-def test_a_command_line(words: list[str], command: str, arguments: list[tuple[str, ...]]) -> None:
-    wanted = understood(words, ())
-    assert (wanted.command, list(wanted.arguments(b"\n"))) == (command, arguments)
+def test_an_idle_pipe_does_not_block_the_short_form():
+    reader, writer = os.pipe()
+    with open(reader, "rb") as idle, open(writer, "wb"):
+        done = subprocess.run([*MAP, "--dry-run", "wc", "a"], stdin=idle, capture_output=True, timeout=200, check=True)
+    assert done.stdout == b"wc a\n" and b"standard input is not read" in done.stderr
 
 
-def test_lines_on_standard_input_are_for_a_command_with_its_own_placeholders() -> None:
-    assert understood(["echo", "hello", "{}"], ()).stream == "-"
-    assert understood(["echo"], ()).stream == "-"
-
-
-def test_lines_of_a_file_from_windows(tmp_path: Path) -> None:
-    (tmp_path / "list").write_bytes("\ufeffä b\r\n\r\nc\r".encode())
-    for separator, wanted in ((b"\n", ["ä b", "", "c"]), (b"\0", ["\ufeffä b\r\n\r\nc\r"])):
-        found = understood(["echo", "::::", str(tmp_path / "list")], ()).arguments(separator)
-        assert [argument for (argument,) in found] == wanted
-
-
-def test_a_folder_has_no_arguments(tmp_path: Path) -> None:
-    done = run("echo", "::::", ".", where=tmp_path)
-    assert (done.returncode, done.stderr) == (2, b"tasksprint: cannot read arguments from .: Is a directory\n")
-
-
-def test_standard_input_may_be_closed() -> None:
-    command = ["sh", "-c", 'exec "$@" <&-', "sh", *MAP, "echo"]
-    done = subprocess.run(command, capture_output=True, timeout=200, check=False)
+def test_standard_input_may_be_closed():
+    done = script("MAP echo <&-")
     assert (done.returncode, done.stdout, done.stderr) == (0, b"", b"")
 
 
-def test_an_option_that_could_be_meant_for_either_is_refused() -> None:
-    for words in (["gzip", "-9", "a"], ["gzip", "a", "-j", "4"]):
-        with pytest.raises(Failure, match=r"-[9j] may be an argument, or an option of gzip or of map"):
-            understood(words, ())
+def test_values_of_options():
+    assert [options.slots(text)(4) for text in ("3", "+1", "-9", "200%", "30%", "0")] == [3, 5, 1, 8, 2, 250]
+    assert [*map(options.count, ("7", "2k", "2K", "1.5M", "1mi"))] == [7, 2000, 2048, 3 << 19, 1 << 20]
+    assert [*map(options.seconds, ("1e-1", "90s", "1h1.5m", "1D"))] == [0.1, 90, 3690, 86_400]
 
 
-def test_places() -> None:
-    assert [places(text, 4) for text in (None, "3", "+1", "-9", "200%")] == [4, 3, 5, 1, 8]
+def test_after_a_login_it_says_that_it_runs_here():
+    write_login("lab", ["127.0.0.1:1"], b"secret")
+    done = run("echo", ":::", "a")
+    assert done.stdout == b"a\n" and b"on this machine" in done.stderr and b"--coordinators login" in done.stderr
+    assert run("--local", "echo", ":::").stderr == b""
+
+
+def test_requests_of_earlier_releases_are_understood():
+    assert Request.from_json(["ls", "a b", {"hex": "e9"}]) == Request("ls 'a b' '\udce9'", needs_shell=False)
+    assert Request.from_json("a | b") == Request.from_json({"hex": b"a | b".hex()}) == Request("a | b")
 
 
 # --- which commands go together -----------------------------------------------------------------------------
 
 
-def test_short_commands_go_together_and_the_last_ones_are_shared() -> None:
-    async def sizes(each_s: float, count: int) -> list[int]:
-        queue = Queue(((str(number),) for number in range(count)), places=2)
-        found = []
-        while jobs := await queue.take():
-            found.append(len(jobs))
-            queue.ended(len(jobs), each_s)
-        return found
+async def queue_of(arguments, slots):
+    queue = Queue((Job(number, [(each,)]) for number, each in enumerate(arguments, 1)), slots)
+    await queue.until_all_known()
+    return queue
 
-    short = asyncio.run(sizes(0.0001, 5_000))
+
+async def groups(arguments, slots, each_s):
+    queue, found = await queue_of(arguments, slots), []
+    while jobs := await queue.take():
+        found.append([job.size for job in jobs])
+        queue.ended(len(jobs), each_s)
+    return found
+
+
+def test_short_commands_go_together_and_the_last_ones_are_shared():
+    short = [*map(len, asyncio.run(groups(5_000 * "x", 2, 0.0001)))]
     assert short[0] == 1 and max(short) == GROUP_MAX and short[-1] == 1 and sum(short) == 5_000
-    assert set(asyncio.run(sizes(10, 20))) == {1}
+    assert asyncio.run(groups(20 * "x", 2, 10)) == 20 * [[1]]
 
 
-def test_long_arguments_do_not_go_together() -> None:
-    async def scene() -> None:
-        queue = Queue(((size * "x",) for size in (1, 1, GROUP_BYTES, 1, 1, 1, 1, 1, 1)), places=1)
-        sizes = []
+def test_long_arguments_do_not_go_together():
+    arguments = [size * "x" for size in (1, 1, GROUP_BYTES, 1, 1, 1, 1, 1, 1)]
+    assert asyncio.run(groups(arguments, 1, 1e-6))[:4] == [[1], [1], [GROUP_BYTES], [1, 1, 1]]
+
+
+def test_input_is_read_only_so_far_ahead():
+    async def scene():
+        queue = Queue((Job(number, [("x",)]) for number in range(3 * AHEAD)), slots=1)
+        taken = 0
         while jobs := await queue.take():
-            sizes.append([len(job.arguments[0]) for job in jobs])
+            taken += len(jobs)
+            assert queue.count <= taken + AHEAD
             queue.ended(len(jobs), 1e-6)
-        assert sizes[:4] == [[1], [1], [GROUP_BYTES], [1, 1, 1]]
+        return taken
 
-    asyncio.run(scene())
+    assert asyncio.run(scene()) == 3 * AHEAD
 
 
-def test_jobs_that_come_back_run_again_before_all_is_over() -> None:
-    async def scene() -> None:
-        queue = Queue(iter([("a",)]), places=2)
+def test_jobs_that_come_back_run_again_before_all_is_over():
+    async def scene():
+        queue = await queue_of("a", slots=2)
         jobs = await queue.take()
         other = asyncio.ensure_future(queue.take())
         await asyncio.sleep(0)
@@ -150,34 +200,57 @@ def test_jobs_that_come_back_run_again_before_all_is_over() -> None:
     asyncio.run(scene())
 
 
-# --- the whole command, beside GNU parallel where that is installed -------------------------------------------
-
-SAME: list[tuple[list[str], bytes, int, bytes]] = [
-    (["-k", "echo {} {.} {/} {//} {/.} {#}", ":::", "d/a.png", "b"], b"", 0, b"d/a.png d/a a.png d a 1\nb b b . b 2\n"),
-    (["-k", "printf", "%s,", ":::", "a b", "$x;'\"", "*"], b"", 0, b"a b,$x;'\",*,"),
-    (["-k", "echo {} >&2; echo $X; exit {}", ":::", "0", "1", "2"], b"", 2, b"y\ny\ny\n"),
-    (["-k", "--tag", "echo", "{}x"], b"a\n\nb", 0, b"a\tax\n\tx\nb\tbx\n"),
-    (["-k", "-0", "echo"], b"a\\n\0b\0", 0, b"a\\n\nb\n"),
-    (["-k", "-j1"], b"echo 1\necho 2; echo 3\n", 0, b"1\n2\n3\n"),
-    (["--retries", "3", "echo x; false", ":::", "1"], b"", 1, b"x\n"),
-    (["--timeout", "0.3", "sleep 20; echo", ":::", "1"], b"", 1, b""),
-    (["nosuchprogram", ":::", "1"], b"", 1, b""),
-    (["echo"], b"", 0, b""),
-]
+# --- running commands ------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("program", ["map", "parallel"])
-@pytest.mark.parametrize(("words", "given", "code", "printed"), SAME, ids=lambda value: str(value)[:30])
-def test_it_does_what_gnu_parallel_does(
-    program: str, words: list[str], given: bytes, code: int, printed: bytes
-) -> None:
-    if program == "parallel" and PARALLEL is None:
-        pytest.skip("GNU parallel is not installed here")
-    command = MAP if program == "map" else [str(PARALLEL), "--will-cite"]
-    done = subprocess.run(
-        [*command, *words], input=given, env={**os.environ, "X": "y"}, capture_output=True, timeout=200, check=False
-    )
-    assert (done.returncode, done.stdout) == (code, printed), done.stderr
+def test_a_background_process_neither_delays_its_command_nor_dies_of_its_output(tmp_path):
+    go, done, printed = tmp_path / "go", tmp_path / "done", []
+    command = f"echo now; (until [ -e {go} ]; do sleep 0.05; done; seq 100000 && touch {done}) &"
+    assert Spawner("sh", os.environ).run(command, streams=Streams(stdout=printed.append)).code == 0
+    go.touch()
+    awaited(done.exists, "the background process has ended")
+    assert printed == [b"now\n"]
+
+
+def test_output_that_cannot_be_stored_fails_its_command_even_if_that_ignores_errors():
+    done = script("ulimit -f 100; MAP -k 'seq {}; true' ::: 100000 2")
+    assert (done.returncode, done.stdout) == (1, b"1\n2\n") and b"File too large" in done.stderr
+
+
+@pytest.mark.skipif(not os.path.exists("/dev/full"), reason="there is no device that is always full")
+def test_output_that_cannot_be_written_is_one_line():
+    done = script("MAP echo ::: a b c > /dev/full")
+    assert (done.returncode, done.stderr) == (1, b"tasksprint: cannot write the output: No space left on device\n")
+
+
+def test_an_argument_that_cannot_be_quoted_fails_alone():
+    done = run("-k", "echo $(( {} + 1 ))", "1", "a[$(echo run >&2)]", "3")
+    assert (done.returncode, done.stdout) == (1, b"2\n4\n") and b"cannot be quoted in arithmetic" in done.stderr
+
+
+def test_a_delay_separates_the_starts(tmp_path):
+    run("-j2", "--delay", "0.3", "--joblog", "log", "true", ":::", "a", "b", "c", where=tmp_path)
+    starts = sorted(float(line.split("\t")[2]) for line in (tmp_path / "log").read_text().splitlines()[1:])
+    assert len(starts) == 3 and all(later - earlier > 0.1 for earlier, later in itertools.pairwise(starts))
+
+
+def test_halting_prints_the_output_that_was_held_back():
+    done = run("-k", "-j2", "--halt", "now,fail=1", "echo {}; sleep {}; exit 9", "100", "0")
+    assert (done.returncode, done.stdout) == (9, b"0\n") and b"this command failed: echo 0" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("logged", "words", "left"),
+    [
+        ({1: "f 7 a", 3: "f 1 c"}, ["-j1", "f {%} {}", "a", "b", "c"], "f 1 b\n"),
+        ({1: "f a=b ''\"'\"''"}, ["f", ":::", "a=b", ":::", "'", "x"], "f 'a=b' x\n"),
+        ({2: "f "}, ["-N0", "--tagstring", "{#}", "f", ":::", "a", "b"], "1\tf \n"),
+    ],
+    ids=["another slot", "another quoting", "equal commands"],
+)
+def test_resuming_recognises_a_command(in_process, logged, words, left):
+    Path("log").write_text("".join(f"{number}\t:\t0\t0\t0\t0\t0\t0\t{line}\n" for number, line in logged.items()))
+    assert in_process("--dry-run", "--resume", "--joblog", "log", *words) == (0, left, "")
 
 
 def test_what_the_joblog_has_is_left_out(tmp_path: Path) -> None:

@@ -143,7 +143,7 @@ def test_an_end_is_seen_where_python_has_no_pidfd(
         assert await Watched(["sh", "-c", "exit 3"], tmp_path, processes).has("exit") == ("exit", 3)
 
     play(story())
-    spawner = Spawner("sh", {"PATH": os.defpath}, str(tmp_path))
+    spawner = Spawner("sh", {"PATH": os.defpath})
     assert spawner.run(["true"], timeout_s=60).code == 0
     assert spawner.run(["sleep", "60"], timeout_s=0.01).code == -1
 

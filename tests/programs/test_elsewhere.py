@@ -17,9 +17,10 @@ import pytest
 from tests.loops import Play
 from tests.programs.test_child import Watched
 
-from tasksprint.apps.commands.spawn import Spawner
+from tasksprint.apps.commands.quoting import SHELLS
+from tasksprint.apps.commands.spawn import Spawner, Streams
 from tasksprint.cli.joining import hide
-from tasksprint.cli.map import SHELLS, shell
+from tasksprint.cli.mapping.caller import shell
 from tasksprint.cli.own_network import here
 from tasksprint.client.memory import memory_bytes
 from tasksprint.client.processor import processor_kind
@@ -109,11 +110,10 @@ def test_a_program_runs_to_its_end(play: Play, processes, tmp_path):
     play(story())
 
 
-def test_a_command_prints_into_files_without_names_and_is_ended_in_time(tmp_path):
-    spawner = Spawner("sh", {"PATH": os.defpath}, str(tmp_path))
-    assert spawner.run("echo heard").code == 0
-    assert os.pread(spawner.printed[0], 10, 0) == b"heard\n"
-    assert not list(tmp_path.iterdir())
+def test_a_command_delivers_its_output_and_is_ended_in_time():
+    spawner, printed = Spawner("sh", {"PATH": os.defpath}), []
+    assert spawner.run("echo heard", streams=Streams(stdout=printed.append)).code == 0
+    assert printed == [b"heard\n"]
     assert spawner.run(["sleep", "60"], timeout_s=0.01).code == -1
 
 

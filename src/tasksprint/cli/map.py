@@ -1,154 +1,256 @@
-"""`tasksprint map`: one command for each argument."""
+"""`tasksprint map`: one command for each argument, with the options of GNU parallel."""
 
 from __future__ import annotations
 
 import os
-import re
 import sys
-from pathlib import Path
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any
 
 import click
 
-from tasksprint.apps.commands.template import Template, shown
+from tasksprint.apps.commands.placeholders import Unsupported
+from tasksprint.apps.commands.quoting import UnsafeArgument
+from tasksprint.cli.commands import Failure
+from tasksprint.cli.mapping import caller
+from tasksprint.cli.mapping import options as parse
+from tasksprint.cli.mapping.ended import STDOUT
+from tasksprint.cli.mapping.halt import Halt
+from tasksprint.cli.mapping.joblog import Finished, Joblog
+from tasksprint.cli.mapping.options import Parsed
+from tasksprint.cli.mapping.output import Output, ResultFiles, warn
+from tasksprint.cli.mapping.plan import Options, Plan, plan
 from tasksprint.cli.mapping.progress import Progress
-from tasksprint.cli.mapping.results import Log, Results
-from tasksprint.cli.mapping.running import Machines, Mapping
-from tasksprint.cli.mapping.words import understood
-from tasksprint.cli.settings import (
-    Place,
-    cluster_option,
-    load_secret,
-    of_login,
-    parse_addresses,
-    secret_option,
-    variable,
-)
+from tasksprint.cli.mapping.queue import Job
+from tasksprint.cli.mapping.results import Results
+from tasksprint.cli.mapping.running import Machines, Pace, Runner
+from tasksprint.cli.settings import cluster_option, load_secret, of_login, parse_addresses, secret_option, variable
 from tasksprint.names import login_name
-from tasksprint.submitter.login import LOGIN
+from tasksprint.programs.cores import available_cores
+from tasksprint.submitter.login import LOGIN, read_login
 
-SHELLS = ("ash", "bash", "dash", "ksh", "mksh", "sh", "zsh")
+COUNT, SIZE = Parsed(parse.count, "N"), Parsed(parse.count, "SIZE")
+TIME, TEXT = Parsed(parse.seconds, "TIME"), Parsed(parse.word, "TEXT")
+SEPARATOR = Parsed(parse.record_separator, "TEXT")
+NO_CITATION = ("--will-cite", "--willcite", "--no-notice", "--nonotice", "--nn")
+ALTERNATIVES = {  # for options of GNU parallel that are often used and not supported
+    ("-u", "--ungroup", "--line-buffer", "--linebuffer", "--lb"): "output is printed when its command has ended",
+    ("-S", "--sshlogin", "--sshloginfile", "--slf"): "start a cluster with `tasksprint up ssh` and use --coordinators",
+    ("--pipepart", "--pipe-part"): "write --pipe and `< FILE`",
+    ("--workdir", "--wd"): "begin the command with `cd FOLDER &&`",
+    ("--nice",): "write `nice` before tasksprint",
+    ("--shuf",): "pipe the arguments through shuf",
+    ("--files",): "use --results",
+    ("--retry-failed",): "repeat the command line with --resume-failed",
+    ("-i", "--replace"): "use -I",
+}
+
+flag = partial(click.option, is_flag=True)
 
 
-def places(text: str | None, cores: int) -> int:
-    """`-j`: a number, `+N` or `-N` beside the cores, or a percentage of them.  0: as many as one can wish for."""
-    if text is None:
-        return cores
-    found = re.fullmatch(r"([+-]?)(\d{1,4})(%?)", text)
-    if found is None or (found[1] and found[3]):
-        raise click.UsageError(f"-j {text}: write a number, +N or -N (beside the cores), or N% of them")
-    number = int(found[2])
-    if found[3]:
-        return max(1, cores * number // 100)
-    if found[1]:
-        return max(1, cores + int(found[0]))
-    return number or 250
+class MapCommand(click.Command):
+    """Names an alternative when it refuses an option of GNU parallel."""
+
+    def parse_args(self, context: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(context, args)
+        except click.NoSuchOption as error:
+            for names, alternative in ALTERNATIVES.items():
+                if error.option_name in names:
+                    raise Failure(f"{error.option_name} is not supported: {alternative}", 2) from None
+            raise
 
 
-@click.command("map", context_settings={"allow_interspersed_args": False})
-@click.argument("words", nargs=-1, type=click.UNPROCESSED, metavar="COMMAND [ARGUMENTS...]")
-@click.option("-j", "--jobs", metavar="N", help="Commands at a time (N, +N, -N, N%).  [default: one a core]")
-@click.option("-k", "--keep-order", is_flag=True, help="Print in the order of the arguments.")
-@click.option("--retries", type=click.IntRange(1), default=1, metavar="N", help="Run what fails up to N times.")
-@click.option("--timeout", type=click.FloatRange(0, min_open=True), metavar="SECONDS", help="End what takes longer.")
-@click.option("--joblog", type=Place(dir_okay=False), help="Write a line for each command that has ended.")
-@click.option("--resume", is_flag=True, help="Leave out what the joblog has.")
-@click.option("--resume-failed", is_flag=True, help="Leave out what the joblog has, unless it failed.")
-@click.option("--tag", is_flag=True, help="Begin each line of output with the argument.")
-@click.option("--dry-run", is_flag=True, help="Print the commands instead of running them.")
-@click.option("-a", "--arg-file", "files", multiple=True, metavar="FILE", help="Read the arguments from a file.")
-@click.option("-0", "--null", is_flag=True, help="What is read ends with a NUL, not with the line.")
-@click.option("--env", "variables", multiple=True, metavar="NAME=VALUE", help="A variable for the commands.")
+@click.command("map", cls=MapCommand, context_settings={"allow_interspersed_args": False})
+@click.argument("words", nargs=-1, type=click.UNPROCESSED, metavar="COMMAND [::: ARGUMENTS...]")
+# Input
+@click.option("-a", "--arg-file", "arg_files", multiple=True, metavar="FILE", help="Read arguments from a file.")
+@flag("-0", "--null", help="Arguments end with a NUL, not with a newline.")
+@click.option("-d", "--delimiter", type=Parsed(parse.delimiter, "TEXT"), help="Arguments end with this text.")
+@click.option("-C", "--colsep", "--col-sep", type=Parsed(parse.column_separator, "REGEX"), help="Split into columns.")
+@click.option("--header", metavar=":", help="The first line names the columns; with --pipe, it is repeated.")
+@flag("--skip-first-line", help="Ignore the first line of the input.")
+@flag("--link", "--xapply", help="Pair the values of the input sources instead of combining them.")
+@flag("-r", "--no-run-if-empty", help="Skip blank lines.")
+@click.option("-E", "end_value", metavar="TEXT", help="Stop reading at this value.")
+@click.option("--trim", type=click.Choice(["n", "l", "r", "lr", "rl"]), help="Strip whitespace from arguments.")
+@click.option("--arg-sep", "--argsep", type=TEXT, default=":::", help="Use this instead of :::.")
+@click.option("--arg-file-sep", "--argfilesep", type=TEXT, default="::::", help="Use this instead of ::::.")
+# Command lines
+@click.option("-N", "--max-replace-args", type=COUNT, help="Give each command N arguments, as {1} to {N}.")
+@click.option("-n", "--max-args", type=COUNT, help="Like -N, but do not repeat the word around {}.")
+@click.option("-L", "max_lines", type=COUNT, help="Like -N; a line that ends with a blank is continued.")
+@flag("-X", "context_replace", help="Give each command many arguments, repeating the word around {}.")
+@flag("-m", "multiple", help="Like -X, but do not repeat the word around {}.")
+@flag("--xargs", help="Like -m, but do not spread the last arguments over all slots.")
+@click.option("-s", "--max-chars", type=SIZE, help="Keep command lines with several arguments below this length.")
+@flag("-q", "--quote", help="Pass each word of the command as it is, without shell syntax.")
+@click.option("-I", "replace", type=TEXT, help="Use this instead of {}.")
+@click.option("--extensionreplace", "--er", type=TEXT, help="Use this instead of {.}.")
+@click.option("--basenamereplace", "--bnr", type=TEXT, help="Use this instead of {/}.")
+@click.option("--dirnamereplace", "--dnr", type=TEXT, help="Use this instead of {//}.")
+@click.option("--basenameextensionreplace", "--bner", type=TEXT, help="Use this instead of {/.}.")
+@click.option("--seqreplace", type=TEXT, help="Use this instead of {#}.")
+@click.option("--slotreplace", type=TEXT, help="Use this instead of {%}.")
+@flag("--pipe", "--spreadstdin", help="Cut standard input into blocks, and pipe one into each command.")
+@click.option("--block", "--block-size", "--blocksize", type=SIZE, help="The size of a block.  [default: 1M]")
+@click.option("--recstart", type=SEPARATOR, help="With --pipe: the text that starts a record.")
+@click.option("--recend", type=SEPARATOR, help="With --pipe: the text that ends a record.  [default: a newline]")
+# Execution
+@click.option(
+    "-j",
+    "--jobs",
+    "-P",
+    "--max-procs",
+    type=Parsed(parse.slots, "N"),
+    default="100%",
+    help="Commands at a time (N, +N, -N, N%).  [default: one for each core]",
+)
+@click.option("--delay", type=TIME, default=0.0, help="Wait this long between two starts.")
+@click.option("--timeout", type=TIME, help="Kill a command that takes longer.")
+@click.option("--retries", type=click.IntRange(0), default=1, metavar="N", help="Try each command up to N times.")
+@click.option("--halt", "--halt-on-error", type=Parsed(Halt.parse, "WHEN,WHY"), help="Stop early, as in now,fail=1.")
+@flag("--dry-run", "--dryrun", help="Print the commands instead of running them.")
+@click.option("--env", "variables", multiple=True, metavar="NAME[=VALUE]", help="A variable for the commands.")
+# Output
+@flag("-k", "--keep-order", "--keeporder", help="Print in the order of the arguments.")
+@flag("--tag", help="Begin each line of output with the arguments.")
+@click.option("--tagstring", "--tag-string", metavar="TEXT", help="Begin each line of output with this text.")
+@flag("-v", "prints_commands", help="Print each command before its output.")
+@flag("-t", "--verbose", help="Print each command on standard error when it starts.")
+@click.option("--results", "--result", "--res", type=TEXT, metavar="NAME", help="Save the output in files.")
+@click.option("--joblog", "--jl", type=TEXT, metavar="FILE", help="Write a line for each command that has ended.")
+@flag("--resume", help="Skip the commands that the joblog has.")
+@flag("--resume-failed", help="Skip the commands that the joblog has, unless they failed.")
+@flag("--bar", "--eta", "--progress", help="Show progress and the time left, also outside a terminal.")
+@flag(*NO_CITATION, "--gnu", "--group", "--plain", expose_value=False, help="Accepted, without effect.")
+# Machines
 @click.option(
     "--coordinators",
     envvar="TASKSPRINT_COORDINATORS",
     default="",
     metavar="HOST:PORT,...",
-    help="Run the commands on this cluster, or on that of `tasksprint login`: login.  [default: on this machine]",
+    help="Run the commands on this cluster; `login` is that of `tasksprint login`.  [default: on this machine]",
 )
+@flag("--local", help="Run the commands on this machine, whatever cluster is configured.")
 @cluster_option
 @secret_option
-def map_command(
-    words: tuple[str, ...],
-    files: tuple[str, ...],
-    null: bool,
-    dry_run: bool,
-    jobs: str | None,
-    joblog: Path | None,
-    resume: bool,
-    resume_failed: bool,
-    **options: Any,
-) -> int:
-    """Run a command once for each argument, several at a time.
+def map_command(words: tuple[str, ...], **options: Any) -> int:
+    """Run a command once for each argument, several at a time, as GNU parallel does.
 
     \b
     tasksprint map 'convert {} {.}.jpg' *.png
     tasksprint map gzip -9 ::: *.log
     find . -name '*.flac' | tasksprint map -k flac -t {}
 
-    {} is the argument, {.} without extension, {/} its last part, {//} its folder, {/.} both, {#} its number.
-    The exit code is the number of commands that failed, 101 when there are more.
+    {} is the argument, {.} the same without its extension, {/} its last part, {//} its directory, {/.} its last part
+    without the extension, and {#} its number.  The exit code is the number of commands that failed, at most 101.
     """
-    if not words and not files and sys.stdin.isatty():
+    if not words and not options["arg_files"] and sys.stdin.isatty():
         raise click.UsageError("name a command and its arguments")
-    if (resume or resume_failed) and joblog is None:
-        raise click.UsageError("--resume needs the --joblog of the run before")
-    places(jobs, 1)  # it is refused now, if it is wrong
-    wanted = understood(words, files)
-    template = Template(wanted.command)
-    separator = b"\0" if null else b"\n"
-    if dry_run:
-        for number, arguments in enumerate(wanted.arguments(separator), 1):
-            click.echo(shown(template.command(arguments, number, 1)))
-        return 0
+    _check_combinations(options)
+    if set(os.environ.get("PARALLEL", "").split()) - set(NO_CITATION):
+        warn("the options in $PARALLEL are not applied: write them on the command line")
+    try:
+        planned = plan(words, options)
+        files = _result_files(planned, options)
+        output = Output(planned.template.syntax, _tag(options), files, verbose=options["prints_commands"])
+        jobs = _unfinished_jobs(planned, files, options)
+        return _dry_run(planned, jobs, output, options) if options["dry_run"] else _run(planned, jobs, output, options)
+    except (Unsupported, UnsafeArgument) as error:
+        raise Failure(str(error), 2) from None
+
+
+def _check_combinations(options: Options) -> None:
+    if options["timeout"] == 0:
+        raise click.UsageError("--timeout must be more than 0")
+    if not options["joblog"] and (options["resume_failed"] or (options["resume"] and not options["results"])):
+        raise click.UsageError("--resume needs the --joblog of the earlier run")
+    if options["pipe"] and options["halt"] and options["halt"].is_percentage:
+        raise click.UsageError("--halt takes no percentage with --pipe, because the number of blocks is unknown")
+    if options["results"] and options["dry_run"]:
+        raise click.UsageError("--dry-run prints the commands: leave out --results")
+
+
+def _tag(options: Options) -> str | None:
+    if options["tagstring"] is not None:
+        return parse.unescaped(options["tagstring"])
+    return (options["replace"] or "{}") if options["tag"] else None
+
+
+def _result_files(planned: Plan, options: Options) -> ResultFiles | None:
+    name = options["results"]
+    if name is None:
+        return None
+    if name.lower().endswith((".csv", ".tsv", ".json")):
+        raise Failure(f"--results {name}: tables of results are not supported; name a directory, and use --joblog", 2)
+    files = ResultFiles(name, planned.template.syntax, planned.column_names)
+    if files.is_tree and not planned.has_arguments:
+        raise Failure(f"--results names its files after arguments, and there are none: write {name}/{{#}}/", 2)
+    return files
+
+
+def _unfinished_jobs(planned: Plan, files: ResultFiles | None, options: Options) -> Callable[[int], Iterator[Job]]:
+    """Return `planned.jobs` without those that --resume skips."""
+    if not (options["resume"] or options["resume_failed"]):
+        return planned.jobs
+    if options["joblog"]:
+        finished = Finished(options["joblog"], planned, retry_failed=options["resume_failed"])
+        return lambda slots: (job for job in planned.jobs(slots) if not finished.claim(job, slots))
+    assert files is not None
+    return lambda slots: (job for job in planned.jobs(slots) if not files.has(job))
+
+
+def _dry_run(planned: Plan, jobs: Callable[[int], Iterator[Job]], output: Output, options: Options) -> int:
+    slots = options["jobs"](available_cores())
+    for index, job in enumerate(jobs(slots)):
+        values = job.values(index % slots + 1)
+        output.print(STDOUT, [os.fsencode(f"{planned.template.command(values)}\n")], values)
+    return 0
+
+
+def _run(planned: Plan, jobs: Callable[[int], Iterator[Job]], output: Output, options: Options) -> int:
     import uvloop
 
-    machines = chosen(
-        template, **{name: options.pop(name) for name in ("coordinators", "cluster", "secret_file")}, **options
+    halt: Halt | None = options["halt"]
+    machines = _machines(planned, options)
+    log = (
+        Joblog(options["joblog"], resumes=options["resume"] or options["resume_failed"]) if options["joblog"] else None
     )
-    log = Log(joblog, resume=resume or resume_failed, retry_failed=resume_failed) if joblog is not None else None
-    results = Results(
-        template,
-        Progress(visible=sys.stderr.isatty()),
-        log,
-        in_order=options["keep_order"],
-        tagged=options["tag"],
-        tries=options["retries"],
+    results = Results(output, Progress(requested=options["bar"]), log, halt, options["keep_order"], options["retries"])
+    pace = Pace(
+        slots=options["jobs"],
+        delay_s=options["delay"],
+        announces=options["verbose"],
+        one_by_one=any(options[name] for name in ("halt", "delay", "verbose", "pipe")),
+        counts_jobs=not options["pipe"] and (options["bar"] or (halt is not None and halt.is_percentage)),
     )
-    uvloop.run(Mapping(template, wanted, separator, lambda cores: places(jobs, cores), results).run(machines))
+    uvloop.run(Runner(planned.template, jobs, pace, results).run(machines))
     return results.exit_code
 
 
-def chosen(
-    template: Template,
-    *,
-    coordinators: str,
-    cluster: str,
-    secret_file: Path,
-    variables: tuple[str, ...],
-    timeout: float | None,
-    **_: Any,
-) -> Machines:
-    """Where the commands run."""
-    given = dict(variable(text).split("=", 1) for text in variables)
-    arguments = {"shell": shell(), "variables": given, "timeout_s": timeout or 0}
+def _machines(planned: Plan, options: Options) -> Machines:
+    variables = dict(map(_variable, options["variables"]))
+    arguments = {"shell": caller.shell(), "variables": variables, "timeout_s": min(options["timeout"] or 0, 1e9)}
+    coordinators = "" if options["local"] else options["coordinators"]
     if coordinators:
         from tasksprint.cli.mapping.cluster import Cluster
         from tasksprint.transport import Identity
 
-        coordinators = of_login("") if coordinators == LOGIN else coordinators
-        addresses = parse_addresses(coordinators, "--coordinators")
-        identity = Identity(load_secret(secret_file), cluster, "command", login_name())
-        return Cluster(addresses, identity, template, arguments)
+        addresses = parse_addresses(of_login("") if coordinators == LOGIN else coordinators, "--coordinators")
+        identity = Identity(load_secret(options["secret_file"]), options["cluster"], "command", login_name())
+        return Cluster(addresses, identity, planned.template, arguments)
     from tasksprint.cli.mapping.here import Here
 
-    return Here({**arguments, "environment": dict(os.environ), "folder": os.getcwd()})
+    if not options["local"] and (login := read_login()):
+        warn(f"running on this machine (--local); to use the cluster {login.cluster}, add --coordinators {LOGIN}")
+    environment = {**os.environ, "PARALLEL_PID": str(os.getpid())}
+    return Here({**arguments, "environment": environment, "folder": os.getcwd()})
 
 
-def shell() -> str:
-    """The shell that started us, whose exported functions a command may use, or else the user's."""
-    try:
-        name = Path(f"/proc/{os.getppid()}/comm").read_text().strip()
-    except OSError:
-        name = ""
-    return next((each for each in (name, os.path.basename(os.environ.get("SHELL", ""))) if each in SHELLS), "sh")
+def _variable(text: str) -> tuple[str, str]:
+    """Parse --env, which may also name a function that bash has exported."""
+    function = f"BASH_FUNC_{text}%%"
+    name, _, value = variable(function if function in os.environ else text).partition("=")
+    return name, value

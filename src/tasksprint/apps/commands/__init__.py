@@ -1,8 +1,10 @@
-"""Shell commands as tasks: what `tasksprint map` runs, one command for each argument.
+"""Shell commands as tasks: what `tasksprint map` runs.
 
-`template` makes commands from a template and arguments, `spawn` starts a command and waits for it, `node` is the node
-program.  The calling process decides what runs next, so there is no scheduler here.
+`placeholders` finds `{}` and its relatives in a text, `quoting` makes an argument safe where its placeholder stands,
+and `template` combines the two into command lines.  `request` is how a command travels to `node`, the node program,
+which runs it with `spawn` and, on a cluster, in a directory prepared by `folders`.  The calling process decides what
+runs next, so there is no scheduler here.
 
-Promises: a command that needs no shell gets none; arguments reach a shell quoted; what a command prints comes back
-unchanged, whatever bytes it is.
+Promises: a command that needs no shell gets none; the shell never interprets an argument; a command's output comes
+back byte for byte, or the task fails.
 """

@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
+import errno
 import os
+import shutil
+import tempfile
 import time
 from binascii import b2a_base64
-from typing import Any
+from collections.abc import Sequence
+from typing import IO, Any
 
 from tasksprint.apps.commands import folders
-from tasksprint.apps.commands.spawn import Spawner
-from tasksprint.apps.commands.template import restored
+from tasksprint.apps.commands.quoting import split
+from tasksprint.apps.commands.request import Request, decode_name, encode_name
+from tasksprint.apps.commands.spawn import Spawner, Streams
+from tasksprint.limits import DISK_FULL_BYTES
 from tasksprint.sdk import File, Node, task
 
-PRINTED_BYTES = 36 << 10  # of a task's commands together: what is longer becomes a file
-COPY_BYTES = 1 << 20
+PRINTED_BYTES = 36 << 10  # a task's output up to this size stays in memory; more goes to a file
 
 
 class Commands(Node):
-    _spawner: Spawner | None = None
-    _made_for: tuple[Any, ...] = ()
-
     def __init__(self) -> None:
         self._home = os.getcwd()
 
@@ -28,96 +30,119 @@ class Commands(Node):
         self,
         *inputs: File,
         commands: list[object],
-        files: list[list[tuple[str, int, bool]]] | None = None,
+        files: list[list[tuple[Any, int, bool]]] | None = None,
         folder: str = "",
+        stdin: int | str | None = None,
         timeout_s: float = 0,
         budget_s: float = 0.2,
-        **surroundings: Any,
+        shell: str = "sh",
+        environment: dict[str, str] | None = None,
+        variables: dict[str, str] | None = None,
     ) -> dict[str, Any]:
-        """Runs commands (`template.carried`) one after another; `surroundings` as in `_ready`.
+        """Run commands (see `Request`) one after another.  None is started after `budget_s`: others may be idle.
 
-        `ended` has `[code, signal, began, seconds, bytes on stdout, bytes on stderr]` for each, and `printed` has all
-        of these bytes in a row, in base64.  After `budget_s` seconds no further command is begun: others may be free
-        for the rest.
+        The commands get `environment` (by default the node's own) and `variables`.  `stdin` is the path, or the index
+        among `inputs`, of a file that is piped into them.  They run in `folder`.  With `files`, each runs instead in a
+        new directory that holds its files, given as (name, index among `inputs`, whether it is executable).
 
-        They run in `folder`.  Or, with `files`, each runs in a new folder that holds its files, given as (name there,
-        number of the input, whether it can be run).  `written` then has `[command, name, whether it can be run, key]`
-        for each file that one has made or changed, and `key` is a piece of the result.
+        The result has three pieces.  `ended` has `[code, signal, start time, seconds, bytes on stdout, bytes on
+        stderr]` for each command that ran, and `printed` has all those bytes in order, in base64 or as a file.
+        `written` has `[index of the command, name, whether it is executable, key]` for each new or changed file, where
+        `key` names a further piece; an empty key stands for an empty directory.
         """
-        spawner = self._ready(**surroundings)
+        spawner = Spawner(shell, {**(os.environ if environment is None else environment), **(variables or {})})
+        source = str(inputs[stdin]) if isinstance(stdin, int) else stdin
+        requests = [*map(Request.from_json, commands)]
         printed = Printed(self)
         ended: list[list[Any]] = []
         written: list[list[Any]] = []
+        pieces: dict[str, File] = {}
         since = time.monotonic()
-        for number, command in enumerate(map(restored, commands)):
-            if ended and (time.monotonic() - since > budget_s or printed.is_file or self.cancelled):
-                break
-            if files is not None:
-                folder = str(self.folder / str(number))
-                seen = self._fill(folder, files[number], inputs)
-            os.chdir(folder)
-            end = spawner.run(command, timeout_s)
-            ended.append([*end, *(printed.take(descriptor) for descriptor in spawner.printed)])
-            spawner.forget_printed(command)
-            if files is not None:
-                found = folders.written(folder, seen)
-                written += [[number, name, runs, f"{number}/{name}"] for name, runs in found]
-        os.chdir(self._home)
-        pieces = {f"file {place}": File(row[3]) for place, row in enumerate(written)}
-        rows = [[*row[:3], key] for row, key in zip(written, pieces, strict=True)]
-        return {"ended": ended, "printed": printed.piece(), "written": rows, **pieces}
+        try:
+            for index, request in enumerate(requests):
+                if ended and (time.monotonic() - since > budget_s or printed.is_file or self.cancelled):
+                    break
+                if files is None:
+                    ended.append(self._run(spawner, request, folder, source, printed, timeout_s))
+                    continue
+                folder = str(self.folder / str(index))
+                seen = _fill(folder, files[index], inputs, [*requests[0].common_folders, *request.folders])
+                empty = folders.empty(folder)
+                ended.append(self._run(spawner, request, folder, source, printed, timeout_s))
+                _check_disk(folder)
+                if request.number:  # an older `map` expects only files
+                    written += [[index, encode_name(name), False, ""] for name in folders.empty(folder) - empty]
+                for name, executable in list(folders.written(folder, seen)):
+                    key = f"file {len(pieces)}"  # the file's own name may not be one that the protocol can carry
+                    os.rename(os.path.join(folder, name), self.folder / key)
+                    pieces[key] = File(key)
+                    written.append([index, encode_name(name), executable, key])
+            return {"ended": ended, "printed": printed.piece(), "written": written, **pieces}
+        finally:
+            os.chdir(self._home)
+            printed.close()
 
-    def _fill(self, folder: str, files: list[tuple[str, int, bool]], inputs: tuple[File, ...]) -> folders.Seen:
-        os.mkdir(folder)
-        seen = folders.fill(folder, {name: str(inputs[place]) for name, place, _ in files})
-        for name, _, runs in files:
-            if runs:
-                os.chmod(os.path.join(folder, name), 0o755)
-        return seen
+    def _run(
+        self, spawner: Spawner, request: Request, folder: str, stdin: str | None, printed: Printed, timeout_s: float
+    ) -> list[Any]:
+        """Run one command, add its output to `printed`, and return its row of `ended`."""
+        os.chdir(folder)
+        if request.number:
+            spawner.environment.update(PARALLEL_SEQ=str(request.number), PARALLEL_JOBSLOT=str(request.slot))
+        command = request.line if request.needs_shell else split(request.line)
+        before = printed.size
+        with tempfile.SpooledTemporaryFile(PRINTED_BYTES, dir=self._home) as errors:
+            end = spawner.run(command, timeout_s, Streams(stdin, printed.write, errors.write))
+            sizes = printed.size - before, errors.tell()
+            errors.seek(0)
+            shutil.copyfileobj(errors, printed)
+        return [*end, *sizes]
 
-    def _ready(
-        self, shell: str = "sh", environment: dict[str, str] | None = None, variables: dict[str, str] | None = None
-    ) -> Spawner:
-        """Commands find `environment`, or this node's own one, and `variables`.
 
-        The spawner is kept while the job asks for the same.
-        """
-        made_for = (shell, environment, variables)
-        if self._spawner is None or made_for != self._made_for:
-            everything = {**(os.environ if environment is None else environment), **(variables or {})}
-            self._spawner, self._made_for = Spawner(shell, everything, self._home), made_for
-        return self._spawner
+def _fill(
+    folder: str, files: list[tuple[Any, int, bool]], inputs: Sequence[File], subfolders: Sequence[str]
+) -> folders.Seen:
+    os.mkdir(folder)
+    seen = folders.fill(folder, {decode_name(name): str(inputs[index]) for name, index, _ in files}, subfolders)
+    for name, _, executable in files:
+        if executable:
+            os.chmod(os.path.join(folder, decode_name(name)), 0o755)
+    return seen
+
+
+def _check_disk(folder: str) -> None:
+    """Fail the task if the command's files may be incomplete.  The cluster then runs it on another client."""
+    if shutil.disk_usage(os.path.dirname(folder)).free < DISK_FULL_BYTES:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 class Printed:
-    """What the commands of a task have printed: in memory as long as it is little, then in a file."""
+    """The output of a task's commands: in memory while it is small, then in a file."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._bytes = bytearray()
-        self._file = -1
+        self._file: IO[bytes] | None = None
+        self.size = 0
 
     @property
     def is_file(self) -> bool:
-        return self._file >= 0
+        return self._file is not None
 
-    def take(self, descriptor: int) -> int:
-        """Adds all that this file holds.  Returns how many bytes these are."""
-        size = os.fstat(descriptor).st_size
-        if size and not self.is_file and len(self._bytes) + size > PRINTED_BYTES:
-            self._file = os.open(self._node.folder / "printed", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-            os.write(self._file, self._bytes)
-        for start in range(0, size, COPY_BYTES):
-            data = os.pread(descriptor, min(COPY_BYTES, size - start), start)
-            if self.is_file:
-                os.write(self._file, data)
-            else:
-                self._bytes += data
-        return size
+    def write(self, data: bytes) -> None:
+        self.size += len(data)
+        if self._file is None and self.size > PRINTED_BYTES:
+            self._file = (self._node.folder / "printed").open("wb")
+            self._file.write(self._bytes)
+        if self._file is None:
+            self._bytes += data
+        else:
+            self._file.write(data)
 
     def piece(self) -> str | File:
-        """In base64; or the file."""
-        if self.is_file:
-            os.close(self._file)
-            return File("printed")
-        return b2a_base64(self._bytes, newline=False).decode()
+        """Return the output in base64, or the file, which is complete after `close`."""
+        return File("printed") if self.is_file else b2a_base64(self._bytes, newline=False).decode()
+
+    def close(self) -> None:
+        if self._file is not None:
+            self._file.close()

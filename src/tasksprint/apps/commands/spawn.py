@@ -1,35 +1,40 @@
-"""Starts a command and waits for its end, at little more than what the system takes for it.
+"""Starts a command and waits for its end, with little more overhead than the system's own.
 
-`posix_spawn` does not copy this process, and a command in words is started without a shell.  What the command prints
-goes into two files without names, which are used again for the next command as long as nobody else can hold them.
+`posix_spawn` does not copy this process, and a command given as words is started without a shell.  Output is read from
+pipes and not written to files by the command itself: on a full disk the error must be ours, since commands often
+ignore a failed write.
 
-Invariant: a command stays in this process's group.  Whoever kills the group ends the command too.
+Invariant: a command stays in this process's group, so killing the group ends the command too.
 """
 
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import select
 import shlex
 import shutil
 import signal
 import sys
-import tempfile
+import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
-from tasksprint.apps.commands.template import Command
+Command = list[str] | str  # words, or a line for the shell
+Sink = Callable[[bytes], object]
 
-ENDING_S = (0.2, 0.1, 0.05)  # a command out of time gets SIGTERM and then so long, so often; then it is killed
-LOOK_S, LOOK_MAX_S = 0.001, 0.05  # where the system does not tell of an end, we look for it, ever less often
-NOT_STARTED = 126  # as a shell says it
-_RESET = [signal.SIGPIPE, signal.SIGXFSZ]  # Python ignores these, and a child would too
+ENDING_S = (0.2, 0.1, 0.05)  # the waits after each SIGTERM to a command that timed out; then it is killed
+POLL_MIN_S, POLL_MAX_S = 0.0001, 0.05  # between two checks of whether a command has exited
+READ_BYTES = 1 << 20  # at least the capacity of a pipe
+NOT_STARTED = 126  # the exit code that shells use for this
+BUILTINS = ("cd", "kill", "printf", "pwd", "test", "time")  # programs of these names behave unlike the shell's own
+_RESET = [signal.SIGPIPE, signal.SIGXFSZ]  # Python ignores these, and a child would inherit that
 
 
 class Ended(NamedTuple):
-    """How a command ended.  `code` is -1 when it ran out of time."""
+    """How a command ended.  `code` is -1 when it timed out."""
 
     code: int
     signal: int
@@ -37,109 +42,158 @@ class Ended(NamedTuple):
     seconds: float
 
 
+class Streams(NamedTuple):
+    """Where a command's input comes from and its output goes.  By default there is no input, and output is dropped."""
+
+    stdin: str | None = None  # a file, which the command reads through a pipe
+    stdout: Sink = len
+    stderr: Sink = len
+
+
 class Spawner:
-    """One command at a time."""
+    """Runs one command at a time."""
 
-    def __init__(self, shell: str, environment: Mapping[str, str], folder: str) -> None:
-        """`folder`: where what is printed lies until it is read."""
-        self.shell, self.environment, self._folder = shutil.which(shell) or "/bin/sh", environment, folder
-        self._programs: dict[str, str | None] = {}  # name → where it lies
-        self._nothing = os.open(os.devnull, os.O_RDONLY)
-        self.printed = (self._file(), self._file())  # what the last command wrote to its stdout and stderr
+    def __init__(self, shell: str, environment: Mapping[str, str]) -> None:
+        self.shell, self.environment = shutil.which(shell) or "/bin/sh", dict(environment)
+        self._programs: dict[str, str | None] = {}  # name → path
 
-    def run(self, command: Command, timeout_s: float = 0) -> Ended:
-        """Runs the command to its end.  `timeout_s` 0: it may take as long as it likes."""
+    def run(self, command: Command, timeout_s: float = 0, streams: Streams | None = None) -> Ended:
+        """Run the command to its end; a `timeout_s` of 0 is no limit.  An error of a sink kills it and is raised."""
         began, since = time.time(), time.monotonic()
-        try:
-            pid = self._start(command)
-        except OSError as error:  # an argument that is too long for the system, say
-            os.write(self.printed[1], f"cannot start the command: {error.strerror}\n".encode())
-            return Ended(NOT_STARTED, 0, round(began, 3), 0.0)
-        out_of_time = timeout_s > 0 and not _ends_within(pid, timeout_s)
-        if out_of_time:
-            _end(pid)
-        status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-        code = -1 if out_of_time else max(status, 0)
+        streams = streams or Streams()
+        with contextlib.closing(_Pipes(streams)) as pipes:
+            try:
+                pid = self._start(command, pipes.child_ends)
+            except OSError as error:  # for example, an argument that is too long for the system
+                streams.stderr(f"cannot start the command: {error.strerror}\n".encode())
+                return Ended(NOT_STARTED, 0, round(began, 3), 0.0)
+            finally:
+                pipes.close_child_ends()
+            in_time = False
+            try:
+                in_time = pipes.follow(pid, since + timeout_s if timeout_s else math.inf)
+            finally:
+                if not in_time:
+                    _end(pid)
+                status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+            pipes.read(0)
+        code = max(status, 0) if in_time else -1
         return Ended(code, max(-status, 0), round(began, 3), round(time.monotonic() - since, 6))
 
-    def forget_printed(self, command: Command) -> None:
-        """Room for what the next command prints."""
-        if isinstance(command, str):  # a shell may have left something behind that still writes
-            for descriptor in self.printed:
-                os.close(descriptor)
-            self.printed = (self._file(), self._file())
-            return
-        for descriptor in self.printed:
-            if os.fstat(descriptor).st_size:
-                os.ftruncate(descriptor, 0)
-
-    def _file(self) -> int:
-        if sys.platform == "linux":
-            return os.open(self._folder, os.O_TMPFILE | os.O_RDWR | os.O_APPEND, 0o600)
-        descriptor, name = tempfile.mkstemp(dir=self._folder)
-        os.close(descriptor)
-        try:
-            return os.open(name, os.O_RDWR | os.O_APPEND)
-        finally:
-            os.unlink(name)
-
-    def _start(self, command: Command) -> int:
+    def _start(self, command: Command, descriptors: list[int]) -> int:
         if isinstance(command, list):
-            program = self._program(command[0])
-            if program is not None:
-                with contextlib.suppress(OSError):  # a script without its first line, say: the shell knows what to do
-                    return self._spawn(program, command)
+            if program := self._program(command):
+                with contextlib.suppress(OSError):  # for example, a script without #!, which the shell can run
+                    return self._spawn(program, command, descriptors)
             command = shlex.join(command)
-        return self._spawn(self.shell, [os.path.basename(self.shell), "-c", command])
+        return self._spawn(self.shell, [os.path.basename(self.shell), "-c", command], descriptors)
 
-    def _program(self, name: str) -> str | None:
+    def _program(self, words: list[str]) -> str | None:
+        """Return the file that the shell would execute for these words, or None if the shell itself is needed."""
+        name = words[0] if words else ""
+        if name in BUILTINS or f"BASH_FUNC_{name}%%" in self.environment:
+            return None
+        if words in (["echo", "--help"], ["echo", "--version"]):  # the shell's echo prints these as they are
+            return None
         if name not in self._programs:
             self._programs[name] = shutil.which(name, path=self.environment.get("PATH", os.defpath))
         return self._programs[name]
 
-    def _spawn(self, program: str, words: list[str]) -> int:
-        actions = [(os.POSIX_SPAWN_DUP2, self._nothing, 0)]
-        actions += [(os.POSIX_SPAWN_DUP2, self.printed[place], place + 1) for place in (0, 1)]
+    def _spawn(self, program: str, words: list[str], descriptors: list[int]) -> int:
+        actions = [(os.POSIX_SPAWN_DUP2, descriptor, number) for number, descriptor in enumerate(descriptors)]
         return os.posix_spawn(program, words, self.environment, file_actions=actions, setsigdef=_RESET)
 
 
-def _ends_within(pid: int, seconds: float) -> bool:
-    if sys.platform == "darwin":
-        wanted = select.kevent(pid, select.KQ_FILTER_PROC, select.KQ_EV_ADD, select.KQ_NOTE_EXIT)
-        with contextlib.closing(select.kqueue()) as queue:
-            try:
-                return bool(queue.control([wanted], 1, seconds))
-            except ProcessLookupError:  # it has ended already
+class _Pipes:
+    """The standard streams of one command."""
+
+    def __init__(self, streams: Streams) -> None:
+        self.child_ends = [os.open(os.devnull, os.O_RDONLY) if streams.stdin is None else _piped(streams.stdin)]
+        self._sinks: dict[int, Sink] = {}
+        self._poll = select.poll()
+        for sink in (streams.stdout, streams.stderr):
+            reader, writer = os.pipe()
+            self.child_ends.append(writer)
+            self._sinks[reader] = sink
+            self._poll.register(reader, select.POLLIN)
+
+    def close_child_ends(self) -> None:
+        for descriptor in self.child_ends:
+            os.close(descriptor)
+
+    def follow(self, pid: int, deadline_s: float) -> bool:
+        """Pass on the output until the command exits or closes its pipes.  Return False if the deadline comes first."""
+        while self._sinks:
+            left_s = deadline_s - time.monotonic()
+            self.read(max(0, min(left_s, POLL_MAX_S)))
+            if self._sinks and _has_exited(pid):  # a background process may keep the pipes open
                 return True
-    if not hasattr(os, "pidfd_open"):  # the Python of conda-forge has none
-        return _is_seen_to_end(pid, time.monotonic() + seconds)
-    descriptor = os.pidfd_open(pid)
-    try:
-        poll = select.poll()
-        poll.register(descriptor, select.POLLIN)
-        return bool(poll.poll(max(1, round(seconds * 1000))))
-    finally:
-        os.close(descriptor)
+            if left_s <= 0:
+                return False
+        return deadline_s == math.inf or _ends_by(pid, deadline_s)
+
+    def read(self, wait_s: float) -> None:
+        for descriptor, _ in self._poll.poll(wait_s * 1000):
+            if data := os.read(descriptor, READ_BYTES):
+                self._sinks[descriptor](data)
+            else:
+                self._poll.unregister(descriptor)
+                del self._sinks[descriptor]
+                os.close(descriptor)
+
+    def close(self) -> None:
+        """Keep reading pipes that a background process still holds, or SIGPIPE would end it."""
+        self._sinks = dict.fromkeys(self._sinks, len)
+        self.read(0)
+        for descriptor in self._sinks:
+            threading.Thread(target=_discard, args=(descriptor,), daemon=True).start()
 
 
-def _is_seen_to_end(pid: int, until_s: float) -> bool:
-    pause_s = LOOK_S
-    while os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT | os.WNOHANG) is None:
-        left_s = until_s - time.monotonic()
+def _discard(descriptor: int) -> None:
+    while os.read(descriptor, READ_BYTES):
+        pass
+    os.close(descriptor)
+
+
+def _piped(path: str) -> int:
+    """Return a pipe that delivers the file.  Programs such as wc behave differently when they get the file itself."""
+    source = open(path, "rb")
+    reader, writer = os.pipe()
+
+    def feed() -> None:
+        with contextlib.suppress(BrokenPipeError), source, open(writer, "wb") as pipe:
+            shutil.copyfileobj(source, pipe)
+
+    threading.Thread(target=feed, daemon=True).start()
+    return reader
+
+
+def _has_exited(pid: int) -> bool:
+    if sys.platform == "darwin":  # Python has no waitid there before 3.13
+        import psutil
+
+        return bool(psutil.Process(pid).status() == psutil.STATUS_ZOMBIE)
+    return os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT | os.WNOHANG) is not None
+
+
+def _ends_by(pid: int, deadline_s: float) -> bool:
+    pause_s = POLL_MIN_S
+    while not _has_exited(pid):
+        left_s = deadline_s - time.monotonic()
         if left_s <= 0:
             return False
         time.sleep(min(pause_s, left_s))
-        pause_s = min(2 * pause_s, LOOK_MAX_S)
+        pause_s = min(2 * pause_s, POLL_MAX_S)
     return True
 
 
 def _end(pid: int) -> None:
-    """Asks the command and all that it has started to end, then kills those that are left."""
-    everyone = list(family(pid))  # once it has ended, nobody knows whose children they were
+    """Send SIGTERM to the command and its descendants, then kill those that are left."""
+    everyone = list(family(pid))  # after its exit, its children can no longer be found
     for patience in ENDING_S:
         for each in everyone:
             _signal(each, signal.SIGTERM)
-        if _ends_within(pid, patience):
+        if _ends_by(pid, time.monotonic() + patience):
             break
     for each in everyone:
         _signal(each, signal.SIGKILL)

@@ -1,117 +1,104 @@
-"""Commands from a template and arguments, as GNU parallel writes them.  Pure.
-
-| written | stands for |
-|---|---|
-| `{}` | the argument |
-| `{.}` | without its extension |
-| `{/}` | its last part, a file's name |
-| `{//}` | its folder |
-| `{/.}` | its last part without extension |
-| `{#}` | the command's number, from 1 |
-| `{%}` | the place where it runs, from 1 to the number of places |
-| `{2}`, `{2.}`, ... | the same of the second argument, where there are several |
-
-A command without any of these gets ` {}` at its end.  Where no sign in the template needs a shell, the command is a
-list of words for the system to start at once.  Otherwise it is a text for the shell, and each argument is
-quoted for it.
-"""
+"""Command lines from a template and arguments, as GNU parallel builds them, except that arguments always stay text."""
 
 from __future__ import annotations
 
+import functools
 import os
 import re
-import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
-Command = list[str] | str  # words, or a text for the shell
+from tasksprint.apps.commands.placeholders import SLOT, Part, Placeholder, Syntax, Values, has_placeholder, repeats
+from tasksprint.apps.commands.quoting import GAP, Layers, escape, escapers, quote
 
-_PLACEHOLDER = re.compile(r"\{(?:(\d*)(//|/\.|/|\.|)|([#%]))\}")
-_FOR_A_SHELL = re.compile(r"[|&;<>()$`\\\"'*?\[\]#~!{}^\n]")
-_EXTENSION = re.compile(r"\.[^/.]+$")
+_SHELL_SYNTAX = re.compile(r"[|&;<>()$`\\\"'*?\[\]#~!{}^\n]")
+_PLAIN_WORDS = re.compile(r"[-_.+/a-zA-Z0-9][-_.+/a-zA-Z0-9@%=:, ]*")
+_ALL = Placeholder("{}")
 
-_FORMS: dict[str, Callable[[str], str]] = {
-    "": lambda argument: argument,
-    ".": lambda argument: _EXTENSION.sub("", argument),
-    "/": lambda argument: argument.rpartition("/")[2],
-    "//": lambda argument: os.path.dirname(argument) or ".",
-    "/.": lambda argument: _EXTENSION.sub("", argument.rpartition("/")[2]),
-}
-
-
-def has_placeholder(text: str) -> bool:
-    return _PLACEHOLDER.search(text) is not None
+_Word = list[str | tuple[Placeholder, Layers]]
 
 
 class Template:
-    """A command with gaps for arguments."""
+    """A command with placeholders for its arguments."""
 
-    def __init__(self, text: str) -> None:
-        """An empty text: the argument itself is the command, as a shell reads it."""
-        self._raw = not text.strip()
-        if not has_placeholder(text):
-            text = f"{text} {{}}"
-        literals = _PLACEHOLDER.sub("", text)
-        first = text.split()[0]
-        self.needs_shell = self._raw or "=" in first or _FOR_A_SHELL.search(literals) is not None
-        self._words = [_parts(word) for word in ([text] if self.needs_shell else text.split())]
+    def __init__(self, words: Sequence[str], syntax: Syntax, *, quoted: bool = False, appends: bool = True) -> None:
+        """Parse a command.  Raises `placeholders.Unsupported`.
 
-    def command(self, arguments: Sequence[str], number: int, place: int) -> Command:
-        """The command for these arguments."""
-        if self._raw:
-            return " ".join(arguments)
-        words = [
-            "".join([part if isinstance(part, str) else self._filled(part, arguments, number, place) for part in word])
-            for word in self._words
-        ]
-        return words[0] if self.needs_shell else words
+        With `quoted` (-q), each of `words` stays one word; otherwise they are joined and read by the shell.
+        With `appends`, a command without placeholders gets `{}` at its end.
+        """
+        self.syntax, self._quoted = syntax, quoted
+        joined = syntax.parse(" ".join(words).strip() and " ".join(words))
+        self._words = [syntax.parse(word) for word in words] if quoted else [joined]
+        if appends and not has_placeholder(joined):
+            self._words = [*self._words, [_ALL]] if quoted else [[*joined, " ", _ALL] if joined else [_ALL]]
+        self._runs_arguments = not quoted and self._words == [[_ALL]]
+        self.uses_slot = Placeholder(SLOT) in joined
+        outline = _outline(joined)
+        self.needs_shell = not quoted and (
+            self._runs_arguments or bool(_SHELL_SYNTAX.search(outline) or re.match(r"\s*\S*=", outline))
+        )
+        self._repeated = [unit for word in self._words for unit in syntax.units(word) if any(map(repeats, unit))]
+        self._layout = functools.lru_cache(maxsize=16)(self._lay_out)
 
-    def _filled(self, gap: re.Match[str], arguments: Sequence[str], number: int, place: int) -> str:
-        which, form, counter = gap.groups()
-        if counter:
-            return str(number if counter == "#" else place)
-        if which:
-            chosen = arguments[int(which) - 1 : int(which)] if int(which) else ()
+    def command(self, values: Values) -> str:
+        """Return the command line for these values.  Raises `quoting.UnsafeArgument`."""
+        if self._runs_arguments:
+            return " ".join(self.syntax.formed(_ALL, argument) for argument in values.arguments)
+        words = [self._fill(word, values) for word in self._layout(len(values.arguments))]
+        return " ".join(map(quote, words)) if self._quoted else words[0]
+
+    def length(self, arguments: Sequence[str]) -> int:
+        """Return the bytes that these arguments add to a command line, as GNU parallel estimates them."""
+        total = 0
+        for unit in self._repeated:
+            for argument in arguments:
+                total += 1 + sum(self._part_length(part, argument) for part in unit)
+        return total * (3 if self._quoted else 1)
+
+    @functools.cached_property
+    def fixed_length(self) -> int:
+        """The bytes of a command line that do not depend on its arguments; `length` counts one separator too many."""
+        text = " ".join(_outline(word) for word in self._words).replace(GAP, "")
+        repeated = sum(1 + len(os.fsencode(_outline(unit).replace(GAP, ""))) for unit in self._repeated)
+        return (len(os.fsencode(text)) - repeated) * (3 if self._quoted else 1)
+
+    def _part_length(self, part: Part, argument: str) -> int:
+        if isinstance(part, str):
+            return len(os.fsencode(part))
+        text = self.syntax.formed(part, argument) if part.repeats else ""
+        return len(os.fsencode(text if self._quoted or self._runs_arguments or not part.repeats else quote(text)))
+
+    def _lay_out(self, count: int) -> list[_Word]:
+        """Expand the template for `count` arguments, and find out how each of them must be quoted."""
+        words = [run for word in self._words for run in self.syntax.expand(word, count)]
+        if self._quoted:
+            if not count:
+                words = [word for word in words if len(word) != 1 or isinstance(word[0], str)]
+            outlines = [outline if outline == GAP else quote(outline) for outline in map(_outline, words)]
+            gaps = [layers[:-1] for layers in escapers(" ".join(outlines))]  # the outermost layer is `command`'s
         else:
-            chosen = arguments
-        filled = [_FORMS[form](argument) for argument in chosen]
-        return " ".join(map(shlex.quote, filled) if self.needs_shell else filled)
+            words = [[part for run in words for part in (" ", *run)][1:]]
+            outline = _outline(words[0])
+            gaps = escapers(outline)
+            if outline.startswith(f"{GAP} "):
+                gaps[0] = [_as_program]
+        layers = iter(gaps)
+        return [[part if isinstance(part, str) else (part, next(layers)) for part in word] for word in words]
+
+    def _fill(self, word: _Word, values: Values) -> str:
+        pieces = []
+        for part in word:
+            if isinstance(part, str):
+                pieces.append(part)
+            elif (value := self.syntax.value(part[0], values)) is not None:
+                pieces.append(escape(value, part[1]))
+        return "".join(pieces)
 
 
-def _parts(word: str) -> list[str | re.Match[str]]:
-    """Text and placeholders, in turn."""
-    parts: list[str | re.Match[str]] = []
-    end = 0
-    for gap in _PLACEHOLDER.finditer(word):
-        parts += [word[end : gap.start()], gap]
-        end = gap.end()
-    return [part for part in (*parts, word[end:]) if part != ""]
+def _outline(parts: Sequence[Part]) -> str:
+    return "".join(part if isinstance(part, str) else GAP for part in parts)
 
 
-def shown(command: Command) -> str:
-    """The command as one would type it."""
-    return command if isinstance(command, str) else " ".join(map(shlex.quote, command))
-
-
-def carried(command: Command) -> object:
-    """The command as JSON can carry it: a word that is no UTF-8 (a file's name, say) in hexadecimal."""
-    if isinstance(command, str):
-        return command if _is_text(command) else {"hex": os.fsencode(command).hex()}
-    return [carried(word) for word in command]
-
-
-def restored(command: object) -> Command:
-    """What `carried` was given."""
-    if isinstance(command, dict):
-        return os.fsdecode(bytes.fromhex(command["hex"]))
-    if isinstance(command, str):
-        return command
-    assert isinstance(command, list)
-    return [word if isinstance(word, str) else str(restored(word)) for word in command]
-
-
-def _is_text(word: str) -> bool:
-    try:
-        word.encode()
-    except UnicodeEncodeError:
-        return False
-    return True
+def _as_program(argument: str) -> str:
+    """Quote an argument that is the first word of a command, where `ls -l` means a program and its option."""
+    return argument if _PLAIN_WORDS.fullmatch(argument) and not os.path.exists(argument) else quote(argument)

@@ -1,4 +1,4 @@
-"""Commands on a standing cluster: this process hands out the arguments, and takes what comes back."""
+"""Commands on a long-running cluster: this process submits them with their files, and fetches what they produce."""
 
 from __future__ import annotations
 
@@ -10,13 +10,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tasksprint.apps.commands.template import Command, Template, carried
+from tasksprint.apps.commands.request import Request, decode_name, encode_name
+from tasksprint.apps.commands.template import Template
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.mapping import travel
+from tasksprint.cli.mapping.ended import Answer, Lost, Printed
 from tasksprint.cli.mapping.here import NODE
+from tasksprint.cli.mapping.output import warn
 from tasksprint.cli.mapping.queue import Job
-from tasksprint.cli.mapping.results import Lost, Printed
-from tasksprint.limits import FETCH_TRIES
+from tasksprint.limits import ARGS_BYTES, FETCH_TRIES
 from tasksprint.submitter.asking import Asking
 from tasksprint.submitter.calls import Calls, End
 from tasksprint.submitter.errors import SubmitterError
@@ -24,28 +26,32 @@ from tasksprint.transport import Identity
 from tasksprint.view.operations import JobSpec, StartTask
 from tasksprint.wire.messages import StatusRequest
 
+Piece = tuple[int, str]  # a task, and a key of its result
+
 
 @dataclass(slots=True)
-class Given:
-    """A file of this machine that the cluster has, or gets."""
+class Upload:
+    """A file of this machine that the cluster has, or is getting."""
 
-    putting: asyncio.Future[tuple[int, str]]
-    piece: tuple[int, str] = (0, "")
+    piece: asyncio.Future[Piece]
     users: int = 0  # groups of commands that need it now
-    uses: int = 0  # ... and so far
+    uses: int = 0  # ... and that have needed it so far
 
 
 class Cluster:
-    """`async with` it."""
+    """Implements `running.Machines` with one task for each group of commands."""
 
     def __init__(self, addresses: list[str], identity: Identity, template: Template, arguments: dict[str, Any]) -> None:
-        """`arguments`: of each task, beside its commands."""
+        """`arguments` are given to every task, in addition to its commands."""
         self._asking = Asking(addresses, identity)
         self._template, self._arguments = template, arguments
-        self._given: dict[Path, Given] = {}
+        self._common_folders = travel.common_folders()
+        self._uploads: dict[Path, Upload] = {}
+        self._writers: dict[str, int] = {}  # file → the job that wrote it; 0 after a warning
         self._answers: dict[int, asyncio.Future[End]] = {}
+        self._error: SubmitterError | None = None  # why the job is over
         self._calls: Calls
-        self._hearing: asyncio.Task[None]
+        self._listener: asyncio.Task[None]
 
     async def __aenter__(self) -> Cluster:
         try:
@@ -53,95 +59,115 @@ class Cluster:
         except BaseException:
             await self._asking.close()
             raise
-        self._hearing = asyncio.create_task(self._hear())
+        self._listener = asyncio.create_task(self._listen())
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self._hearing.cancel()
+        self._listener.cancel()
+        await asyncio.gather(*(upload.piece for upload in self._uploads.values()), return_exceptions=True)
         await self._calls.close()
         self._asking.remember()
         await self._asking.close()
 
     async def cores(self) -> int:
-        said = await self._asking.answer(lambda request: StatusRequest(request, "cluster"))
-        return sum(client["slots"] for client in json.loads(said)["clients"]) or 1
+        status = await self._asking.answer(lambda request: StatusRequest(request, "cluster"))
+        return sum(client["slots"] for client in json.loads(status)["clients"]) or 1
 
-    async def run(self, place: int, jobs: Sequence[Job], commands: Sequence[Command]) -> tuple[list[Any], Printed, str]:
-        """The files that the commands name travel there, and those that they have written come back."""
-        arguments = [[travel.inside(argument) for argument in job.arguments] for job in jobs]
-        commands = [
-            command if [*job.arguments] == there else self._template.command(there, job.number, place + 1)
-            for job, command, there in zip(jobs, commands, arguments, strict=True)
+    async def run(self, slot: int, jobs: Sequence[Job], requests: Sequence[Request]) -> Answer:
+        """Send the files that the commands name, run them, and bring back the files that they have written."""
+        requests = [self._relocated(job, request) for job, request in zip(jobs, requests, strict=True)]
+        if requests:
+            requests[0] = requests[0]._replace(common_folders=self._common_folders)
+        named = [travel.named(request.line) for request in requests]
+        indexes = {path: index for index, path in enumerate(sorted({path for each in named for path in each.values()}))}
+        files = [
+            [(encode_name(name), indexes[path], os.access(path, os.X_OK)) for name, path in each.items()]
+            for each in named
         ]
-        named = [travel.named(command) for command in commands]
-        given = await self._give({path for files in named for path in files.values()})
+        arguments = {"commands": [request.to_json() for request in requests], "files": files, **self._arguments}
+        block = jobs[0].block if jobs else None
+        if block is not None:
+            arguments["stdin"] = len(indexes)
+        encoded = json.dumps(arguments).encode()
+        if len(encoded) > ARGS_BYTES:
+            raise Lost(f"the command and the names of its files take more than {ARGS_BYTES >> 10} KiB")
+        blocks = [] if block is None else [await self._calls.put(block)]
         try:
-            return await self._run(jobs, commands, named, given)
+            return await self._run(jobs, encoded, [*await self._upload(list(indexes)), *blocks])
         finally:
-            self._let_go(given)
+            self._release(list(indexes))
+            self._calls.release([task for task, _ in blocks])
 
-    async def _run(
-        self, jobs: Sequence[Job], commands: Sequence[Command], named: list[dict[str, Path]], given: dict[Path, Given]
-    ) -> tuple[list[Any], Printed, str]:
-        places = {path: place for place, path in enumerate(given)}
-        files = [[(name, places[path], os.access(path, os.X_OK)) for name, path in each.items()] for each in named]
-        args = json.dumps({"commands": [*map(carried, commands)], "files": files, **self._arguments}).encode()
-        inputs = [one.piece for one in given.values()]
+    def _relocated(self, job: Job, request: Request) -> Request:
+        """Return the request as it must be in a directory on another machine."""
+        values = job.values(request.slot)
+        arguments = [travel.inside(argument) for argument in values.arguments]
+        line = (
+            request.line
+            if arguments == values.arguments
+            else self._template.command(values._replace(arguments=arguments))
+        )
+        return request._replace(line=line, folders=travel.named_folders(line))
+
+    async def _run(self, jobs: Sequence[Job], arguments: bytes, inputs: list[Piece]) -> Answer:
         for _ in range(FETCH_TRIES):
-            end = await self._called(args, inputs)
+            end = await self._call(arguments, inputs)
             if end.state != "done":
                 raise Lost(end.error)
             try:
-                answer = await self._taken(end, jobs)
+                answer = await self._fetch(end, jobs)
             except SubmitterError:  # the client that had the result has died: the commands run again
                 continue
             self._calls.release([end.task])
             return answer
-        raise Failure("results of commands are lost again and again, before they could be brought here")
+        raise Failure("the results of commands were repeatedly lost before they could be fetched: check the clients")
 
-    async def _called(self, args: bytes, inputs: list[tuple[int, str]]) -> End:
+    async def _call(self, arguments: bytes, inputs: list[Piece]) -> End:
+        if self._error is not None:
+            raise self._error
         task = self._calls.next_task
         answer: asyncio.Future[End] = asyncio.get_running_loop().create_future()
         self._answers[task] = answer
-        self._calls.start(StartTask(task, "run", args, inputs, ["ended", "printed", "written"], retries=0))
+        self._calls.start(StartTask(task, "run", arguments, inputs, ["ended", "printed", "written"], retries=0))
         return await answer
 
-    async def _taken(self, end: End, jobs: Sequence[Job]) -> tuple[list[Any], Printed, str]:
-        """What the commands have printed and written is here now."""
-
-        async def value(key: str) -> Any:  # one that is too large for the log is fetched
+    async def _fetch(self, end: End, jobs: Sequence[Job]) -> Answer:
+        async def value(key: str) -> Any:  # a value that is too large for the log is fetched from its client
             found = end.values.get(key) or await self._calls.piece(end.task, key)
             return found if isinstance(found, Path) else json.loads(found)
 
-        rows, printed = await value("ended"), Printed(await value("printed"))
-        for number, name, runs, key in await value("written"):
-            path = await self._calls.piece(end.task, key)
-            assert isinstance(path, Path)
-            travel.bring(path, name, runs=runs, arguments=jobs[number].arguments)
-        return rows, printed, end.client
+        rows, printed = await value("ended"), Printed.from_piece(await value("printed"))
+        for index, encoded, executable, key in await value("written"):
+            name, path = decode_name(encoded), await self._calls.piece(end.task, key) if key else None
+            assert not isinstance(path, bytes)
+            travel.bring(path, name, executable=executable, arguments=jobs[index].arguments)
+            if key and self._writers.setdefault(name, jobs[index].number) not in (0, jobs[index].number):
+                self._writers[name] = 0
+                warn(f"several commands wrote {name}; on a cluster each has its own copy, and only the last is kept")
+        return Answer(rows, printed, end.client)
 
-    # --- files of this machine ------------------------------------------------------------------------------
+    async def _upload(self, paths: list[Path]) -> list[Piece]:
+        """A file that several commands name goes to each machine once, and stays there until the end."""
+        for path in paths:
+            if path not in self._uploads:
+                self._uploads[path] = Upload(asyncio.ensure_future(self._calls.put(path)))
+            self._uploads[path].users += 1
+            self._uploads[path].uses += 1
+        try:
+            return [await self._uploads[path].piece for path in paths]
+        except OSError as error:
+            raise Lost(f"cannot send {error.filename} to the cluster: {error.strerror}") from None
 
-    async def _give(self, paths: set[Path]) -> dict[Path, Given]:
-        """Data that several commands name travels once to each machine, and stays until the end."""
-        for path in sorted(paths):
-            if path not in self._given:
-                self._given[path] = Given(asyncio.ensure_future(self._calls.put(path)))
-            self._given[path].users += 1
-            self._given[path].uses += 1
-        given = {path: self._given[path] for path in sorted(paths)}
-        for one in given.values():
-            one.piece = await one.putting
-        return given
+    def _release(self, paths: list[Path]) -> None:
+        for path in paths:
+            upload = self._uploads[path]
+            upload.users -= 1
+            is_there = upload.piece.done() and not upload.piece.cancelled() and upload.piece.exception() is None
+            if is_there and not upload.users and upload.uses == 1:
+                del self._uploads[path]
+                self._calls.release([upload.piece.result()[0]])
 
-    def _let_go(self, given: dict[Path, Given]) -> None:
-        for path, one in given.items():
-            one.users -= 1
-            if not one.users and one.uses == 1:
-                del self._given[path]
-                self._calls.release([one.piece[0]])
-
-    async def _hear(self) -> None:
+    async def _listen(self) -> None:
         try:
             while True:
                 for end in await self._calls.ends():
@@ -149,6 +175,7 @@ class Cluster:
                     if answer is not None and not answer.done():
                         answer.set_result(end)
         except SubmitterError as error:
+            self._error = error
             for answer in self._answers.values():
                 if not answer.done():
                     answer.set_exception(error)

@@ -1,6 +1,6 @@
 """Commands on this machine: node processes, without a cluster around them.
 
-Nothing survives this machine here anyway, so nobody needs to agree on anything, and the first command starts at once.
+No coordinator is needed, since nothing could outlive this machine, and so the first command starts at once.
 """
 
 from __future__ import annotations
@@ -11,24 +11,24 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from tasksprint.apps.commands.template import Command, carried
+from tasksprint.apps.commands.request import Request
+from tasksprint.cli.mapping.ended import Answer, Lost, Printed
 from tasksprint.cli.mapping.queue import Job
-from tasksprint.cli.mapping.results import Lost, Printed
 from tasksprint.cli.own_node import OwnNode, TaskFailed
 from tasksprint.programs.cores import available_cores
 from tasksprint.programs.node_process import Run
 from tasksprint.programs.processes import SystemProcesses
 from tasksprint.wire.node_talk import FilePiece
 
-HERE = ":"  # how GNU parallel calls this machine in its log
+HERE = ":"  # the name of this machine in GNU parallel's joblog
 NODE = ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.commands.node", "node"]
 
 
 class Here:
-    """`async with` it.  Each place is a node process of its own."""
+    """Implements `running.Machines` with one node process for each slot."""
 
     def __init__(self, arguments: dict[str, Any]) -> None:
-        """`arguments`: of each task, beside its commands."""
+        """`arguments` are given to every task, in addition to its commands."""
         self._arguments = arguments
         self._processes = SystemProcesses()
         self._nodes: dict[int, OwnNode] = {}
@@ -46,18 +46,27 @@ class Here:
     async def cores(self) -> int:
         return available_cores()
 
-    async def run(self, place: int, jobs: Sequence[Job], commands: Sequence[Command]) -> tuple[list[Any], Printed, str]:
-        if place not in self._nodes:
-            self._nodes[place] = OwnNode(self._processes, NODE, self._folder.name, job="map", number=place)
+    async def run(self, slot: int, jobs: Sequence[Job], requests: Sequence[Request]) -> Answer:
+        if slot not in self._nodes:
+            self._nodes[slot] = OwnNode(self._processes, NODE, self._folder.name, job="map", number=slot - 1)
         self._runs += 1
-        folder = f"{self._folder.name}/{self._runs}"
-        args = json.dumps({"commands": [*map(carried, commands)], **self._arguments}).encode()
+        folder = Path(self._folder.name, str(self._runs))
+        arguments = {"commands": [request.to_json() for request in requests], **self._arguments}
+        if jobs and jobs[0].block is not None:
+            arguments["stdin"] = self._store(jobs[0].block, slot)
         try:
-            done = await self._nodes[place].run(Run(self._runs, 0, "run", args, (), 0, folder))
+            done = await self._nodes[slot].run(
+                Run(self._runs, 0, "run", json.dumps(arguments).encode(), (), 0, str(folder))
+            )
         except TaskFailed as error:
             raise Lost(str(error)) from None
         rows, printed = done.result["ended"], done.result["printed"]
         assert isinstance(rows, bytes)
-        if isinstance(printed, FilePiece):
-            return json.loads(rows), Printed(Path(folder) / printed.name), HERE
-        return json.loads(rows), Printed(json.loads(printed)), HERE
+        piece = folder / printed.name if isinstance(printed, FilePiece) else json.loads(printed)
+        return Answer(json.loads(rows), Printed.from_piece(piece), HERE)
+
+    def _store(self, block: bytes, slot: int) -> str:
+        path = Path(self._folder.name, f"block-{slot}")
+        path.unlink(missing_ok=True)  # a background process may still be reading the slot's previous block
+        path.write_bytes(block)
+        return str(path)

@@ -1,48 +1,59 @@
-"""The line that shows on a terminal how far the commands are."""
+"""The progress line on standard error."""
 
 from __future__ import annotations
 
-import sys
+import os
 import time
-from collections.abc import Callable
 
-DRAWN_S = 0.1  # between two drawings
+from tasksprint.cli.mapping.ended import STDERR
+from tasksprint.cli.mapping.halt import Tally
+from tasksprint.cli.mapping.output import write
+
+REDRAW_S = 0.1
+LOG_S = 2.0  # between two lines when standard error is not a terminal
 WIDTH = 30
 
 
 class Progress:
-    def __init__(self, *, visible: bool) -> None:
-        self.done = 0
-        self.count: Callable[[], tuple[int, bool]]  # how many commands there are, and whether all of them are known
-        self._visible = visible
+    """On a terminal the line is always shown.  If `requested`, it is also written elsewhere, and stays at the end."""
+
+    def __init__(self, *, requested: bool) -> None:
+        self._requested, self._on_terminal = requested, os.isatty(STDERR)
         self._drawn = False
         self._began = time.monotonic()
-        self._again = self._began + DRAWN_S
+        self._next_s = self._began + REDRAW_S
 
-    def show(self, failed: int) -> None:
+    def show(self, tally: Tally, total: int | None) -> None:
+        """`total` is None while the number of jobs is unknown."""
         now = time.monotonic()
-        if not self._visible or now < self._again:
+        if now < self._next_s:
             return
-        self._again = now + DRAWN_S
-        self._drawn = True
-        print(f"\r{self._text(failed, now - self._began)}\033[K", end="", file=sys.stderr, flush=True)
+        if self._on_terminal:
+            self._next_s, self._drawn = now + REDRAW_S, True
+            write(STDERR, f"\r{self._text(tally, total)}\033[K".encode())
+        elif self._requested:
+            self._next_s = now + LOG_S
+            write(STDERR, f"{self._text(tally, total)}\n".encode())
 
     def hide(self) -> None:
-        """Before anything else is printed."""
+        """Call this before anything else is printed."""
         if self._drawn:
-            self._drawn = False
-            self._again = 0.0
-            print("\r\033[K", end="", file=sys.stderr, flush=True)
+            self._drawn, self._next_s = False, 0.0
+            write(STDERR, b"\r\033[K")
 
-    def _text(self, failed: int, seconds: float) -> str:
-        """`━━━━━━          12/40, 1 failed, 3 s left`."""
-        count, all_known = self.count()
-        parts = [f"{self.done}/{count}" if all_known else f"{self.done} done"]
-        if failed:
-            parts.append(f"{failed} failed")
-        if not all_known:
+    def finish(self, tally: Tally, total: int | None) -> None:
+        self.hide()
+        if self._requested:
+            write(STDERR, f"{self._text(tally, total)}\n".encode())
+
+    def _text(self, tally: Tally, total: int | None) -> str:
+        """Return, for example, `━━━━━━          12/40, 1 failed, 3 s left`."""
+        parts = [f"{tally.done} done" if total is None else f"{tally.done}/{total}"]
+        if tally.failed:
+            parts.append(f"{tally.failed} failed")
+        if total is None:
             return ", ".join(parts)
-        if 0 < self.done < count:
-            parts.append(f"{seconds * (count - self.done) / self.done:.0f} s left")
-        filled = WIDTH * self.done // max(count, 1)
+        if 0 < tally.done < total:
+            parts.append(f"{(time.monotonic() - self._began) * (total - tally.done) / tally.done:.0f} s left")
+        filled = WIDTH * tally.done // max(total, 1)
         return f"{'━' * filled:<{WIDTH}} {', '.join(parts)}"

@@ -1,120 +1,147 @@
-"""Which commands run next, and how many of them go to a node at once.
+"""Which jobs run next, and how many of them go to a node at once.
 
-A command that takes long goes alone.  Short ones go together, about GROUP_S of work, so that what a task costs is
-shared by many.  Towards the end the groups become smaller, so that all places are busy until the last command.
+A slow command goes alone.  Short ones go in groups of about GROUP_S of work, which share the cost of a task.  Towards
+the end the groups shrink, so that all slots stay busy until the last command.
+
+A thread reads the jobs, because input may come from a slow pipe while commands already run.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+
+from tasksprint.apps.commands.placeholders import Values
 
 GROUP_S = 0.1
 GROUP_MAX = 250
-GROUP_BYTES = 128 << 10  # of arguments: together they must fit into one message
-AHEAD = 10_000  # arguments that are read before they are needed
+GROUP_BYTES = 64 << 10  # of arguments: a group must fit into one message
+AHEAD = 10_000  # jobs that are read before they are needed, unless ...
+AHEAD_BYTES = 32 << 20  # ... they are this large
 
 
 @dataclass(slots=True)
 class Job:
     """One command to run."""
 
-    number: int
-    arguments: tuple[str, ...]
-    tries: int = 0  # that have failed
+    number: int  # from 1
+    records: Sequence[tuple[str, ...]]
+    block: bytes | None = None  # its standard input, with --pipe
+    failures: int = 0
+    size: int = field(init=False)
 
+    def __post_init__(self) -> None:
+        self.size = len(self.block or b"") + sum(map(len, self.arguments))
 
-def _length(job: Job) -> int:
-    return sum(map(len, job.arguments))
+    @property
+    def arguments(self) -> Sequence[str]:
+        return [argument for record in self.records for argument in record]
+
+    def values(self, slot: int) -> Values:
+        return Values(self.arguments, self.number, slot)
 
 
 class Queue:
-    """Places `take` groups of jobs until there is none left and none can come back."""
+    """Slots `take` groups of jobs until none is left and none can come back.  Make it in the event loop."""
 
-    def __init__(
-        self, arguments: Iterator[tuple[str, ...]] | None, places: int, skips: Callable[[Job], bool] = lambda job: False
-    ) -> None:
-        """`arguments` None: they come through `add`, until `close`.  `skips`: the job need not run."""
-        self._arguments, self._skips = arguments, skips
-        self._places = places
+    def __init__(self, jobs: Iterator[Job], slots: int, *, group_max: int = GROUP_MAX, reads_all: bool = False) -> None:
+        """Start reading `jobs`; with `reads_all`, to their end, so that their number is known early."""
+        self._slots, self._group_max, self._reads_all = slots, group_max, reads_all
+        self._loop = asyncio.get_running_loop()
+        self._room = threading.Condition()  # guards the next three fields, which the thread changes
         self._waiting: deque[Job] = deque()
-        self._open = True
+        self._waiting_bytes = 0
+        self.count = 0  # jobs read so far
+        self.all_known = False  # `count` is final
+        self.error: Exception | None = None  # what ended the reading early
+        self._stopped = False
         self._running = 0  # jobs that were taken, and have neither ended nor come back
-        self._each_s = 0.0  # what a command takes, lately; 0: nobody knows
+        self._each_s = 0.0  # the recent duration of a command; 0 while it is unknown
         self._changed = asyncio.Event()
-        self.count = 0  # jobs so far
-
-    @property
-    def all_known(self) -> bool:
-        """`count` is the number of all jobs."""
-        return not self._open
-
-    async def add(self, arguments: Iterable[str]) -> None:
-        """Arguments that were read.  Waits while many of them are waiting."""
-        for argument in arguments:
-            self._add((argument,))
-        self._changed.set()
-        while len(self._waiting) > AHEAD:
-            await self._change()
-
-    def close(self) -> None:
-        self._open = False
-        self._changed.set()
+        threading.Thread(target=self._read, args=(jobs,), daemon=True).start()  # a blocked read must not delay the exit
 
     async def take(self) -> list[Job]:
-        """Jobs for one place; none when all is done."""
-        while True:
-            self._fill()
+        """Return the next jobs for one slot, or none when all are done."""
+        while not self._stopped:
             if self._waiting:
-                size, jobs = self._size(), [self._waiting.popleft()]
-                room = GROUP_BYTES - _length(jobs[0])
-                while self._waiting and len(jobs) < size and (room := room - _length(self._waiting[0])) >= 0:
-                    jobs.append(self._waiting.popleft())
-                self._running += len(jobs)
-                self._changed.set()
-                return jobs
-            if not self._open and not self._running:
-                return []
+                return self._take_group()
+            if self.all_known and not self._running:
+                break
+            await self._change()
+        return []
+
+    async def until_all_known(self) -> None:
+        while not self.all_known:
             await self._change()
 
     def ended(self, count: int, each_s: float) -> None:
-        """So many jobs have ended for good; one took so long."""
+        """Record that `count` jobs have ended for good, and how long one took."""
         self._running -= count
         self._each_s = (self._each_s + each_s) / 2 if self._each_s else each_s
         self._changed.set()
 
     def give_back(self, jobs: Iterable[Job]) -> None:
-        """Jobs that were taken are to run again, or for the first time."""
-        back = list(jobs)
-        self._running -= len(back)
-        self._waiting.extendleft(reversed(back))
+        """Put jobs that were taken at the front: they are to be retried, or have not started."""
+        with self._room:
+            for job in reversed(list(jobs)):
+                self._waiting.appendleft(job)
+                self._waiting_bytes += job.size
+                self._running -= 1
         self._changed.set()
 
-    def _size(self) -> int:
-        if not self._each_s:
-            return 1
-        size = min(GROUP_MAX, int(GROUP_S / self._each_s))
-        if not self._open:
-            size = min(size, len(self._waiting) // (2 * self._places))
-        return max(1, size)
+    def stop(self) -> None:
+        """Hand out no more jobs."""
+        self._stopped = True
+        self._changed.set()
 
-    def _fill(self) -> None:
-        if self._arguments is None:
-            return
-        while len(self._waiting) < AHEAD:
-            arguments = next(self._arguments, None)
-            if arguments is None:
-                self._arguments, self._open = None, False
-                return
-            self._add(arguments)
+    def _take_group(self) -> list[Job]:
+        size = min(self._group_max, int(GROUP_S / self._each_s)) if self._each_s else 1
+        with self._room:
+            if self.all_known:
+                size = min(size, len(self._waiting) // (2 * self._slots))
+            jobs = [self._waiting.popleft()]
+            total = jobs[0].size
+            while self._waiting and len(jobs) < size and total + self._waiting[0].size <= GROUP_BYTES:
+                jobs.append(self._waiting.popleft())
+                total += jobs[-1].size
+            self._waiting_bytes -= total
+            if not self._is_full(share=0.5):
+                self._room.notify()
+        self._running += len(jobs)
+        return jobs
 
-    def _add(self, arguments: tuple[str, ...]) -> None:
-        self.count += 1
-        job = Job(self.count, arguments)
-        if not self._skips(job):
+    def _is_full(self, share: float = 1) -> bool:
+        if self._reads_all:
+            return False
+        return len(self._waiting) >= share * AHEAD or self._waiting_bytes >= share * AHEAD_BYTES
+
+    def _read(self, jobs: Iterator[Job]) -> None:
+        error = None
+        with contextlib.suppress(RuntimeError):  # the loop was closed, for example after Ctrl-C
+            try:
+                for job in jobs:
+                    self._add(job)
+            except Exception as caught:
+                error = caught
+            self._loop.call_soon_threadsafe(self._close, error)
+
+    def _add(self, job: Job) -> None:
+        with self._room:
             self._waiting.append(job)
+            self._waiting_bytes += job.size
+            self.count += 1
+            if len(self._waiting) == 1:
+                self._loop.call_soon_threadsafe(self._changed.set)
+            while self._is_full():
+                self._room.wait()
+
+    def _close(self, error: Exception | None) -> None:
+        self.all_known, self.error = True, error
+        self._changed.set()
 
     async def _change(self) -> None:
         self._changed.clear()

@@ -1,26 +1,32 @@
-"""Runs a template with its arguments, at several places at a time."""
+"""Runs jobs in several slots at a time, on this machine or on a cluster."""
 
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 import time
-from binascii import b2a_base64
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, Protocol, Self
+from typing import Protocol, Self
 
-from tasksprint.apps.commands.template import Command, Template
+from tasksprint.apps.commands.quoting import UnsafeArgument
+from tasksprint.apps.commands.request import Request
+from tasksprint.apps.commands.spawn import NOT_STARTED
+from tasksprint.apps.commands.template import Template
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.ending import ends_in_a_line
-from tasksprint.cli.mapping.queue import Job, Queue
-from tasksprint.cli.mapping.reading import read_beside
-from tasksprint.cli.mapping.results import Lost, Printed, Results, ended
-from tasksprint.cli.mapping.words import Wanted
-from tasksprint.submitter.errors import SubmitterError
+from tasksprint.cli.mapping.ended import STDERR, Answer, Lost
+from tasksprint.cli.mapping.output import write
+from tasksprint.cli.mapping.queue import GROUP_MAX, Job, Queue
+from tasksprint.cli.mapping.results import Results
+
+INPUT_FAILED = 255  # the exit code when the input turns out to be unusable after commands have run
 
 
 class Machines(Protocol):
-    """Where commands run; `async with` it."""
+    """Where commands run.  Use it with `async with`; leaving it kills what still runs."""
 
     async def __aenter__(self) -> Self: ...
 
@@ -30,59 +36,117 @@ class Machines(Protocol):
 
     async def cores(self) -> int: ...
 
-    async def run(self, place: int, jobs: Sequence[Job], commands: Sequence[Command]) -> tuple[list[Any], Printed, str]:
-        """What a node answered (`apps.commands.node`), and where it is.  Lost when it did not."""
+    async def run(self, slot: int, jobs: Sequence[Job], requests: Sequence[Request]) -> Answer:
+        """Run the first of the requests, and as many more as a node finds time for.  Raises Lost."""
 
 
-class Mapping:
-    def __init__(
-        self, template: Template, wanted: Wanted, separator: bytes, places: Callable[[int], int], results: Results
-    ) -> None:
-        """`places`: how many commands run at a time, where there are so many cores."""
-        self._template, self._wanted, self._separator = template, wanted, separator
-        self._places, self._results = places, results
+@dataclass(frozen=True)
+class Pace:
+    """The options that say when commands start."""
+
+    slots: Callable[[int], int]  # for a number of cores
+    delay_s: float = 0
+    announces: bool = False  # -t: each command is printed when it starts
+    one_by_one: bool = False  # no groups: each start is decided here
+    counts_jobs: bool = False  # all input is read ahead
+
+
+class Halted(Exception):
+    """--halt now: all slots stop at once."""
+
+
+class Runner:
+    def __init__(self, template: Template, jobs: Callable[[int], Iterator[Job]], pace: Pace, results: Results) -> None:
+        """`jobs` gets the number of slots."""
+        self._template, self._jobs, self._pace, self._results = template, jobs, pace, results
+        self._turn = asyncio.Lock()  # to take the next job
+        self._next_start_s = 0.0
+        self._queue: Queue
 
     @ends_in_a_line
     async def run(self, machines: Machines) -> None:
+        """Run all jobs.  Raises Failure or SubmitterError, whose message is one line."""
         try:
             async with machines:
-                places = self._places(await machines.cores())
-                self._queue = self._filled(places)
-                async with asyncio.TaskGroup() as group:
-                    for place in range(places):
-                        group.create_task(self._serve(machines, place))
-        except* (Failure, SubmitterError, OSError) as errors:
-            raise errors.exceptions[0] from None  # one line: the others failed for the same reason
+                await self._run_slots(machines, self._pace.slots(await machines.cores()))
+                self._results.emit_held()
+        except BrokenPipeError:
+            raise
+        except OSError as error:
+            place = f"{error.filename}: " if error.filename else ""
+            raise Failure(f"{place}{error.strerror or error or 'a node did not start in time'}") from None
         finally:
-            self._results.close()
+            self._results.progress.hide()
+        self._results.progress.finish(self._results.tally, self._total)
+        if isinstance(self._queue.error, Failure) and self._queue.count:
+            self._queue.error.code = INPUT_FAILED
+        if self._queue.error is not None:
+            raise self._queue.error
 
-    def _filled(self, places: int) -> Queue:
-        stream = self._wanted.stream
-        arguments = None if stream else self._wanted.arguments(self._separator)
-        queue = Queue(arguments, places, self._results.skips)
-        self._results.progress.count = lambda: (queue.count, queue.all_known)
-        if stream:
-            read_beside(stream, self._separator, queue)
-        return queue
+    @property
+    def _total(self) -> int | None:
+        return self._queue.count if self._queue.all_known else None
 
-    async def _serve(self, machines: Machines, place: int) -> None:
-        while jobs := await self._queue.take():
-            await self._run(machines, place, jobs)
-
-    async def _run(self, machines: Machines, place: int, jobs: list[Job]) -> None:
-        commands = [self._template.command(job.arguments, job.number, place + 1) for job in jobs]
-        began = time.monotonic()
+    async def _run_slots(self, machines: Machines, slots: int) -> None:
+        pace, halt = self._pace, self._results.halt
+        jobs = self._results.expecting(self._jobs(slots))
+        self._queue = Queue(jobs, slots, group_max=1 if pace.one_by_one else GROUP_MAX, reads_all=pace.counts_jobs)
+        if halt is not None and halt.is_percentage:
+            await self._queue.until_all_known()
         try:
-            rows, printed, host = await machines.run(place, jobs, commands)
-        except Lost as error:
-            if len(jobs) > 1:  # one of them ended the node: alone, each has its own fate
+            async with asyncio.TaskGroup() as group:
+                for slot in range(1, slots + 1):
+                    group.create_task(self._serve(machines, slot))
+        except ExceptionGroup as errors:  # not except*, which would wrap the error again before Python 3.11.4
+            if not isinstance(errors.exceptions[0], Halted):
+                raise errors.exceptions[0] from None  # the other slots failed for the same reason
+
+    async def _serve(self, machines: Machines, slot: int) -> None:
+        while jobs := await self._next_jobs(machines, slot):
+            await self._run_group(machines, slot, jobs)
+
+    async def _next_jobs(self, machines: Machines, slot: int) -> list[Job]:
+        if not self._pace.delay_s:
+            return await self._queue.take()
+        async with self._turn:
+            if jobs := await self._queue.take():
+                await machines.run(slot, [], [])  # start the node now, or its start would shorten the next delay
+                await asyncio.sleep(self._next_start_s - time.monotonic())
+                self._next_start_s = time.monotonic() + self._pace.delay_s
+            return jobs if self._results.halt_code is None else []
+
+    async def _run_group(self, machines: Machines, slot: int, jobs: list[Job]) -> None:
+        requests = [Request("", number=jobs[0].number, slot=slot)]
+        try:
+            requests = [request(self._template, job, slot) for job in jobs]
+            if self._pace.announces:
+                self._results.progress.hide()
+                write(STDERR, os.fsencode(f"{requests[0].line}\n"))
+            answer = await machines.run(slot, jobs, requests)
+        except (Lost, UnsafeArgument) as error:
+            if len(jobs) > 1:  # one of them is the cause: run alone, only that one fails
                 for job in jobs:
-                    await self._run(machines, place, [job])
+                    await self._run_group(machines, slot, [job])
                 return
-            text = f"{str(error).splitlines()[0]}\n".encode()
-            rows, host = [[0, 9, time.time(), time.monotonic() - began, 0, len(text)]], ""
-            printed = Printed(b2a_base64(text).decode())
-        ends = list(ended(jobs, commands, rows, printed))
-        again = self._results.take(ends, host)
-        self._queue.ended(len(ends) - len(again), sum(end.seconds for end in ends) / len(ends))
-        self._queue.give_back([*again, *jobs[len(ends) :]])
+            message = str(error).partition("\n")[0]
+            if isinstance(error, Lost):
+                answer = Answer.failure(message, signal=signal.SIGKILL.value)
+            else:
+                answer = Answer.failure(f"cannot start the command: {message}", code=NOT_STARTED)
+        self._settle(jobs, requests, answer)
+
+    def _settle(self, jobs: list[Job], requests: list[Request], answer: Answer) -> None:
+        ends = list(answer.ends(jobs, requests))
+        retried = [end.job for end in ends if self._results.take(end, self._queue.count)]
+        self._queue.ended(len(ends) - len(retried), sum(end.seconds for end in ends) / len(ends))
+        self._queue.give_back([*retried, *jobs[len(ends) :]])
+        self._results.progress.show(self._results.tally, self._total)
+        if self._results.halt is not None and self._results.halt_code is not None:
+            self._queue.stop()
+            if self._results.halt.now:
+                raise Halted
+
+
+def request(template: Template, job: Job, slot: int) -> Request:
+    """Raises UnsafeArgument."""
+    return Request(template.command(job.values(slot)), template.needs_shell, job.number, slot)

@@ -1,86 +1,122 @@
-"""Which files a command on a cluster needs of this machine, and where to put those that it has written there.
+"""Which of this machine's files a command on a cluster needs, and where the files that it writes belong.
 
-A command runs in a folder of its own.  What it names below the user's folder has the same name there.  An argument that
-names a file elsewhere becomes a name below `absolute/`, and what is written beside it comes back to where it belongs.
+A command runs in a directory of its own.  Files below the user's working directory have the same relative names there.
+An argument that names a file elsewhere gets a name below `absolute/`, and what is written beside it is mapped back.
 """
 
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
-import shlex
+import secrets
 import shutil
+from collections import deque
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tasksprint.apps.commands.template import Command
+from tasksprint.apps.commands.quoting import split
 from tasksprint.cli.commands import Failure
-from tasksprint.wire.node_talk import wrong_name
 
 ELSEWHERE = "absolute"
+COMMON_FOLDERS_MAX = 32  # every command pays for creating them
 
 
 def inside(argument: str) -> str:
-    """The argument as the command gets it."""
-    if not (os.path.isabs(argument) or ".." in argument.split("/")) or not os.path.exists(argument):
+    """Return the argument as the command gets it."""
+    if _is_inside(argument) or not os.path.exists(argument):
         return argument
     return ELSEWHERE + os.path.abspath(argument)
 
 
 def outside(name: str) -> Path:
-    """Where a file of the command's folder is, or belongs, on this machine."""
+    """Return where a file in the command's directory is, or belongs, on this machine."""
     if name.startswith(f"{ELSEWHERE}/") and not os.path.exists(ELSEWHERE):
         return Path(name.removeprefix(ELSEWHERE))
     return Path(name)
 
 
-def named(command: Command) -> dict[str, Path]:
-    """Files that the command names: name in its folder → where it is here.  Of a folder, all that is in it."""
-    found: dict[str, Path] = {}
-    for word in _words(command):
-        for name in dict.fromkeys((word, word.partition("=")[2])):
-            if name and not os.path.isabs(name) and ".." not in name.split("/"):
-                found.update(_files(os.path.normpath(name)))
-    return found
+def named(command: str) -> dict[str, Path]:
+    """Return the files that the command names, and those in the directories that it names: name there → path here."""
+    return {name: path for word in _names(command) for name, path in _files(word)}
 
 
-def _words(command: Command) -> Sequence[str]:
-    if not isinstance(command, str):
-        return command
-    words = shlex.shlex(command, posix=True, punctuation_chars=True)
-    words.whitespace_split = True
-    with contextlib.suppress(ValueError):
-        return list(words)
-    return command.split()  # the shell will say what is wrong with its quotes
+def named_folders(command: str) -> list[str]:
+    """Return the existing directories that the command names, or that contain a path which it names."""
+    found = (_existing_folder(name) for name in _names(command))
+    return sorted({name for name in found if name not in ("", ".", ELSEWHERE)})
+
+
+def common_folders() -> list[str]:
+    """Return the directories nearest to the working directory, for scripts that write into one without naming it."""
+    return list(itertools.islice(_folders_by_depth(), COMMON_FOLDERS_MAX))
+
+
+def bring(source: Path | None, name: str, *, executable: bool, arguments: Sequence[str]) -> None:
+    """Move a file that a command has written to where it belongs.  Without a `source`, it is an empty directory.
+
+    Outside the working directory, only places beside the command's `arguments` may be written.
+    """
+    target = outside(name)
+    beside = {os.path.dirname(os.path.abspath(argument)) for argument in arguments}
+    is_allowed = not target.is_absolute() or any(target.is_relative_to(folder) for folder in beside)
+    if not name or "\0" in name or not _is_inside(name) or not is_allowed:
+        raise Failure(f"a command has written {name!r}, which belongs to none of its arguments")
+    new = target.with_name(f".tasksprint-{secrets.token_hex(8)}")
+    try:
+        (target if source is None else target.parent).mkdir(parents=True, exist_ok=True)
+        if source is not None:
+            shutil.copyfile(source, new)
+            new.chmod(new.stat().st_mode | (0o111 if executable else 0))
+            new.replace(target)
+            source.unlink()
+    except OSError as error:
+        with contextlib.suppress(OSError):
+            new.unlink()
+        raise Failure(f"cannot write {target}: {error.strerror}") from None
+
+
+def _is_inside(name: str) -> bool:
+    return not os.path.isabs(name) and ".." not in name.split("/")
+
+
+def _names(command: str) -> Iterator[str]:
+    """Yield what may be a relative path: each word, and the value of `--option=VALUE` or `-oVALUE`."""
+    for word in split(command):
+        attached = word[2:] if word.startswith("-") and "/" in word else ""
+        for name in dict.fromkeys((word, word.partition("=")[2], attached)):
+            if name and _is_inside(name):
+                yield os.path.normpath(name)
 
 
 def _files(name: str) -> Iterator[tuple[str, Path]]:
     path = outside(name)
-    if path.is_file():
+    if os.path.isfile(path):  # unlike Path.is_file, this accepts a word that is too long for a name
         yield name, path
-    elif name != "." and path.is_dir():
+    elif name != "." and os.path.isdir(path):
         for place, _, names in os.walk(path):
             for each in names:
                 file = Path(place, each)
-                if file.is_file():
+                if os.path.isfile(file):
                     yield os.path.join(name, file.relative_to(path)), file
 
 
-def bring(source: Path, name: str, *, runs: bool, arguments: Sequence[str]) -> None:
-    """Put a file that a command has written where it belongs; `arguments`: the command's own."""
-    wrong = wrong_name(name)
-    target = outside(name)
-    beside = {os.path.dirname(os.path.abspath(argument)) for argument in arguments}
-    if wrong or (target.is_absolute() and not any(target.is_relative_to(folder) for folder in beside)):
-        raise Failure(
-            f"a command has written {name!r}, which belongs to none of its arguments: {wrong or 'it is left out'}"
-        )
-    new = target.with_name(f".{target.name}.new")
-    try:
-        target.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copyfile(source, new)
-        new.chmod(new.stat().st_mode | (0o111 if runs else 0))
-        new.replace(target)
-        source.unlink()
-    except OSError as error:
-        raise Failure(f"cannot write {target}: {error.strerror}") from None
+def _existing_folder(name: str) -> str:
+    """Return the longest leading part of the path that is a directory here."""
+    found = ""
+    for part in name.split("/"):
+        longer = os.path.join(found, part)
+        if longer != ELSEWHERE and not os.path.isdir(outside(longer)):
+            break
+        found = longer
+    return found
+
+
+def _folders_by_depth() -> Iterator[str]:
+    unvisited = deque([""])
+    while unvisited:
+        parent = unvisited.popleft()
+        with contextlib.suppress(OSError), os.scandir(parent or ".") as entries:
+            for name in sorted(entry.name for entry in entries if entry.is_dir() and not entry.name.startswith(".")):
+                unvisited.append(os.path.join(parent, name))
+                yield unvisited[-1]

@@ -1,91 +1,74 @@
-"""What stands on the command line of `map`: a command, and where its arguments come from."""
+"""The words of `map` after its options: a command, and the input sources that supply its arguments."""
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass
 
-from tasksprint.apps.commands.template import has_placeholder
+from tasksprint.apps.commands.placeholders import Syntax, has_placeholder
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.mapping.reading import opened, pieces
+from tasksprint.cli.mapping import caller
+from tasksprint.cli.mapping.caller import Stdin
+from tasksprint.cli.mapping.output import warn
 
-VALUES, FILES, LINKED = ":::", "::::", "+"
+LINKED = "+"
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class Source:
-    """Arguments: words of the command line, or the lines of a file (`-`: standard input)."""
+    """Words of the command line, or the lines of a file (`-` is standard input)."""
 
     words: Sequence[str] = ()
-    file: str = ""
-    linked: bool = False  # its arguments go with those of the source before, one by one
+    file: str | None = None
+    linked: bool = False  # its values are paired with those of the previous source
+    marked: bool = True  # it follows ::: and so is split at the delimiter, as GNU parallel does
 
 
-@dataclass(slots=True)
-class Wanted:
-    """What is to be run."""
-
-    command: str
-    sources: list[Source] = field(default_factory=list)
-
-    @property
-    def stream(self) -> str:
-        """The file that is read while commands run, where it is the only source; else empty."""
-        return self.sources[0].file if len(self.sources) == 1 else ""
-
-    def arguments(self, separator: bytes) -> Iterator[tuple[str, ...]]:
-        """Every combination of what the sources have, the last one changing fastest."""
-        groups: list[list[tuple[str, ...]]] = []
-        for source in self.sources:
-            values: list[tuple[str, ...]]
-            values = [(value,) for value in (lines(source.file, separator) if source.file else source.words)]
-            if source.linked:
-                before = groups.pop()
-                count = max(len(before), len(values))
-                pairs = zip(itertools.cycle(before), itertools.cycle(values), strict=False) if before and values else ()
-                values = [(*one, *other) for one, other in itertools.islice(pairs, count)]
-            groups.append(values)
-        for combination in itertools.product(*groups):
-            yield tuple(itertools.chain(*combination))
+STDIN = Source(file="-")
 
 
-def lines(name: str, separator: bytes) -> list[str]:
-    return list(itertools.chain.from_iterable(pieces(opened(name), separator)))
+def split_at_marks(
+    words: Sequence[str], files: Sequence[str], values_mark: str, files_mark: str
+) -> tuple[Sequence[str], list[Source]]:
+    """Return the command, and the sources that -a (`files`), ::: and :::: name."""
+    marks = [index for index, word in enumerate(words) if word.removesuffix(LINKED) in (values_mark, files_mark)]
+    sources = [Source(file=file) for file in files]
+    for begin, end in itertools.pairwise([*marks, len(words)]):
+        mark, values = words[begin], words[begin + 1 : end]
+        linked = mark not in (values_mark, files_mark)
+        if linked and not sources:
+            raise Failure(f"{mark} joins two lists of arguments: begin with one without +", 2)
+        if mark.removesuffix(LINKED) != files_mark:
+            sources.append(Source(values, linked=linked))
+        elif not values:
+            raise Failure(f"{mark} must be followed by the names of files", 2)
+        else:
+            sources += [Source(file=value, linked=linked) for value in values]
+    return words[: marks[0]] if marks else words, sources
 
 
-def understood(words: Sequence[str], files: Sequence[str]) -> Wanted:
-    """`files`: what `-a` names."""
-    marks = [place for place, word in enumerate(words) if _mark(word)]
-    if marks:
-        wanted = Wanted(" ".join(words[: marks[0]]), [Source(file=file) for file in files])
-        for begin, end in itertools.pairwise([*marks, len(words)]):
-            wanted.sources += _marked(words[begin], words[begin + 1 : end])
-        if wanted.sources[0].linked:
-            raise Failure(f"{words[marks[0]]} joins two lists of arguments: begin with one without +", 2)
-        return wanted
-    if files:
-        return Wanted(" ".join(words), [Source(file=file) for file in files])
-    if len(words) <= 1 or any(has_placeholder(word) for word in words[1:]):
-        return Wanted(" ".join(words), [Source(file="-")])
+def split_unmarked(words: Sequence[str], syntax: Syntax, *, has_header: bool) -> tuple[Sequence[str], Source]:
+    """Decide what `A B C` means without any source: a command for each line of stdin, or `A ::: B C`.
+
+    GNU parallel knows only the first meaning.  The second is our short form, `map 'convert {} {.}.jpg' *.png`.
+    """
+    if len(words) <= 1 or has_header or has_placeholder(syntax.parse(" ".join(words[1:]))):
+        return words, STDIN
     option = next((word for word in words[1:] if word.startswith("-") and word != "-"), None)
-    if option is not None:
+    is_template = option is None and has_placeholder(syntax.parse(words[0]))
+    stdin = caller.standard_input(0 if is_template else caller.INPUT_WAIT_S)
+    remedy = "put ::: before the arguments, or {} in the last word to read them from standard input"
+    if option is not None and stdin is Stdin.NOTHING:
         raise Failure(
             f"{option} may be an argument, or an option of {words[0]} or of map: quote the command with its options, "
             "write those of map before it, or ::: before the arguments",
             2,
         )
-    return Wanted(words[0], [Source(words[1:])])
-
-
-def _mark(word: str) -> bool:
-    return word.removesuffix(LINKED) in (VALUES, FILES)
-
-
-def _marked(mark: str, words: Sequence[str]) -> list[Source]:
-    linked = mark.endswith(LINKED)
-    if mark.removesuffix(LINKED) == VALUES:
-        return [Source(words, linked=linked)]
-    if not words:
-        raise Failure(f"{mark} stands before names of files: none follows", 2)
-    return [Source(file=word, linked=linked) for word in words]
+    if option is not None or (stdin is Stdin.OURS and not is_template):
+        return words, STDIN
+    if stdin is Stdin.SHARED and not is_template:
+        raise Failure(f"the arguments may be the words after {words[0]} or the lines of standard input: {remedy}", 2)
+    if stdin is (Stdin.OURS if is_template else Stdin.SILENT):
+        warn(f"standard input is not read, and the words after the command are its arguments; to choose, {remedy}")
+    return words[:1], Source(words[1:], marked=False)

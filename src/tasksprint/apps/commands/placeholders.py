@@ -1,0 +1,146 @@
+"""GNU parallel's replacement strings (`{}`, `{.}`, `{2/}`, `{#}`, ...): where they are and what they stand for.  Pure.
+
+docs/map.md lists them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+WHITESPACE = " \t\n\r\f\v"
+NUMBER, SLOT = "{#}", "{%}"
+
+_EXTENSION = re.compile(r"\.[^/.]+\Z")
+
+
+def _directory(path: str) -> str:
+    """Return what dirname(1) prints."""
+    parent = path.rstrip("/").rpartition("/")[0].rstrip("/")
+    return parent or ("/" if path.startswith("/") else ".")
+
+
+_FORMS: dict[str, Callable[[str], str]] = {
+    "{}": lambda argument: argument,
+    "{.}": lambda argument: _EXTENSION.sub("", argument),
+    "{/}": lambda argument: argument.rpartition("/")[2],
+    "{//}": _directory,
+    "{/.}": lambda argument: _EXTENSION.sub("", argument.rpartition("/")[2]),
+}
+
+
+class Unsupported(ValueError):
+    """The text has a replacement string of GNU parallel that is not implemented."""
+
+
+class Values(NamedTuple):
+    """What the placeholders of one command stand for."""
+
+    arguments: Sequence[str]
+    number: int
+    slot: int
+
+
+@dataclass(frozen=True, slots=True)
+class Placeholder:
+    form: str  # its standard spelling without a position, such as "{.}"
+    position: int = 0  # from 1, or from -1 backwards; 0 stands for every argument
+
+    @property
+    def repeats(self) -> bool:
+        return self.position == 0 and self.form in _FORMS
+
+
+Part = str | Placeholder
+
+
+@dataclass(frozen=True)
+class Syntax:
+    """How the options of one run affect placeholders."""
+
+    renamed: Mapping[str, str]  # standard spelling → the user's (-I and its relatives)
+    columns: Mapping[str, int]  # name → position (--header)
+    trim: str = "n"  # l, r or both: the sides on which arguments lose their whitespace
+    repeats_words: bool = False  # -X: the whole word around a placeholder is repeated for each argument
+
+    def parse(self, text: str) -> list[Part]:
+        """Split `text` into literal text and placeholders.  Raises Unsupported."""
+        if found := re.search(r"\{=.*=\}|\{-?\d+\s*[#%]\}", text, re.DOTALL):
+            raise Unsupported(f"{found[0][:60]} is not supported: compute the value in the command, with the shell")
+        for name, position in self.columns.items():
+            text = re.sub(rf"\{{{re.escape(name)}(|/|//|\.|/\.)\}}", rf"{{{position}\1}}", text)
+        forms = {self.renamed.get(form, form): form for form in (*_FORMS, NUMBER, SLOT)}
+        spellings = sorted(forms, key=len, reverse=True)
+        endings = [re.escape(each[1:]) for each in spellings if each.startswith("{")] or ["(?!)"]
+        pattern = rf"({'|'.join(map(re.escape, spellings))})|\{{(-?[0-9]{{1,9}})\s*({'|'.join(endings)})"
+        parts: list[Part] = []
+        end = 0
+        for found in re.finditer(pattern, text):
+            whole, position_text, ending = found.groups()
+            placeholder = Placeholder(forms[whole]) if whole else Placeholder(forms["{" + ending], int(position_text))
+            parts += [text[end : found.start()], placeholder]
+            end = found.end()
+        return [part for part in (*parts, text[end:]) if part != ""]
+
+    def expand(self, parts: Sequence[Part], count: int) -> list[list[Part]]:
+        """Give each of `count` arguments a placeholder of its own.  The result is split between the repetitions."""
+        runs: list[list[Part]] = [[]]
+        for unit in self.units(parts):
+            for position in range(1, count + 1 if count and any(map(repeats, unit)) else 2):
+                if position > 1:
+                    runs.append([])
+                runs[-1] += [_at(part, position) for part in unit]
+        return runs
+
+    def units(self, parts: Sequence[Part]) -> Iterator[list[Part]]:
+        """Yield the stretches that are repeated as a whole."""
+        if not self.repeats_words:
+            yield from ([part] for part in parts)
+            return
+        unit: list[Part] = []
+        for part in parts:
+            for piece in re.split(r"([ \t])", part) if isinstance(part, str) else [part]:
+                if piece in (" ", "\t"):
+                    yield from (unit, [piece])
+                    unit = []
+                elif piece != "":
+                    unit.append(piece)
+        yield unit
+
+    def value(self, placeholder: Placeholder, values: Values) -> str | None:
+        """Return the text for an expanded placeholder, or None if there is no such argument."""
+        if placeholder.form not in _FORMS:
+            return str(values.number if placeholder.form == NUMBER else values.slot)
+        count = len(values.arguments)
+        index = placeholder.position - 1 if placeholder.position > 0 else count + placeholder.position
+        if not -count <= index < count:  # like GNU parallel, a negative position wraps around once
+            return None
+        return self.formed(placeholder, values.arguments[index])
+
+    def formed(self, placeholder: Placeholder, argument: str) -> str:
+        if "l" in self.trim:
+            argument = argument.lstrip(WHITESPACE)
+        if "r" in self.trim:
+            argument = argument.rstrip(WHITESPACE)
+        return _FORMS[placeholder.form](argument)
+
+    def fill(self, parts: Sequence[Part], values: Values) -> str:
+        """Return the text with its placeholders replaced and nothing quoted, for a tag or a file name."""
+        return " ".join(
+            "".join(part if isinstance(part, str) else self.value(part, values) or "" for part in run)
+            for run in self.expand(parts, len(values.arguments))
+        )
+
+
+def has_placeholder(parts: Sequence[Part]) -> bool:
+    return any(isinstance(part, Placeholder) for part in parts)
+
+
+def repeats(part: Part) -> bool:
+    return isinstance(part, Placeholder) and part.repeats
+
+
+def _at(part: Part, position: int) -> Part:
+    return Placeholder(part.form, position) if isinstance(part, Placeholder) and part.repeats else part

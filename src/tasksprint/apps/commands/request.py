@@ -1,0 +1,54 @@
+"""A command as the node receives it, in JSON.
+
+Command lines and file names are bytes, which need not be UTF-8, so they may travel as `{"hex": ...}`.  A request is
+such an object with further keys.  A node from before 0.3.0 ignores those keys and still runs the command, and a `map`
+of that time sends a string or a list of words, which `Request.from_json` accepts.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+
+class Request(NamedTuple):
+    line: str
+    needs_shell: bool = True
+    number: int = 0  # from 1; 0 if the sender does not say
+    slot: int = 0
+    folders: Sequence[str] = ()  # on a cluster: directories that exist before the command starts
+    common_folders: Sequence[str] = ()  # the same for all commands of the task; only its first request lists them
+
+    def to_json(self) -> dict[str, Any]:
+        return {
+            "hex": os.fsencode(self.line).hex(),
+            "needs_shell": self.needs_shell,
+            "number": self.number,
+            "slot": self.slot,
+            "folders": [*map(encode_name, self.folders)],
+            "common_folders": [*map(encode_name, self.common_folders)],
+        }
+
+    @classmethod
+    def from_json(cls, value: Any) -> Request:
+        if isinstance(value, list):
+            return cls(shlex.join(map(decode_name, value)), needs_shell=False)
+        if isinstance(value, str) or "number" not in value:
+            return cls(decode_name(value))
+        folders, common = ([*map(decode_name, value[key])] for key in ("folders", "common_folders"))
+        return cls(decode_name(value), value["needs_shell"], value["number"], value["slot"], folders, common)
+
+
+def encode_name(name: str) -> str | dict[str, str]:
+    """Return a file name in a form that JSON can carry."""
+    try:
+        name.encode()
+    except UnicodeEncodeError:
+        return {"hex": os.fsencode(name).hex()}
+    return name
+
+
+def decode_name(value: str | dict[str, str]) -> str:
+    return value if isinstance(value, str) else os.fsdecode(bytes.fromhex(value["hex"]))

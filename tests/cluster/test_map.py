@@ -1,0 +1,57 @@
+"""`tasksprint map` on a cluster, where each command runs in a directory of its own."""
+
+import os
+
+import pytest
+from tests.cluster.test_standing import standing  # noqa: F401  # a fixture
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture
+def cluster(standing, tmp_path):  # noqa: F811
+    standing.work = tmp_path
+    return standing
+
+
+def test_directories_exist_there_and_come_back(cluster, tmp_path):
+    for name in ("out", "logs", *(f"many/{number}" for number in range(50))):
+        (tmp_path / name).mkdir(parents=True)
+    (tmp_path / "a").write_text("text")
+    (tmp_path / "log.sh").write_text("echo seen > logs/$1")
+    cluster.command("map", "cp {} out && cp {} many/9/{}.copy && sh log.sh {} && mkdir new", "a")
+    assert [(tmp_path / name).read_text() for name in ("out/a", "many/9/a.copy", "logs/a")] == [
+        "text",
+        "text",
+        "seen\n",
+    ]
+    assert (tmp_path / "new").is_dir()
+
+
+def test_names_need_not_be_utf8_or_short(cluster, tmp_path):
+    names = [os.fsdecode(b"d\xe9j\xe0/caf\xe9"), "/".join(4 * ["n" * 250])]
+    for name in names:
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text("text")
+    cluster.command("map", "tr a-z A-Z < {} > {}.up", *names)
+    assert [(tmp_path / f"{name}.up").read_text() for name in names] == ["TEXT", "TEXT"]
+
+
+def test_blocks_are_piped_into_commands(cluster, tmp_path):
+    text = "".join(f"{number}\n" for number in range(100_000))
+    (tmp_path / "in").write_text(text)
+    before = ["sh", "-c", 'exec "$@" < in', "sh"]
+    process = cluster.spawn("map", "-k", "--pipe", "--block", "100k", "cat; echo $PARALLEL_SEQ >&2", before=before)
+    assert process.communicate(timeout=200) == (text, "1\n2\n3\n4\n5\n6\n")
+
+
+def test_a_file_that_several_commands_write_gets_a_warning(cluster):
+    said = cluster.command("map", "echo {} >> all", "a", "b", "c").stderr
+    assert said.count("\n") == 1 and "several commands wrote all" in said
+
+
+def test_halting_and_an_oversized_command(cluster, tmp_path):
+    cluster.command("map", "-j2", "--halt", "now,fail=1", "sleep {}; exit 7", "1000", "0", code=7)
+    (tmp_path / "list").write_text("a\n" + "b" * 2_000_000 + "\nc\n")
+    done = cluster.command("map", "-k", "-a", "list", "echo", code=1)
+    assert done.stdout == "a\nc\n" and done.stderr == "the command and the names of its files take more than 960 KiB\n"
