@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from tasksprint.cli.commands import Failure
+from tasksprint.cli.lost_folder import refuse_second_cluster
 from tasksprint.cli.service import install, quoted, unit_of
 from tasksprint.storage.disk import lock
 
@@ -62,3 +64,12 @@ def test_a_unit_holds_no_token() -> None:
     assert done.exit_code == 2 and "must not stand in a unit" in done.output
     shown = CliRunner().invoke(install, ["--print", "client", "--slots", "2"])
     assert "client --slots 2\n" in shown.output
+
+
+def test_the_unit_of_a_member_keeps_it_from_beginning_another_cluster(tmp_path, monkeypatch):
+    (tmp_path / "member.json").write_text('{"cluster": "lab"}')
+    unit = CliRunner().invoke(install, ["--print", "coordinator", "--data-dir", str(tmp_path)]).output
+    assert "\nEnvironment=TASKSPRINT_MEMBER_OF=lab\n" in unit
+    monkeypatch.setenv("TASKSPRINT_MEMBER_OF", "lab")
+    with pytest.raises(Failure, match="place of a coordinator of cluster 'lab'"):
+        refuse_second_cluster(tmp_path, ("127.0.0.1", 0), is_known_port=False)

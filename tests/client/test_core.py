@@ -5,12 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from tests.client.harness import JOB, JOB_ID, ClientHarness, assign, piece, result, supplier
 
 from tasksprint import limits
 from tasksprint.client import effects
 from tasksprint.view.operations import Done, Failed, Lost, Returned, Unreachable
-from tasksprint.view.part import Cancel, Drop, GiveBack, JobEnded
+from tasksprint.view.part import Cancel, Drop, GiveBack, JobEnded, JobInfo
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Piece, Result
 
@@ -394,3 +395,12 @@ def test_jobs_without_a_node_are_named_until_they_have_one() -> None:
         if starting:
             harness.client.node_ready(1, harness.now)
             harness.run()
+
+
+def test_a_job_that_waits_for_a_slot_is_not_named_as_starting() -> None:
+    harness = ClientHarness(slots=1)
+    harness.join(assign(1))
+    harness.client.node_ready(1, harness.now)
+    harness.view(JobInfo(JOB + 1, "other", "other", ["node"], "", 0, 0), replace(assign(1), job=JOB + 1))
+    harness.later(limits.ALIVE_MS)
+    assert harness.client.slots.without_node() == []

@@ -24,7 +24,8 @@ from tasksprint.cli.commands import Failure
 from tasksprint.cli.confining import confined, sandbox_option
 from tasksprint.cli.daemon_log import log_options
 from tasksprint.cli.daemons import Daemon, owned_option, serve, stop
-from tasksprint.cli.joining import address_options, join_option, reached_address, read_token
+from tasksprint.cli.joining import address_options, join_option, parse_listen, reached_address, read_token
+from tasksprint.cli.lost_folder import former_cluster, refuse_second_cluster
 from tasksprint.cli.settings import HOME, Place, client_timeout_option, folder_option, load_secret, parse_peers
 from tasksprint.limits import COORDINATOR_PORT, ID_CHARS, TOKEN_LIFE_S
 from tasksprint.members import Member, Members, founders
@@ -55,6 +56,7 @@ class Membership(Struct):
 @folder_option("Journal and logs.  [default: ~/.tasksprint/coordinator]")
 @client_timeout_option
 @click.option("--cluster", envvar="TASKSPRINT_CLUSTER", help="The name of a new cluster.  [default: made up]")
+@click.option("--new", is_flag=True, help="Begin a new cluster in an empty folder, even at another cluster's address.")
 @click.option(
     "--secret-file",
     type=Place(),
@@ -143,7 +145,14 @@ def managed(join: str | None, **options: Any) -> Any:
     listen, address = reached_address(*said, others, port, may_move=may_move)
     if known is None:
         member = Member(1, own_name(options["name"]), address)
-        known = begin(folder, member, options["cluster"]) if token is None else join_with(folder, member, token)
+        if token is not None:
+            known = join_with(folder, member, token)
+        elif not (options.get("new") or options["cluster"]) and (former := former_cluster(folder, address)) is not None:
+            known = join_at(folder, member, *former)
+        else:
+            if not options.get("new"):
+                refuse_second_cluster(folder, listen, is_known_port=said[0] is None or parse_listen(said[0])[1] != 0)
+            known = begin(folder, member, options["cluster"])
     elif address != known.address:
         what = {"old": known.address, "new": address}
         _logger.warning("this coordinator was at %(old)s, and is at %(new)s: old tokens may lead nowhere", what)
@@ -152,16 +161,21 @@ def managed(join: str | None, **options: Any) -> Any:
     known.address, known.advertise = address, said[1]
     kept = known
 
+    def addresses_in(members: Members) -> list[str]:
+        return [address, *(member.address for member in members.table if member.id != kept.id)]
+
     def keep(members: Members, decided: Members | None) -> None:
         """The loop waits for the disk, which it does nowhere else: members change seldom, and nothing may overtake."""
         kept.members, kept.decided = members, decided
         write_private(path, msgspec.json.encode(kept))
+        if len(members.table) > 1:  # with these, the login lets this coordinator rejoin if its folder is lost
+            learn(kept.cluster, addresses_in(members))
 
     keep(known.members, known.decided)
     secret = known.secret.encode()
     login = read_login()  # commands on this machine need no address
     if login is None:
-        write_login(known.cluster, [address], secret)
+        write_login(known.cluster, addresses_in(known.members), secret)
     elif address not in login.coordinators:  # it has moved, perhaps with all others
         learn(known.cluster, [address, *login.coordinators])
     return Config(
@@ -204,23 +218,29 @@ def begin(folder: Path, member: Member, cluster: str | None) -> Membership:
 
 
 def join_with(folder: Path, member: Member, token: Any) -> Membership:
-    from tasksprint.submitter.asking import Asking
-    from tasksprint.submitter.joining import add_coordinator, admission
+    from tasksprint.submitter.joining import admission
+
+    secret, members = asyncio.run(admission(token, "coordinator"))
+    addresses = [other.address for other in members.table]
+    return join_at(folder, member, token.cluster, secret, addresses, token.claims.replaces)
+
+
+def join_at(
+    folder: Path, member: Member, cluster: str, secret: bytes, addresses: list[str], replaces: int = 0
+) -> Membership:
+    """Ask the coordinators at these addresses to add this one."""
+    from tasksprint.submitter.asking import session
+    from tasksprint.submitter.joining import add_coordinator
     from tasksprint.transport import Identity
 
-    member = with_disk(member, folder, token.cluster)
+    member = with_disk(member, folder, cluster)
 
-    async def session() -> Membership:
-        secret, members = await admission(token, "coordinator")
-        addresses = [other.address for other in members.table]
-        asking = Asking(addresses, Identity(secret, token.cluster, "command"))
-        try:
-            id, members = await add_coordinator(asking, member, token.claims.replaces)
-        finally:
-            await asking.close()
-        return Membership(token.cluster, secret.decode(), id, member.address, members)
+    async def join() -> Membership:
+        async with session(addresses, Identity(secret, cluster, "command")) as asking:
+            id, members = await add_coordinator(asking, member, replaces)
+        return Membership(cluster, secret.decode(), id, member.address, members)
 
-    return asyncio.run(session())
+    return asyncio.run(join())
 
 
 def token_of(cluster: str, secret: bytes, addresses: list[str], role: str = "coordinator") -> str:

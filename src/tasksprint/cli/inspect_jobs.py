@@ -153,17 +153,18 @@ def _cell(value: Any) -> str:
 @click.argument("job")
 @on_cluster()
 def logs(job: str, cluster: StandingCluster) -> None:
-    """What the job's scheduler (on the leader) and its nodes (on every client) have printed."""
+    """What the job's scheduler and its nodes (on every client) have printed."""
     from tasksprint.submitter.printed import client_log, scheduler_log
 
     async def work(asking: Any) -> None:
         job_id = await job_id_of(asking, job)
         report = await asked(asking, "cluster")
-        found = False
-        for address, said in (await every_coordinator(asking)).items():
-            if said is not None and said["leading"]:
-                text = await scheduler_log(asking, address, job_id)
-                found |= write_log(f"scheduler, coordinator {said['id']}", text)
+        answering = {address: said for address, said in (await every_coordinator(asking)).items() if said}
+        texts = await asyncio.gather(*(scheduler_log(asking, address, job_id) for address in answering))
+        # Each coordinator has the output of its own copy, and the present leader need not have the most.
+        copies = zip(texts, answering.values(), strict=True)
+        text, said = max(copies, key=lambda copy: (copy[0].count(b"\n"), copy[1]["leading"]), default=(b"", {"id": 0}))
+        found = write_log(f"scheduler, coordinator {said['id']}", text)
         for row in report["clients"]:
             found |= write_log(f"client {row['client']}", await client_log(asking, row["address"], job_id))
         if not found:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import getpass
+import json
 import os
 import sys
 from pathlib import Path
@@ -10,6 +11,7 @@ from pathlib import Path
 import click
 
 from tasksprint.cli.commands import Failure
+from tasksprint.cli.lost_folder import MEMBER_OF
 
 DAEMONS = ("coordinator", "client")
 UNIT = """\
@@ -25,7 +27,7 @@ StartLimitIntervalSec=0
 Type=exec
 ExecStart={command}
 {user}Environment={home}
-WorkingDirectory=-{here}
+{member}WorkingDirectory=-{here}
 # 0: it was told to stop, or drained; 4: the coordinator was removed; 2: its command line is wrong.  Then it stays away.
 Restart=on-failure
 RestartPreventExitStatus=2 4
@@ -61,8 +63,10 @@ def install(what: str, words: tuple[str, ...], only_print: bool) -> None:
             f"a token must not stand in a unit, where all can read it: run `tasksprint {what} --join TOKEN` once, "
             "end it with Ctrl-C, and install the service then; its folder remembers the cluster"
         )
+    if "--new" in words:
+        raise click.UsageError("with --new in its unit, a coordinator that loses its disk would begin another cluster")
     folder = folder_of(what, words)
-    unit = unit_of(what, words, for_all=os.geteuid() == 0)
+    unit = unit_of(what, words, for_all=os.geteuid() == 0, cluster=cluster_of(folder) if what == "coordinator" else "")
     if only_print:
         click.echo(unit, nl=False)
         return
@@ -110,8 +114,19 @@ def folder_of(what: str, words: tuple[str, ...]) -> Path:
         return Path(context.params["data_dir"] or HOME / what).absolute()
 
 
-def unit_of(what: str, words: tuple[str, ...], *, for_all: bool) -> str:
-    """The text of the unit; `for_all`: of the machine, and not of a user's own systemd."""
+def cluster_of(folder: Path) -> str:
+    """Return the cluster of the coordinator that has this folder; "" if it has not joined or begun one yet."""
+    try:
+        return str(json.loads((folder / "member.json").read_bytes())["cluster"])
+    except (OSError, ValueError, KeyError):
+        return ""
+
+
+def unit_of(what: str, words: tuple[str, ...], *, for_all: bool, cluster: str = "") -> str:
+    """Return the text of the unit.
+
+    `for_all`: it is for the system's systemd, not a user's.  `cluster`: the coordinator must never begin another one.
+    """
     command = [sys.executable, "-m", "tasksprint", what, *words]
     home = os.environ.get("TASKSPRINT_HOME", str(Path.home() / ".tasksprint"))
     return UNIT.format(
@@ -119,6 +134,7 @@ def unit_of(what: str, words: tuple[str, ...], *, for_all: bool) -> str:
         command=" ".join(quoted(word, "$") for word in command),
         user=f"User={getpass.getuser()}\n" if for_all else "",
         home=quoted(f"TASKSPRINT_HOME={Path(home).absolute()}"),
+        member=f"Environment={quoted(f'{MEMBER_OF}={cluster}')}\n" if cluster else "",
         here=str(Path.cwd()).replace("%", "%%"),  # names of files among the options may begin here
         badness=-500 if what == "coordinator" and for_all else 0,
         target="multi-user.target" if for_all else "default.target",

@@ -96,11 +96,12 @@ class Slots:
         return len(known.ready) if known.sent_ahead else 0
 
     def without_node(self) -> list[int]:
-        """Jobs whose tasks wait for a first node here."""
+        """Jobs whose tasks wait for their first node here to start, as opposed to waiting for a slot."""
         return [
             number
             for number, job in self._jobs.items()
-            if (job.ready or job.ready_extra) and not any(node.ready for node in job.nodes.values())
+            if (job.ready_extra or (job.ready and (job.nodes or self._busy < self.slots)))
+            and not any(node.ready for node in job.nodes.values())
         ]
 
     def _queue(self, attempt: Attempt) -> deque[Attempt]:

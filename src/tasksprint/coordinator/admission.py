@@ -72,6 +72,8 @@ def _spec(spec: JobSpec) -> str:
         return "a command of the job has a NUL character in it"
     if spec.caller not in ("", "attached", "detached"):
         return f"caller is attached, detached or nothing, not {spec.caller[:NAME_CHARS]!r}"
+    if spec.serves and not is_id(spec.serves):
+        return "the job that it serves is named by its id"
     if spec.grace_ms < 0:
         return "the grace time of a caller cannot be negative"
     if not 0 <= spec.values_bytes <= VALUES_MAX_BYTES:

@@ -26,7 +26,7 @@ def contain(core: Coordinator, links: dict[int, Link], effect: object, error: Ex
         case effects.Send():
             if effect.link in links:
                 links[effect.link].abort(f"a {type(effect.message).__name__} cannot be sent: {error}")
-        case effects.StopScheduler() | effects.LogScheduler() | effects.Defect():
+        case effects.StopScheduler() | effects.LogScheduler() | effects.LogRelayed() | effects.Defect():
             pass
         case _:
             return False

@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import json
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from tasksprint import limits
 from tasksprint.coordinator import effects
@@ -44,6 +44,7 @@ from tasksprint.coordinator.pending import Pending
 from tasksprint.coordinator.progress import Progress
 from tasksprint.coordinator.reads import Reads
 from tasksprint.coordinator.requests import LOGGED, Waiting, operation_of, program_part, read, why_in_vain
+from tasksprint.coordinator.scheduler_output import SchedulerOutput
 from tasksprint.coordinator.sessions import Sessions
 from tasksprint.coordinator.ticks import Ticks
 from tasksprint.members import Members
@@ -51,7 +52,7 @@ from tasksprint.paxos import NOTHING, Output, Replica, Timing, history
 from tasksprint.paxos.messages import AnyRecord
 from tasksprint.pieces import Pieces
 from tasksprint.view import RULES, Changed, Machine, Raised, Rulebook, UnknownRules, broken_sessions, mended
-from tasksprint.view.operations import AnyAction, AnyOperation, Begin, ProgramChunk, Submit, pack_entry
+from tasksprint.view.operations import AnyAction, AnyOperation, Begin, Fail, Finish, ProgramChunk, Submit, pack_entry
 from tasksprint.wire import messages as wire
 
 TIMING = Timing(limits.HEARTBEAT_MS, limits.ELECTION_MS)
@@ -105,6 +106,7 @@ class Coordinator:
         self._early = EarlyEvent(self.copies)
         self._sessions = Sessions(self, self._pending, self._early)
         self._reads = Reads()
+        self.output = SchedulerOutput()
         self._outbox = Outbox()
         self._compaction = Compaction()
         self._behind: deque[tuple[int, bytes]] = deque()  # decided, not yet applied: only while we follow
@@ -174,9 +176,11 @@ class Coordinator:
         self.copies.ready(job, copy, ordered=ordered, can_save=can_save)
 
     def scheduler_answered(
-        self, job: int, copy: int, answers: Iterable[tuple[int, list[AnyAction]]], seq: int, more: bool, now_ms: int
+        self, job: int, copy: int, answers: Sequence[tuple[int, list[AnyAction]]], seq: int, more: bool, now_ms: int
     ) -> None:
         self._now(now_ms)
+        if any(actions and isinstance(actions[-1], Finish | Fail) for _, actions in answers):
+            self.output.ending[job] = None
         self.copies.answered(job, copy, answers, seq, more)
         if job == self._early.job:
             self._pending.is_held = False
@@ -191,7 +195,13 @@ class Coordinator:
 
     def scheduler_failed(self, job: int, copy: int, error: str, *, nonsense: bool, now_ms: int) -> None:
         self._now(now_ms)
+        self.output.ending[job] = None
         self.copies.failed(job, copy, error, nonsense=nonsense, leading=self.leading, ballot=self.replica.ballot)
+
+    def _relay_output(self) -> None:
+        operations = self.output.relay(self.machine)
+        for operation in operations if self.leading and len(self.membership.members.table) > 1 else ():
+            self._offer(operation)
 
     # --- links: clients and commands ----------------------------------------------------------------
 
@@ -229,6 +239,9 @@ class Coordinator:
     def _job_request(self, link: int, message: wire.JobRequest | wire.OtherRequest) -> None:
         """Logged even for a job that we do not know: we may have lost the lead, and the others know it."""
         operation = operation_of(message, self.machine)
+        if isinstance(message, wire.CancelRequest):
+            self.output.ending[self.machine.job_number(message.job_id) or 0] = None
+            self._relay_output()
         self._offer(operation, lambda: self._answer(link, message, why_in_vain(self.machine, message, operation)))
 
     def _status(self, link: int, message: wire.StatusRequest) -> None:
@@ -353,11 +366,13 @@ class Coordinator:
         self.machine = mended(*history(self.replica, index), self.machine.rulebook)
         self._early.take_back()
         self.copies.replace_machine(self.machine)
+        self.output.replace_machine(self.machine)
         for end in broken_sessions(self.machine, data) if self.leading else ():
             self._offer(end)
         self._compaction.restart(soon=True)
 
     def _react(self, changed: Changed) -> None:
+        self.copies.effects += self.output.follow(changed)  # before the job's log is put away
         cannot_run = self.copies.follow(changed, behind=bool(self._behind))
         self.replica.election.is_hampered = cannot_run or self.is_short_of_room
         if changed.handed_over == self.replica.ballot:
@@ -409,6 +424,8 @@ class Coordinator:
     def _turn(self) -> bool:
         """One round of: propose, take what Paxos says.  True when another one may bring more."""
         self._follow_role()
+        if self.output.ending:
+            self._relay_output()
         for operation in self.copies.operations:
             self._offer(self._early.guarded(operation))
         self.copies.operations.clear()
@@ -450,6 +467,7 @@ class Coordinator:
         self.divergence.inherit(index)
         self._pending.proposed.clear()
         self.copies.replace_machine(self.machine)
+        self.output.replace_machine(self.machine)
         self._compaction.restart(soon=False)
 
     def _answer(self, link: int, message: wire.Request, error: str = "", data: bytes = b"") -> None:

@@ -124,6 +124,13 @@ class StopScheduler(Wish, frozen=True, gc=False):
     ended: bool
 
 
+class LogRelayed(Wish, frozen=True, gc=False):
+    """Lines for the log of a job whose scheduler printed them on another coordinator."""
+
+    job_id: str
+    text: str
+
+
 class KeepJob(Wish, frozen=True, gc=False):
     """The job is over, and may be forgotten here: keep this record of it, and its log."""
 
@@ -189,6 +196,7 @@ Effect = (
     | ResumeScheduler
     | SaveScheduler
     | LogScheduler
+    | LogRelayed
     | StopScheduler
     | KeepJob
     | AskEnded

@@ -101,6 +101,17 @@ class JobFiles:
 
         self._do(work, self._written)
 
+    def log_relayed(self, job_id: str, text: str) -> None:
+        """Add to the log of a job whose scheduler may never have run here."""
+
+        def work() -> None:
+            with contextlib.suppress(OSError):
+                self._folder.mkdir(exist_ok=True)
+                self._log_path(job_id).parent.mkdir(exist_ok=True)
+
+        self._do(work, lambda _: None)
+        self.log(job_id, text)
+
     def _written(self, size: int) -> None:
         self._waiting -= size
 

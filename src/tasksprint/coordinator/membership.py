@@ -193,7 +193,10 @@ def with_member(member: Member, members: Members) -> Members | None:
                 f"at {there} again with --advertise HOST:PORT, an address that the others reach"
             )
         if other.address == member.address and other.id != member.replaces:
-            raise Refused(f"coordinator {other.name} has the address {member.address}: remove it first, or use another")
+            raise Refused(
+                f"coordinator {other.name} has the address {member.address}: use another one, or if {other.name} is "
+                f"gone for good, run `tasksprint members replace {other.name}`"
+            )
     if known is None:
         name = free_name(member.name, [other.name for other in others])
         return members.with_member(member.changed(id=members.next_id, name=name, votes=False))

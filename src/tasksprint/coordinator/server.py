@@ -156,6 +156,7 @@ class CoordinatorServer:
             effects.ResumeScheduler: self._do_resume,
             effects.SaveScheduler: self._do_save,
             effects.LogScheduler: lambda effect: self._log(effect.job, effect.text),
+            effects.LogRelayed: lambda effect: self._files.log_relayed(effect.job_id, effect.text),
             effects.StopScheduler: self._do_stop_scheduler,
             **self._ended_jobs.performers,
             effects.Pause: lambda effect: self.turns.break_off(),
@@ -438,10 +439,10 @@ class CoordinatorServer:
         if part.more:
             scheduler.pause()
         self.core.scheduler_answered(job, copy, part.answers, part.seq, part.more, self.now_ms())
-        if decisions < MANY_DECISIONS:
+        if decisions < MANY_DECISIONS and not self.core.output.ending:
             self.turns.now()
         else:
-            self.turns.soon()  # to read them took long enough
+            self.turns.soon()  # reading took long enough; or its last output, on another pipe, has to be read first
 
     def scheduler_saved(self, scheduler: SchedulerProcess, saved: scheduler_talk.Saved) -> None:
         job, copy = self._copies[scheduler]
@@ -467,7 +468,9 @@ class CoordinatorServer:
         self._copies.pop(scheduler, None)
 
     def scheduler_log(self, scheduler: SchedulerProcess, text: str) -> None:
-        self._log(self._copies.get(scheduler, (0, 0))[0], text)
+        job, _ = self._copies.get(scheduler, (0, 0))
+        self.core.output.printed(self.core.machine, job, text)
+        self._log(job, text)
 
     def _log(self, job: int, text: str) -> None:
         job_id = self._job_ids.get(job)

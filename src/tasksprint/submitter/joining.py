@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 from collections.abc import Callable
 
@@ -19,6 +20,7 @@ from tasksprint.wire import token as tokens
 from tasksprint.wire.credentials import COORDINATOR, KEY_BYTES, public_key, write_pass
 
 ADMISSION_S = 10.0  # for coordinators that are there and slow
+SILENCE_S = 3.0  # the leader takes a moment to notice that a coordinator has stopped answering
 _changed = msgspec.msgpack.Decoder(tuple[int, Members])
 
 
@@ -91,6 +93,20 @@ async def change(asking: Asking, make: Callable[[int], wire.ChangeMembers]) -> t
 
 
 async def add_coordinator(asking: Asking, member: Member, replaces: int) -> tuple[int, Members]:
-    """May be done again until it is known to be done: the second time changes nothing."""
-    newcomer = member.changed(id=0, votes=False, replaces=replaces)
+    """Add a coordinator; doing it twice changes nothing.  It replaces a dead one that had the same address."""
+    newcomer = member.changed(id=0, votes=False, replaces=replaces or await _predecessor(asking, member.address))
     return await change(asking, lambda request: wire.ChangeMembers(request, 0, newcomer, rules=RULES.newest))
+
+
+async def _predecessor(asking: Asking, address: str) -> int:
+    """Return the id of the member at this address if it does not answer, as after the loss of its disk; else 0."""
+    loop = asyncio.get_running_loop()
+    until = loop.time() + SILENCE_S
+    while True:
+        rows = json.loads(await asking.answer(lambda request: wire.StatusRequest(request, "members")))
+        row = next((row for row in rows if row["address"] == address), None)
+        if row is not None and row["state"] == "does not answer":
+            return int(row["id"])
+        if row is None or loop.time() >= until:
+            return 0
+        await asyncio.sleep(limits.TICK_MS / 1000)

@@ -21,7 +21,7 @@ from tasksprint.limits import (
     PROGRAMS_SPARE,
 )
 from tasksprint.names import is_id
-from tasksprint.view import attempts, copying, dependencies, draining, events, kept, supply, tasks
+from tasksprint.view import attempts, companions, copying, dependencies, draining, events, kept, supply, tasks
 from tasksprint.view.lanes import FEW, drop_lanes, place_again, renew_lanes
 from tasksprint.view.numbers import Numbers
 from tasksprint.view.operations import (
@@ -128,6 +128,8 @@ def submit(world: World, operation: Submit) -> None:
     world.touch(job)
     world.note("job", number)
     wrong = refuse_spec(world, operation.spec) if is_id(operation.job_id) else "its id is none"
+    if not wrong and operation.spec.serves and world.rules.has_companions:
+        wrong = companions.attach(world, job)
     if wrong:
         job.state, job.error = "failed", wrong
         ended(world, job)
@@ -334,6 +336,9 @@ def over(world: World, job: JobState, state: str, error: str) -> None:
         copying.job_over(world, job)
     if job.number in world.kept:
         kept.forget_job(world, job)
+    if (companion := companions.of(world, job)) is not None:
+        companion.values = b"null"
+        over(world, companion, "done", "")
     ended(world, job)
 
 

@@ -18,7 +18,7 @@ from tasksprint.limits import (
     TICK_STEP_MAX_MS,
     WINDOW_WORK_MS,
 )
-from tasksprint.view import clients, draining, events, jobs, kept, pauses, second_attempts, sharing
+from tasksprint.view import clients, draining, events, jobs, kept, pauses, second_attempts, sharing, stalls
 from tasksprint.view.decisions import from_leader
 from tasksprint.view.lanes import tasks_wait
 from tasksprint.view.operations import Begin, Tick
@@ -64,6 +64,8 @@ def tick(world: World, operation: Tick) -> None:
         clients.die(world, client, counts=True)
         deaths += 1
     for job, name in events.due_timers(world):
+        if job.spec.serves and job.number in world.ended:
+            continue  # it ended a moment ago, with the job that it served
         if name:
             events.emit(world, job, "timer", name=name)
         else:
@@ -72,6 +74,8 @@ def tick(world: World, operation: Tick) -> None:
     if world.left and world.rules.forgets_ids:
         jobs.forget_ids(world, IDS_PER_TICK)
     if 2 * step >= TICK_MS:  # else it comes so soon only to place more tasks
+        if world.rules.relieves_stalls:
+            stalls.look_around(world)
         adapt(world, step)
     clients.level(world)
     if world.rules.hurries_last:

@@ -52,6 +52,7 @@ from tasksprint.view.operations import (
     Message,
     NewRules,
     Offer,
+    Printed,
     ProgramChunk,
     Register,
     RemoveJob,
@@ -450,6 +451,12 @@ def collected(world: World, operation: Collected) -> None:
         jobs.collected(world, job)
 
 
+def printed(world: World, operation: Printed) -> None:
+    job = world.jobs.get(operation.job)
+    if job is not None and job.state == "running":
+        world.changed.printed.append(operation)
+
+
 def change_members(world: World, operation: Members) -> None:
     world.members = operation
 
@@ -491,4 +498,5 @@ HANDLERS: dict[type[AnyOperation], Callable[[World, Any], None]] = {
     NewRules: begin_rules,
     RemoveJob: jobs.remove,
     KeepRule: kept.set_rule,
+    Printed: printed,
 }

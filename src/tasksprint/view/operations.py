@@ -288,6 +288,7 @@ class JobSpec(Struct, array_like=True, frozen=True, gc=False):
     keep: bool = False  # its outputs stay when it is over, until somebody removes them
     grace_ms: int = 0  # how long an attached caller may be silent; 0: it sends no heartbeats (coordinator/callers.py)
     privileged: bool = False  # its submitter holds the cluster secret; the coordinator sets this
+    serves: str = ""  # the id of the job whose companion this one is (companions.py)
 
 
 # --- operations ------------------------------------------------------------------------------------
@@ -475,6 +476,15 @@ class CallerGone(Operation, tag="caller_gone", frozen=True, gc=False):
     session: int
 
 
+class Printed(Operation, tag="printed", frozen=True, gc=False):
+    """The end of what the leader's copy of a scheduler has printed.  It is for the job's log, and changes no state."""
+
+    job: int
+    job_id: str
+    first_line: int  # how many lines came before the text
+    text: str
+
+
 class NewRules(Operation, tag="rules", frozen=True, gc=False):
     """From here on the log is applied by this version of the rules (rules.py)."""
 
@@ -484,7 +494,7 @@ class NewRules(Operation, tag="rules", frozen=True, gc=False):
 AnyOperation = (
     Begin | Tick | Register | Offer | Leave | Reports | ProgramChunk | Submit
     | Decide | Save | Restart | FailJob | HandOver | CancelJob | Collected | Members
-    | Message | Adopt | Calls | CallerGone | Drain | NewRules | RemoveJob | KeepRule
+    | Message | Adopt | Calls | CallerGone | Drain | NewRules | RemoveJob | KeepRule | Printed
 )  # fmt: skip
 _entry = msgspec.msgpack.Decoder(list[AnyOperation])
 

@@ -24,6 +24,7 @@ from itertools import islice
 from typing import Final
 
 from tasksprint.limits import PAUSE_MAX_MS, PAUSE_MS, RETURN_MS
+from tasksprint.view import companions
 from tasksprint.view.part import GiveBack
 from tasksprint.view.records import PARKED, Attempt, Client, JobState, Pause, Task
 from tasksprint.view.world import World
@@ -72,8 +73,11 @@ def done_elsewhere(world: World, job: JobState, task: Task, client: Client) -> N
 
 
 def may_return(world: World, job: JobState) -> bool:
-    """Whether the job waits for a client that is recovering, or that died a moment ago after the job made progress."""
-    if world.time_ms < job.recovery_ms:
+    """Whether the job waits for a client that is recovering or being prepared, or that has just died.
+
+    A death counts only after the job has made progress.
+    """
+    if world.time_ms < job.recovery_ms or (job.companion and companions.is_preparing(world, job)):
         return True
     if not job.done or not world.dead:
         return False

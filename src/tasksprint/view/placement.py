@@ -84,15 +84,17 @@ def runs_sooner(client: Client, other: Client) -> bool:
     return client.ready < client.slots and other.ready >= other.slots
 
 
-def is_light(job: JobState, task: Task) -> bool:
+def is_light(job: JobState, task: Task, waited_ms: int = 0) -> bool:
     """Its inputs, which all exist, are soon moved.
 
-    What further tasks need, too, is moved once for several of them.  Where tasks take long, a long way still pays.
+    What further tasks need, too, is moved once for several of them.  A long transfer still pays where tasks take long,
+    or where this one has already waited long.
     """
     inputs, sharers = some_inputs(job, task), job.counting(task).sharers
     others = sharers.active - 1 if sharers is not None else 0
     size = sum(one.size // max(one.needed + others, 1) for one in inputs)
-    return size * len(task.inputs) // max(len(inputs), 1) <= max(MOVE_BYTES, job.run_us * MOVED_BYTES_PER_US)
+    worth = max(MOVE_BYTES, max(job.run_us, waited_ms * 1_000) * MOVED_BYTES_PER_US)
+    return size * len(task.inputs) // max(len(inputs), 1) <= worth
 
 
 # --- placing ----------------------------------------------------------------------------------------

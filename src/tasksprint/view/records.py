@@ -258,6 +258,9 @@ class Client(Struct, array_like=True):
     heard_by: tuple[int, int] = (0, 0)  # ballot of the leader that heard it last
     only: str = ""  # the label that a task must ask for
     misfits: dict[int, int] = {}  # job → tasks in a row that failed here, and that others could do
+    run_ms: int = 0  # the mean time of the tasks that it reported last (stalls.py)
+    done_ms: int = 0  # cluster time of that report
+    stalled_ms: int = 0  # cluster time since which it has had a queue and completed nothing; 0: it has not
 
 
 class KeptOutputs(Struct, array_like=True, frozen=True, gc=False):
@@ -365,6 +368,7 @@ class JobState(Struct, array_like=True):
     lineage: Numbers = msgspec.field(default_factory=Numbers)  # tasks that are never retired (retiring.py)
     proven: dict[str, None] = {}  # clients that have completed one of its tasks (failover.py)
     recovery_ms: int = 0  # cluster time until which it waits for a client with a transient fault
+    companion: int = 0  # the job that prepares clients for this one (companions.py)
 
     def counting(self, task: Task) -> Task:
         """The task that counts which of this one's inputs are missing."""

@@ -158,6 +158,8 @@ def apply(world: World, operation: Reports) -> None:
     if finished:
         world.working[client.id] = None
         adapt_window(world, client, finished, run_us)
+        if world.rules.relieves_stalls:
+            client.run_ms, client.done_ms, client.stalled_ms = run_us // finished // 1_000, world.time_ms, 0
 
 
 def smallest_window(world: World, client: Client) -> int:

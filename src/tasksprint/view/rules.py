@@ -65,6 +65,9 @@ class Rules:
     fails_over: int = False  # a machine's fault is not a try while some client may run the task (failover.py)
     cache_by_owner: int = False  # a cached result serves only the user who computed it (cache.py)
     withdraws: int = False  # a caller can kill a call on condition that it was never assigned (calls.py)
+    relieves_stalls: int = False  # tasks that are queued behind long ones move to quicker clients (stalls.py)
+    has_companions: int = False  # a job may serve another one (companions.py)
+    relays_output: int = False  # the log may hold what a scheduler printed (coordinator/scheduler_output.py)
 
 
 class UnknownRules(Exception):
@@ -122,4 +125,7 @@ RULES = Rulebook({
     "fails_over": {1: False, 6: True},
     "cache_by_owner": {1: False, 6: True},
     "withdraws": {1: False, 6: True},
+    "relieves_stalls": {1: False, 6: True},
+    "has_companions": {1: False, 6: True},
+    "relays_output": {1: False, 6: True},
 })  # fmt: skip

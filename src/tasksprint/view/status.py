@@ -238,7 +238,12 @@ def attempt_text(world: World, job: JobState, task: Task, attempt: Any, starting
         return f"waiting {where} for data that the job's caller has"
     if attempt.client in starting:
         return f"{where}, which has no node for the job yet: it waits for the program files, or for a node to start"
-    return f"{where}, running or queued behind {world.clients[attempt.client].ready - 1} others"
+    client = world.clients[attempt.client]
+    text = f"{where}, running or queued behind {client.ready - 1} others"
+    stalled_s = (world.time_ms - client.stalled_ms) // 1_000 if client.stalled_ms and attempt.kind == READY else 0
+    if stalled_s:
+        text += f" (all slots there are taken, and no task has completed there for {stalled_s} s)"
+    return text
 
 
 def first_missing(world: World, job: JobState, task: Task) -> str:

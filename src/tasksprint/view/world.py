@@ -14,7 +14,7 @@ from tasksprint.limits import CHANGES_KEPT, CHANGES_KEPT_S, CLIENT_TIMEOUT_MS
 from tasksprint.members import Members
 from tasksprint.view.lane_table import LaneTable
 from tasksprint.view.numbers import Numbers, Results
-from tasksprint.view.operations import Ballot
+from tasksprint.view.operations import Ballot, Printed
 from tasksprint.view.part import AnyChange
 from tasksprint.view.records import (
     ASIDE,
@@ -66,6 +66,7 @@ class Changed:
     removed: list[tuple[str, str]] = field(default_factory=list)  # ended jobs of which nothing is to stay, by whom
     restarted: list[int] = field(default_factory=list)
     lines: list[tuple[int, str]] = field(default_factory=list)  # (job, what its log must say)
+    printed: list[Printed] = field(default_factory=list)  # by the leader's schedulers of running jobs
     handed_over: Ballot = (0, 0)  # under which the leader was to resign
     differing: list[tuple[int, int, bytes]] = field(default_factory=list)  # (leader, index, its digest), not ours
     programs_refused: dict[str, str] = field(default_factory=dict)  # hash → why its last chunk was not taken

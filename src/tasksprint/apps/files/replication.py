@@ -1,0 +1,124 @@
+"""A companion job that brings a job's input files to every client that joins, after their submitter has gone.
+
+It packs the copies on one client into an ordinary result.  So a drained client hands them over like any other result,
+and after a death they are packed again from another client's copies.  The cluster ends this job together with the one
+that it serves (`view/companions.py`).
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterable
+from itertools import islice
+from typing import Any
+
+from tasksprint.apps.files.node import KEPT, Files
+from tasksprint.apps.inputs.plan import files
+from tasksprint.apps.inputs.ranges import decoded
+from tasksprint.sdk import File, Scheduler, Task, TaskFailed, task
+
+PIECE_BYTES = 64 << 20  # small files travel together up to this size
+RETRY_S = 30.0  # after a client could not take the files
+FEW_COPIES = 2  # with no more than this, the files are packed again as soon as a client dies
+
+
+def group_sizes(sizes: Iterable[int]) -> list[int]:
+    """Return how many files in a row go into each piece."""
+    counts: list[int] = []
+    room = -1
+    for size in sizes:
+        if size > room:
+            counts.append(0)
+            room = PIECE_BYTES
+        counts[-1] += 1
+        room -= size
+    return counts
+
+
+class Replication(Scheduler):
+    """Its arguments are the `name` of the copies and their `listing`."""
+
+    def init(self, args: dict[str, Any]) -> None:
+        self.args = {**args, "counts": group_sizes(size for _, size, _ in files(args["listing"]))}
+        self.served: list[str] = []  # live clients that have the copies
+        self.pending: dict[str, Task | None] = {}  # the other live clients, each with its current task
+        self.packed: Task | None = None
+        self.pack()
+
+    def pack(self) -> None:
+        if self.packed is not None:
+            self.release(self.packed)
+        self.packed = self.start_task("pack", self.args, cores=0)
+
+    def client_joined(self, client: str) -> None:
+        asked = {"name": self.args["name"]}
+        self.pending[client] = self.start_task("has", asked, keys=["answer"], cores=0, labels=[client])
+
+    def client_dead(self, client: str) -> None:
+        if (current := self.pending.pop(client, None)) is not None:
+            self.kill_task(current)
+        if client in self.served:
+            self.served.remove(client)
+        if 0 < len(self.served) <= FEW_COPIES:
+            self.pack()  # the dead client may have held the pieces, and a client that is drained later packs nothing
+
+    def task_done(self, task: Task, values: dict[str, Any]) -> None:
+        client = self.finished(task)
+        if client and values["answer"]:
+            del self.pending[client]
+            self.served.append(client)
+        elif client:
+            if self.packed is None:
+                self.pack()
+            assert self.packed is not None
+            pieces = [self.packed[str(number)] for number in range(len(self.args["counts"]))]
+            self.pending[client] = self.start_task(
+                "keep", self.args, prerequisites=pieces, keys=["answer"], cores=0, labels=[client]
+            )
+
+    def task_failed(self, task: Task, error: str) -> None:
+        print(f"task {task.number} ({task.name}) failed: {error}")
+        if task == self.packed or (self.packed is not None and error.startswith("prerequisite_failed")):
+            self.release(self.packed)
+            self.packed = None
+        if client := self.finished(task):
+            self.set_timer(client, RETRY_S)
+
+    def timer(self, name: str) -> None:
+        if name in self.pending and self.pending[name] is None:
+            self.client_joined(name)
+
+    def finished(self, task: Task) -> str:
+        """Forget a task that has ended, and return the client that it was for; "" for one that packs."""
+        client = next((client for client, current in self.pending.items() if current == task), "")
+        if client:
+            self.pending[client] = None
+            self.release(task)
+        return client
+
+
+class Packer(Files):
+    @task
+    def pack(self, name: str, listing: Any, counts: list[int]) -> dict[str, File]:
+        """Turn this client's copies into the pieces that `keep` takes."""
+        if not self.has(name)["answer"]:
+            self.mark_unfit("it has no copy of the input files")
+            raise TaskFailed("no client has a copy of the input files any more")
+        paths = (f"{KEPT}/{name}{os.fsdecode(decoded(path))}" for path, _, _ in files(listing))
+        for number, count in enumerate(counts):
+            _join(list(islice(paths, count)), self.folder / str(number))
+        return {str(number): File(str(number)) for number in range(len(counts))}
+
+
+def _join(paths: list[str], target: os.PathLike[str]) -> None:
+    if len(paths) == 1:
+        try:
+            os.link(paths[0], target)  # a large file takes no more space this way
+            return
+        except OSError:
+            pass
+    with open(target, "wb") as together:
+        for path in paths:
+            with open(path, "rb") as file:
+                shutil.copyfileobj(file, together)

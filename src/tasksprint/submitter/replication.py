@@ -1,0 +1,42 @@
+"""Leaving the copying of a job's input files to the cluster, so that the job no longer needs its submitter."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import Any
+
+from tasksprint.limits import ARGS_BYTES
+from tasksprint.submitter.asking import Asking
+from tasksprint.submitter.following import new_job_id, submit
+from tasksprint.view import RULES
+from tasksprint.view.operations import JobSpec
+from tasksprint.view.stages import DONE, FAILED
+from tasksprint.wire.messages import StatusRequest
+
+PROGRAM = ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.files.replication"]
+POLL_S = 0.1
+
+
+async def replicate(asking: Asking, job_id: str, title: str, name: str, listing: Any, *, wait: bool) -> bool:
+    """Start a companion of the job that copies the files of this `name` from client to client.
+
+    With `wait`, return only when the files have been packed, so that any client may be drained at once.  Returns
+    False if the cluster has coordinators of an earlier release, which cannot do this.  Raises SubmitterError.
+    """
+
+    async def status(what: str) -> Any:
+        return json.loads(await asking.answer(lambda request: StatusRequest(request, what)))
+
+    rules = (await status("cluster"))["coordinator"]["rules"]
+    args = json.dumps({"name": name, "listing": listing}).encode()
+    if not RULES.at(min(rules, RULES.newest)).has_companions or len(args) > ARGS_BYTES:
+        return False
+    companion = new_job_id()
+    await submit(asking, companion, JobSpec(title, [*PROGRAM, "scheduler"], [*PROGRAM, "node"], args, 0, serves=job_id))
+    while wait and (job := await status(f"job:{companion}"))["state"] == "running":
+        counts = job["stages"].get("pack")
+        if counts is not None and (counts[DONE] or counts[FAILED]):
+            break
+        await asyncio.sleep(POLL_S)
+    return True
