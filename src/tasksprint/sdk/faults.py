@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from traceback import TracebackException
 
 _OURS = os.path.dirname(os.path.abspath(__file__))
-_PLACES = ("sim", "executor", "apps/calls", "apps/mapreduce", "native")
+_PLACES = ("sim", "executor", "apps/calls", "apps/inputs", "apps/mapreduce", "native")
 _OTHERS = [os.path.join(os.path.dirname(_OURS), place, "") for place in _PLACES]
 _CALLERS = (_OURS + os.sep, *_OTHERS, "src/_native/", "<frozen ")  # they call a user's code, too
 _NO_MODULE = (
