@@ -400,7 +400,7 @@ def test_jobs_without_a_node_are_named_until_they_have_one() -> None:
 def test_a_job_that_waits_for_a_slot_is_not_named_as_starting() -> None:
     harness = ClientHarness(slots=1)
     harness.join(assign(1))
-    harness.client.node_ready(1, harness.now)
+    harness.run()
     harness.view(JobInfo(JOB + 1, "other", "other", ["node"], "", 0, 0), replace(assign(1), job=JOB + 1))
     harness.later(limits.ALIVE_MS)
     assert harness.client.slots.without_node() == []

@@ -6,6 +6,7 @@ The shell calls the methods with what happened and the time, then performs what 
 each other:
 
     session       the conversation with the coordinators; reports that arrive once
+    coming        updates from the coordinators, which `reconciliation` turns into steps
     results       what was made here and is still wanted
     offering      how the cluster hears of all of it when a session begins
     supplies      the inputs of attempts: who has them, and how they come here
@@ -34,6 +35,16 @@ from tasksprint.client.done_report import Unfit, report_of
 from tasksprint.client.effects import Effect
 from tasksprint.client.kept_outputs import KeptOutputs
 from tasksprint.client.offering import Offering
+from tasksprint.client.reconciliation import (
+    Abort,
+    ForgetSuppliers,
+    PruneOutputs,
+    PruneResults,
+    Scope,
+    Step,
+    Update,
+    reconcile,
+)
 from tasksprint.client.records import Attempt, AttemptId, Job, PieceId, State, running
 from tasksprint.client.requests import Requests
 from tasksprint.client.results import Results
@@ -45,7 +56,6 @@ from tasksprint.defects import described
 from tasksprint.view.checkpoints import is_name
 from tasksprint.view.operations import GIVEN, AnyReport, Failed, Lost, Returned
 from tasksprint.view.part import (
-    AnyChange,
     Assign,
     Cancel,
     Change,
@@ -197,12 +207,7 @@ class Client:
         if self.leaving:
             self._effects.append(effects.Left())
             return
-        for job in self.jobs.values():
-            for attempt in list(job.attempts.values()):
-                # Others have got what waited here.  What may have an effect outside must never run twice at once.
-                if attempt.state is not State.SENT or attempt.assign.side_effects:
-                    self._end(attempt, at_once=attempt.assign.side_effects)
-        self.supplies.forget_rows()
+        self._reconcile(Update(Scope.NO_SESSION))
         self.session.expired({number: job.info.job_id for number, job in self.jobs.items()})
         self._offering.anew()
         self.session.register(self._offering.first(), running(self.jobs.values()))
@@ -222,42 +227,23 @@ class Client:
             self.slots.hungry = True  # something may have waited for it
         if view.number < self.session.known:
             return  # from a leader that was deposed and does not know it: its part may name jobs that are over
-        changes = self._coming.take(view)
-        if changes is None:
-            return
-        self.session.acknowledged(view.acked)
-        if view.whole:
-            self._whole(changes)
-            over = self.session.given_up()  # others may have got them before we would begin them again
-            changes = [c for c in changes if not isinstance(c, Assign) or (c.job, c.task, c.attempt) not in over]
-        for change in changes:
+        update = self._coming.take(view)
+        if update is not None:
+            self.session.acknowledged(view.acked)
+            self._reconcile(update)
+            self.session.known = view.number
+
+    def _reconcile(self, update: Update) -> None:
+        """Bring this client in line with what the coordinators want: after a delta, a full update or a lost session."""
+        for step in reconcile(update, self.jobs, self.session):
             try:
-                self._change(change)
-            except Exception as error:  # at the next start it would come again: it costs one attempt at most
-                self._effects.append(effects.Defect(f"{type(change).__name__} was left out", error))
-                if isinstance(change, Assign):
-                    self._not_taken((change.job, change.task, change.attempt), error)
-        self.session.known = view.number
+                self._change(step)
+            except Exception as error:  # a restart would meet the same step again, so it costs one attempt at most
+                self._effects.append(effects.Defect(f"{type(step).__name__} was left out", error))
+                if isinstance(step, Assign):
+                    self._not_taken((step.job, step.task, step.attempt), error)
 
-    def _whole(self, changes: list[AnyChange]) -> None:
-        """The part as it is: what we have beyond it is over.
-
-        But a job may go on of which nothing is known to the view yet but for results that we still have to offer.
-        """
-        named = {(c.job, c.task, c.attempt) for c in changes if isinstance(c, Assign | Copy)}
-        jobs = {c.job for c in changes if isinstance(c, JobInfo)}
-        for number, job in list(self.jobs.items()):
-            if number not in jobs and self._coming.judges:
-                self._job_ended(job)
-                continue
-            for attempt in [each for each in job.attempts.values() if each.id not in named]:
-                self._end(attempt)
-        self.kept.whole(changes)
-        if self._coming.judges:
-            self.results.judge(self.numbers, named | self.session.copied())  # the view may still count on those
-            self.session.needs_whole = False
-
-    def _change(self, change: Change) -> None:
+    def _change(self, change: Step) -> None:
         match change:
             case Assign() if change.job in self.jobs:  # first, since nearly all changes are of this kind
                 self._assign(self.jobs[change.job], change)
@@ -267,6 +253,15 @@ class Client:
                 self.leave(self.now_ms)
             case KeepOutputs() | DropOutputs():
                 self.kept.change(change)
+            case Abort():
+                self._end(self.jobs[change.attempt[0]].attempts[change.attempt], at_once=True)
+            case ForgetSuppliers():
+                self.supplies.forget_rows()
+            case PruneOutputs():
+                self.kept.whole(change.kept)
+            case PruneResults():
+                self.results.judge(self.numbers, change.spared)
+                self.session.needs_whole = False
             case _ if change.job in self.jobs:
                 self._change_of(self.jobs[change.job], change)
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from tasksprint.client import effects
 from tasksprint.client.effects import Effect
 from tasksprint.view.operations import AnyReport, Kept, NotKept
-from tasksprint.view.part import AnyChange, DropOutputs, KeepOutputs
+from tasksprint.view.part import DropOutputs, KeepOutputs
 
 
 class KeptOutputs:
@@ -20,9 +20,9 @@ class KeptOutputs:
         self._jobs: dict[int, str] = {}  # number → id
         self.owners: dict[str, str] = {}  # by job id
 
-    def whole(self, changes: Iterable[AnyChange]) -> None:
-        """A whole part of the view has come; each of its changes follows."""
-        named = {change.job: change.job_id for change in changes if isinstance(change, KeepOutputs)}
+    def whole(self, kept: Iterable[KeepOutputs]) -> None:
+        """Keep the outputs of these jobs alone.  Each of the changes then follows by itself."""
+        named = {change.job: change.job_id for change in kept}
         self._jobs = {number: job_id for number, job_id in self._jobs.items() if number in named}
         self.owners = {}
         self._effects.append(effects.KeepOnly(tuple(named.values())))
