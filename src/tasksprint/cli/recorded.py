@@ -6,6 +6,7 @@ The clients are asked; or, for a cluster of `run --data-dir` that has ended, the
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -88,9 +89,21 @@ def of_folder(folder: Path, job_id: str) -> Recorded:
     return found
 
 
-def last_job(folder: Path) -> str:
-    """The last one that ran in this `--data-dir`."""
+def job_in_folder(folder: Path, word: str) -> str:
+    """Return the id of the job in a `--data-dir` that a word means: `last`, a name, an id or the beginning of one.
+
+    Of several jobs with the same name, the latest is meant.
+    """
     paths = sorted(folder.glob(f"client-*/logs/*/{TASKS}"), key=lambda path: path.stat().st_mtime)
     if not paths:
         raise Failure(f"{folder} holds no job that has run: name what `run --data-dir` was given", 2)
-    return paths[-1].parent.name
+    if word == "last":
+        return paths[-1].parent.name
+    for path in reversed(paths):
+        with contextlib.suppress(OSError, msgspec.DecodeError), path.open("rb") as file:
+            if decode(file.readline())[0].name == word:
+                return path.parent.name
+    ids = {path.parent.name for path in paths if word and path.parent.name.startswith(word)}
+    if len(ids) != 1:
+        raise Failure(f"{len(ids) or 'no'} jobs in {folder} have the name {word!r} or an id that begins so", 2)
+    return ids.pop()

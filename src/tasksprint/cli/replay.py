@@ -20,7 +20,7 @@ from click.core import ParameterSource
 
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.job_names import job_id_of
-from tasksprint.cli.settings import Place, cluster_option, of_login, parse_job_id, secret_option, timeout_option
+from tasksprint.cli.settings import Place, cluster_option, of_login, secret_option, timeout_option
 from tasksprint.cli.standing import PATIENCE_S, StandingCluster
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
@@ -74,7 +74,7 @@ def with_jobs(
     from tasksprint.cli import recorded
 
     if data_dir is not None:
-        ids = [recorded.last_job(data_dir) if name == "last" else parse_job_id(name) for name in names]
+        ids = [recorded.job_in_folder(data_dir, name) for name in names]
         asyncio.run(work(None, [recorded.of_folder(data_dir, job_id) for job_id in ids]))  # type: ignore[arg-type]
         return
 
@@ -197,7 +197,7 @@ def _given_options() -> list[str]:
 def _data_of_call(line: Any) -> tuple[bytes, list[Any]]:
     """Arguments and inputs, but for the function and the caller's modules: they are the program, and may change."""
     args = json.loads(bytes(line.args))
-    code = (args.get("function"), args.get("modules"))
+    code = [args.get(name) for name in ("function", "modules", "context", "script")]
     inputs = [each for number, each in zip(args.get("given_by", ()), line.inputs, strict=True) if number not in code]
     return json.dumps([args.get(name) for name in DATA]).encode(), inputs
 

@@ -11,7 +11,7 @@ import click
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.job_names import job_id_of
 from tasksprint.cli.replay import source_options
-from tasksprint.cli.settings import Place, parse_job_id
+from tasksprint.cli.settings import Place
 from tasksprint.cli.standing import StandingCluster
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
@@ -78,9 +78,9 @@ def with_timeline(job: str, work: Callable[[Any], None], *, data_dir: Path | Non
         work(timeline)
 
     if data_dir is not None:
-        from tasksprint.cli.recorded import last_job
+        from tasksprint.cli.recorded import job_in_folder
 
-        job_id = last_job(data_dir) if job == "last" else parse_job_id(job)
+        job_id = job_in_folder(data_dir, job)
         told(timelines.of_folder(data_dir, job_id))
     else:
         cluster.run(asked)
