@@ -12,7 +12,7 @@ import pdb  # noqa: T100  (this is what it is for)
 import sys
 import traceback
 from bdb import BdbQuit
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NoReturn
 
@@ -34,6 +34,9 @@ class Nobody(Inbox):
 
 class Shown(Work):
     """What the task tells its client is for whoever debugs it."""
+
+    def restart(self, environment: Mapping[str, str], carried: Any) -> None:
+        """Do nothing: the debugger stays in this process."""
 
     def send(self, text: str) -> None:
         message = json.loads(text)

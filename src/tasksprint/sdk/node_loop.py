@@ -19,13 +19,13 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.limits import LINE_BYTES, MIB, NODE_PROTOCOL_VERSION
-from tasksprint.sdk import seeding, streams
+from tasksprint.sdk import restarting, seeding, streams
 from tasksprint.sdk.files import File
 from tasksprint.sdk.node import Node
 from tasksprint.sdk.plain import NotPlain, dumps
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
     from pathlib import Path
     from random import Random
 
@@ -56,6 +56,20 @@ class Inbox:
 
     def wait(self) -> None:
         self._read()
+
+    def saved(self, current: dict[str, Any]) -> dict[str, Any]:
+        """Return, as JSON data, all that was read and not answered yet.  `current` is the run in progress."""
+        return {
+            "runs": [current, *self.runs],
+            "cancelled": list(self.cancelled),
+            "rest": self._rest.hex(),
+            "over": self.over,
+        }
+
+    def resume(self, saved: dict[str, Any]) -> None:
+        self.runs.extend(saved["runs"])
+        self.cancelled.update(map(tuple, saved["cancelled"]))
+        self._rest, self.over = bytes.fromhex(saved["rest"]), saved["over"]
 
     def _read(self) -> None:
         data = os.read(self._reader, READ_BYTES)
@@ -137,6 +151,8 @@ class Work:
         self.unfit = ""
         self.cacheable = True
         self.restored: Any = None
+        self.carried: Any = None  # what this process passed to `restart`
+        self._run: dict[str, Any] = {}
         self._checkpoints = 0
         self._seeded = seeding.watch(lambda: self.seed)
 
@@ -144,12 +160,23 @@ class Work:
         self.unfit, self.cacheable = "", True
         if "seed" not in run or "folder" not in run:
             raise ValueError(f"the run has no {'folder' if 'seed' in run else 'seed'}")
-        self._path = run["folder"]
+        self._run, self._path = run, run["folder"]
         self._folder_made = self._random_is_seeded = False
         self.tries, self.read = run.get("tries", 0), 0
         last = run.get("checkpoint")
         self.restored = None if last is None else last["value"] if "value" in last else File(last["$file"])
         self._seed(int(run["seed"], 16))
+
+    @property
+    def task(self) -> int:
+        return self._inbox.current[0]
+
+    def restart(self, environment: Mapping[str, str], carried: Any) -> None:
+        """Replace this process by a new interpreter with the given environment, which begins the current task again.
+
+        `carried` is JSON data for the new process.  This returns only in the debugger, which does not restart.
+        """
+        restarting.restart(environment, {"inbox": self._inbox.saved(self._run), "carried": carried})
 
     @contextmanager
     def seeded(self, seed: int) -> Iterator[None]:
@@ -303,12 +330,17 @@ def serve(kind: type[Node]) -> None:
     printed = Printed(work)
     sys.stdout = printed
     messages = _messages(inbox)
-    if next(messages, {}).get("type") != "hello":
+    resumed = restarting.begin(reader, writer)
+    if resumed is not None:
+        inbox.resume(resumed["inbox"])
+        work.carried = resumed["carried"]
+    elif next(messages, {}).get("type") != "hello":
         raise streams.Unknown("expected `hello`: a client starts this program, `tasksprint check-node` tries it")
     tasks = made(kind, work)
     ready = {"type": "ready", "version": NODE_PROTOCOL_VERSION, "tasks": list(tasks), "folders": "lazy"}
     gc.freeze()  # what is there now stays: it need not be looked at again and again
-    work.send(json.dumps({**ready, "name": kind.__name__}) + "\n")
+    if resumed is None:
+        work.send(json.dumps({**ready, "name": kind.__name__}) + "\n")
     for run in messages:
         inbox.current = name = (run["task"], run.get("attempt", 0))
         if name in inbox.cancelled:

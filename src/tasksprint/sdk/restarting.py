@@ -1,0 +1,42 @@
+"""Replacing a node's process by a new interpreter, which continues on the same pipes.
+
+The client does not notice, since the process id stays.  A node does this to get a fresh set of modules, or environment
+variables that have an effect only when a process starts.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+from tasksprint.sdk.inheritance import RESTARTED
+
+_original: tuple[tuple[int, int, int], str]  # the descriptors 0 to 2 and the working directory, as they were at first
+
+
+def begin(reader: int, writer: int) -> Any:
+    """Record how this process was started.  Return the state that `restart` passed to it, or None."""
+    global _original
+    _original = (reader, writer, os.dup(2)), os.getcwd()
+    if RESTARTED not in os.environ:
+        return None
+    with open(int(os.environ.pop(RESTARTED)), "rb") as file:
+        return json.load(file)
+
+
+def restart(environment: Mapping[str, str], state: Any) -> None:
+    """Execute the command of this process again.  `state` is JSON data."""
+    from tempfile import TemporaryFile
+
+    descriptors, folder = _original
+    with TemporaryFile() as file:
+        file.write(json.dumps(state).encode())
+        file.seek(0)
+        os.set_inheritable(file.fileno(), True)
+        os.chdir(folder)
+        for number, descriptor in enumerate(descriptors):
+            os.dup2(descriptor, number)
+        os.execve(sys.executable, sys.orig_argv, {**environment, RESTARTED: str(file.fileno())})
