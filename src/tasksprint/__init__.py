@@ -9,24 +9,32 @@ from __future__ import annotations
 TYPE_CHECKING = False  # typing itself takes longer to import than all of this package
 if TYPE_CHECKING:
     from tasksprint.executor.executor import Executor
+    from tasksprint.executor.futures import Call
+    from tasksprint.executor.mapreduce import MapReduceFailed
+    from tasksprint.executor.outcomes import CallFailed, CallKilled, CallTimeout
     from tasksprint.native.pieces import count_words
     from tasksprint.sdk import File, Node, Scheduler, Task, TaskFailed, task
 
-__all__ = ["Executor", "File", "Node", "Scheduler", "Task", "TaskFailed", "count_words", "task"]
+__all__ = [
+    "Call", "CallFailed", "CallKilled", "CallTimeout", "Executor", "File", "MapReduceFailed", "Node", "Scheduler",
+    "Task", "TaskFailed", "count_words", "task",
+]  # fmt: skip
 __version__ = "0.3.0"
+
+_HOMES = {  # the other names are in the SDK
+    "Call": "executor.futures",
+    "CallFailed": "executor.outcomes",
+    "CallKilled": "executor.outcomes",
+    "CallTimeout": "executor.outcomes",
+    "Executor": "executor.executor",
+    "MapReduceFailed": "executor.mapreduce",
+    "count_words": "native.pieces",
+}
 
 
 def __getattr__(name: str) -> object:
     if name not in __all__:
         raise AttributeError(f"module 'tasksprint' has no attribute {name!r}")
-    if name == "Executor":
-        from tasksprint.executor.executor import Executor
+    from importlib import import_module
 
-        return Executor
-    if name == "count_words":
-        from tasksprint.native.pieces import count_words
-
-        return count_words
-    import tasksprint.sdk
-
-    return getattr(tasksprint.sdk, name)
+    return getattr(import_module(f"tasksprint.{_HOMES.get(name, 'sdk')}"), name)

@@ -30,7 +30,7 @@ def test_keys_are_hidden_where_that_works_and_else_it_is_said(
     around, applied = confined(None, *where)
     assert applied == ["sandbox:none" if around is None else "sandbox:keys"]
     if around is not None:
-        words = around.around(["node"], tmp_path / "client" / "jobs" / "one" / "work")
+        words = around.around(["node"], tmp_path / "client" / "jobs" / "one" / "work", {})
         assert words[words.index(str(tmp_path / "home")) - 1] == "--tmpfs"
     monkeypatch.setenv("PATH", str(tmp_path))
     assert confined(None, *where) == (None, ["sandbox:none"])

@@ -126,6 +126,8 @@ def test_a_call_has_a_time_limit(executor):
 
 def test_a_running_call_is_killed(executor):
     future = executor.submit(time.sleep, 30)
+    while not future.running():
+        time.sleep(0.01)
     assert not future.cancel()
     executor.kill(future)
     with pytest.raises(CallKilled):

@@ -37,7 +37,7 @@ def test_what_makes_no_sense_is_said_at_once(options: dict[str, object], sentenc
         ({"seed": -1}, "seed=-1: 0 to"),
         ({"name": 5}, "name=5: a text"),
         ({"requirements": "numpy"}, r"requirements=\['numpy'\]"),
-        ({"environment": {"THREADS": 1}}, "names and values are texts"),
+        ({"environment": {"THREADS": 1}}, "names and values must be strings"),
     ],
 )
 def test_an_executor_refuses_at_once_what_makes_no_sense(options: dict[str, object], sentence: str) -> None:

@@ -6,8 +6,10 @@ from functools import partial
 
 import pytest
 
-from tasksprint.executor import identity, own_modules
+from tasksprint.executor import identity
+from tasksprint.executor.own_modules import OwnModules
 from tasksprint.executor.pickling import Shared, pickled, pickled_arguments, unchanging
+from tasksprint.executor.script import Table
 
 RATE = 1
 ROWS = [1]
@@ -36,7 +38,7 @@ def test_own_modules_are_noted_and_installed_ones_are_not():
     assert found.modules == {by_rate.__module__}
 
 
-def test_sources_come_with_what_they_import(tmp_path, monkeypatch):
+def test_modules_come_with_what_they_import(tmp_path, monkeypatch):
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine" / "__init__.py").write_text("")
     (tmp_path / "mine" / "first.py").write_text("import json\nfrom . import second\nfrom mine.third import there\n")
@@ -44,7 +46,10 @@ def test_sources_come_with_what_they_import(tmp_path, monkeypatch):
     (tmp_path / "mine" / "third.py").write_text("there = 3\n")
     (tmp_path / "beside.py").write_text("")
     monkeypatch.syspath_prepend(tmp_path)
-    assert set(own_modules.sources(["mine.first"])) == {"mine", "mine.first", "mine.second", "mine.third", "beside"}
+    own = OwnModules()
+    assert own.update({"mine.first"})
+    assert own.packages == {"mine": (str(tmp_path / "mine"),), "beside": (str(tmp_path / "beside.py"),)}
+    assert not own.update({"mine.second"})
 
 
 def test_an_argument_that_cannot_be_pickled_is_named():
@@ -62,6 +67,8 @@ def test_an_argument_that_exits_while_it_is_pickled_does_not_end_its_caller():
 
 
 class Owner:
+    is_local = True
+
     def forget(self, shared):
         """It has no file that would have to go."""
 
@@ -76,7 +83,7 @@ def test_data_counts_by_its_contents_in_the_identity_of_a_call(tmp_path):
         data = Shared(owner, number, path, pickled(None, owner, str))
         arguments = pickled(((data, 5, data), {}), owner, str)
         closure = pickled(lambda: data, owner, str)
-        return identity.of_call("f", "v1", arguments), identity._digest(closure)
+        return identity.of_call("f", "v1", identity.digest(arguments, Table())), identity.digest(closure, Table())
 
     assert of(-1, "a") == of(-12, "a")
     assert not set(of(-1, "a")) & set(of(-1, "b"))
@@ -85,9 +92,8 @@ def test_data_counts_by_its_contents_in_the_identity_of_a_call(tmp_path):
 def test_equal_calls_have_one_identity():
     def of(function, *arguments, version="v1"):
         made = pickled(function, None, lambda: "a function")
-        return identity.of_call(
-            identity.of_function(function, made), version, pickled((arguments, {}), None, lambda: "arguments")
-        )
+        of_arguments = identity.digest(pickled((arguments, {}), None, lambda: "arguments"), Table())
+        return identity.of_call(identity.of_function(function, made, Table()), version, of_arguments)
 
     assert of(by_rate, 1) == of(by_rate, 1)
     others = [of(by_rate, 2), of(by_rate, 1, version="v2"), of(by_rows, 1), of(partial(by_rate), 1)]

@@ -44,7 +44,7 @@ def test_a_sandboxed_program_sees_no_keys_and_no_other_process(
     monkeypatch.chdir(tmp_path)  # the daemon was told where its folder is from here
     try:
         around = Sandbox(Path("client"), lambda: [home, secret], kind).around(
-            ["/bin/sh", "-c", script], folder.relative_to(tmp_path)
+            ["/bin/sh", "-c", script], folder.relative_to(tmp_path), {}
         )
     except NoSandbox as error:
         pytest.skip(str(error))

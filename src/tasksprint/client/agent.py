@@ -43,6 +43,7 @@ from tasksprint.programs import gpus
 from tasksprint.programs.node_process import NodeProcess, Run, threads
 from tasksprint.programs.processes import Processes, SystemProcesses
 from tasksprint.programs.user_process import WANTED
+from tasksprint.sdk import inheritance
 from tasksprint.storage import disk
 from tasksprint.storage.shelf import Shelf
 from tasksprint.transfer.fetch import Fetcher
@@ -286,6 +287,9 @@ class Agent:
             self.core.node_gone(effect.node, error, self.now_ms())
             self.soon()
             return
+        environment = {**threads(effect.cores), **gpus.visible([self.config.gpus[each] for each in effect.gpus])}
+        if effect.info.called:
+            environment[inheritance.OWNER] = effect.info.owner
         node = NodeProcess(
             effect.info.node,
             job=effect.info.job_id,
@@ -293,7 +297,7 @@ class Agent:
             number=effect.node,
             owner=self,
             processes=self.processes,
-            environment={**threads(effect.cores), **gpus.visible([self.config.gpus[each] for each in effect.gpus])},
+            environment=environment,
             nice=self.config.nice if effect.cores else 0,  # one beside the slots waits for the world, and is awaited
         )
         self._nodes[effect.node] = node

@@ -1,13 +1,13 @@
-"""`tasksprint.Executor`: Python functions as calls on a cluster, as `concurrent.futures` has it.
+"""`tasksprint.Executor`: Python functions as calls on a cluster, with the interface of `concurrent.futures`.
 
-- `executor`: what its user sees.  `options`: how a call is run.  `futures`: the future of a call.  `mapping`: `map`.
-- `session`: a thread with an event loop that holds the job: calls go out, ends come back.
-- `pickling`: a function and its arguments as bytes, with what they refer to.  `own_modules`: which modules travel.
-- `orders`: a call as a task.
-- `nested`: an Executor inside of a call.  `inner_calls`: what calls have left to the cluster.
-- `printing`: what calls print, while they run.
-- `outcomes`: what comes back, as a value or an exception.
+- The interface is in `executor`, `options`, `futures`, `mapping` and `progress`.
+- `requests` turns a call into bytes, in the thread that submits it.  `pickling` and `memmaps` write the values, and
+  `script` the globals of `__main__`.  `context` describes the rest of the caller, with `own_modules`, `imported_code`,
+  `bytecode` and `archives` for its modules and files.  `identity` computes the key for the cache.
+- `session` is a thread with an event loop that holds the job on one of the `places`.  It uses `orders` to make tasks,
+  `outcomes` for failures, and `cancellation`, `callbacks`, `printing`, `waiting` and `local_nodes`.
+- `nested` is an Executor inside of a call, and `inner_calls` runs what it leaves to the cluster.
 
-Promises: `submit` pickles before it returns, so that later changes of the arguments do not count; a call has one
-outcome, whatever dies meanwhile; what is opened here was made by the caller's own functions.
+`submit` pickles before it returns, so later changes to the arguments have no effect.  Every call gets exactly one
+outcome, whatever fails meanwhile.
 """

@@ -1,4 +1,4 @@
-"""`Executor`: what its user sees."""
+"""`Executor`, the public interface of this package."""
 
 from __future__ import annotations
 
@@ -6,59 +6,66 @@ import asyncio
 import atexit
 import copy
 import itertools
+import math
 import os
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
 from concurrent.futures import Future
-from functools import partial
-from operator import is_
 from pathlib import Path
 from pickle import PicklingError
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
 
-from tasksprint.apps.calls import blobs, given
-from tasksprint.executor import identity, mapping
-from tasksprint.executor.futures import Call, Request
-from tasksprint.executor.options import Options
-from tasksprint.executor.pickling import (
-    LARGE_ARRAY_BYTES,
-    Arrays,
-    Pickled,
-    pickled,
-    pickled_arguments,
-    travelling,
-    unchanging,
-)
+from tasksprint.apps.calls import given
+from tasksprint.executor import mapping
+from tasksprint.executor.context import Preparation
+from tasksprint.executor.futures import Call
+from tasksprint.executor.options import CallOptions, Options
+from tasksprint.executor.pickling import LARGE_ARRAY_BYTES, Arrays, pickled
 from tasksprint.executor.places import Here, Place, standing
-from tasksprint.executor.progress import Bar, is_notebook
+from tasksprint.executor.progress import bar_for
+from tasksprint.executor.requests import Function, Requests, name_of
 from tasksprint.executor.session import Session
 from tasksprint.executor.settings import Settings
 from tasksprint.programs.cores import available_cores
+from tasksprint.submitter.calls import GRACE_S
 
 if TYPE_CHECKING:
     from tasksprint.executor.collection import Collection
 
-EXIT_S = 2.0  # the end of the program waits this long for the end of a cluster
+EXIT_S = 2.0  # how long the end of the script waits for the end of a cluster
 
-Functions = weakref.WeakKeyDictionary[Callable[..., Any], tuple[tuple[Any, ...], Pickled]]  # pickled, and on what terms
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
 
 
 class Executor(futures.Executor):
-    """Calls Python functions on a cluster.
+    """A `concurrent.futures.Executor` that runs Python functions on a cluster.
 
-    `Executor()` makes a cluster on this machine, which is gone after `shutdown`; `Executor("host:port,host:port")` uses
-    one that stands, `Executor("login")` the one of `tasksprint login`.  With a name, its calls go on when this process
-    ends, and a later Executor of that name has them.
+    Parameters:
+        address: The coordinators of a running cluster as `"host:port,host:port"`, or `"login"` for the cluster of
+            `tasksprint login`.  By default the Executor starts a cluster on this machine, which ends with it.
+            An integer is taken as `max_workers`.
+        name: Makes the calls outlive this process.  A later Executor with the same name gets their results.
+        max_workers: How many calls run at a time.  The default is the number of cores, or of the cluster's slots.
+        seed: Determines the random numbers of all calls.
+        initializer: Called with `initargs` in each worker process before its first call.
+        environment: Environment variables that the worker processes start with.
+        requirements: Packages to install for the calls, as pip names them.
+        files: Files and directories that a remote cluster gets in the working directory of the calls.
+        grace_s: How long a remote cluster keeps the calls of a script that it cannot reach.
+        coordinators: How many coordinators a local cluster has.  Three tolerate the failure of one.
+        folder: Where a local cluster keeps its data, so that named work continues when it is given again.
+        cluster: The name of a remote cluster.  It and `secret_file` have the same defaults as for the commands.
+        secret_file: The file with the secret or credential for a remote cluster.
 
-    `max_workers`: calls at a time.  `seed`: what the random numbers of the calls follow from.  `initializer`: called
-    once in each process before its first call.  `environment`: variables for them.  `requirements`: packages that the
-    nodes install, as pip has them.
-    `coordinators`: of a cluster on this machine; three of them survive the death of one.  `folder`: it is kept there,
-    and work with a name goes on when the same folder is given again.
+    Raises:
+        BrokenProcessPool: The cluster cannot be reached, or refuses the job.
+        PicklingError: The initializer or its arguments cannot be pickled.
     """
 
-    _original: Executor | None = None  # of those that `options` gives: the session ends when nobody has it any more
+    _original: Executor | None = None  # of a copy that `options` has made; the session ends when all of them are gone
+    _crash_retries = 0
 
     def __init__(
         self,
@@ -71,58 +78,95 @@ class Executor(futures.Executor):
         initargs: tuple[Any, ...] = (),
         environment: Mapping[str, str] | None = None,
         requirements: Sequence[str] = (),
+        files: Sequence[str | os.PathLike[str]] = (),
+        grace_s: float = GRACE_S,
         coordinators: int = 1,
         folder: str | os.PathLike[str] | None = None,
         cluster: str | None = None,
         secret_file: str | os.PathLike[str] | None = None,
     ) -> None:
-        if isinstance(address, int):  # as the first argument of other executors
+        if isinstance(address, int):  # the first argument of other executors
             address, max_workers = None, address
         if max_workers is not None and max_workers <= 0:
             raise ValueError("max_workers must be greater than 0")
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be a callable")
-        preparation = prepared(initializer, initargs, requirements, environment)
+        preparation = Preparation(environment, requirements, files)
         self._max_workers = max_workers or available_cores()
         self._options = Options()
+        self._unread = mapping.UnreadMaps()
         if address is None:
-            place: Place = Here(self._max_workers, coordinators, None if folder is None else Path(folder))
-            settings = Settings(name, seed, workers=self._max_workers, preparation=preparation)
+            settings = Settings(name, seed, workers=self._max_workers, grace_s=math.inf)
+            kept = None if folder is None else Path(folder).absolute()
+            place: Place = Here(self._max_workers, coordinators, kept, preparation.environment)
         else:
+            settings = Settings(name, seed, workers=max_workers or 0, most=max_workers or 0, grace_s=grace_s)
             place = standing(address, cluster, secret_file)
-            settings = Settings(name, seed, workers=max_workers or 0, most=max_workers or 0, preparation=preparation)
+        self._where = "this machine" if address is None else address
         self._session = Session(place, settings)
-        self._functions: Functions = weakref.WeakKeyDictionary()
         self._end = weakref.finalize(self, self._session.close, wait=False)
         self._end.atexit = False
         _sessions.add(self._session)
-        if address is not None or name:
-            self._session.opened.result()  # what is wrong with the cluster is said at once
+        try:
+            if address is not None or name:
+                self._session.opened.result()  # report at once what is wrong with the cluster
+            self._requests = Requests(self._session, preparation)
+            if initializer is not None:
+                self._requests.initialize_with(initializer, initargs)
+        except BaseException:
+            self._session.close(wait=True, at_once=True)
+            raise
 
     # --- calls -------------------------------------------------------------------------------------------------
 
-    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        """Calls `fn(*args, **kwargs)` somewhere on the cluster.  Both are pickled before this returns."""
+    @overload
+    def submit(self, fn: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> Call[_T]: ...
+
+    # A future stands for its result, which the type of the function's parameter does not allow for.
+    @overload
+    def submit(self, fn: Callable[..., _T], first: Future[Any], /, *args: Any, **kwargs: Any) -> Call[_T]: ...
+
+    @overload
+    def submit(
+        self, fn: Callable[..., _T], first: Any, second: Future[Any], /, *args: Any, **kwargs: Any
+    ) -> Call[_T]: ...
+
+    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Call[Any]:
+        """Run `fn(*args, **kwargs)` on the cluster, and return its future.
+
+        The function and its arguments are pickled before this returns; if that fails, the future has the
+        `PicklingError`.  A future of this Executor among the arguments stands for its result.
+
+        Raises:
+            RuntimeError: The Executor was shut down.
+            BrokenProcessPool: The cluster is lost, or the initializer has failed.
+        """
+        self._before_calls()
         try:
-            function = self._function(fn)
+            function = self._requests.function(fn, self._options)
         except PicklingError as error:
-            return failed(error)
-        return self._submit(name_of(fn), function, args, kwargs)
+            return self._session.failed(name_of(fn), error)
+        return self._submit(function, args, kwargs)
 
     def map(
         self,
-        fn: Callable[..., Any],
+        fn: Callable[..., _T],
         *iterables: Iterable[Any],
         timeout: float | None = None,
         chunksize: int = 1,
         buffersize: int | None = None,
         progress: bool | None = None,
-    ) -> Iterator[Any]:
-        """The results in the order of the inputs.
+    ) -> Iterator[_T]:
+        """Call `fn` with the items of the iterables, and return an iterator over the results in the same order.
 
-        Inputs with a length are submitted at once; of others, calls are made ahead of the results that you take.
-        `chunksize`: so many inputs make one call.  `buffersize`: so many calls are made ahead.  `progress`: a bar;
-        None: in notebooks alone.
+        Iterables that have a length are submitted at once.  Others, which may be endless, are read 1,000 calls ahead of
+        the results that you take.  If you take none, all their calls are made before `shutdown` returns.
+
+        Parameters:
+            timeout: Seconds from now after which taking a result raises `TimeoutError`.
+            chunksize: How many items make one call.
+            buffersize: How many calls are submitted ahead of the results that you take, for any iterable.
+            progress: Whether to show a progress bar.  By default a notebook shows one after a second.
         """
         if chunksize < 1:
             raise ValueError("chunksize must be >= 1.")
@@ -131,26 +175,29 @@ class Executor(futures.Executor):
             raise TypeError("buffersize must be an integer or None")
         if buffersize is not None and buffersize < 1:
             raise ValueError("buffersize must be None or > 0")
-        ahead = buffersize or (None if count is not None else mapping.AHEAD)
-        name = name_of(fn)
+        self._before_calls()
+        bar = bar_for(name_of(fn), None if count is None else -(-count // chunksize), progress)
+        called = fn if chunksize == 1 else Chunk(fn)
         if chunksize > 1:
-            fn, arguments = Chunk(fn), mapping.in_chunks(arguments, chunksize)
-        arrays = Arrays(LARGE_ARRAY_BYTES if count is not None else None)  # a generator may fill the same one again
-        submit = self._mapped(fn, arrays)
-        if not (is_notebook() if progress is None else progress):
-            results = mapping.results(submit, arguments, ahead, timeout)
-        else:
-            bar = Bar(name, None if count is None else -(-count // chunksize))
-            results = mapping.results(lambda each: bar.add(submit(each)), arguments, ahead, timeout)
-            results = bar.around(results)
-        return results if chunksize == 1 else (one for chunk in results for one in chunk)
+            arguments = mapping.in_chunks(arguments, chunksize)
+        # An array that many calls get is sent once.  That keeps it until the map ends, which may be never.
+        submit = self._mapped(called, Arrays(LARGE_ARRAY_BYTES if count is not None else None))
+        ahead = buffersize or (None if count is not None else mapping.AHEAD)
+        shown = submit if bar is None else lambda each: bar.add(submit(each))
+        calls = mapping.Map(shown, self._cancel_soon, arguments, ahead, timeout)
+        results = calls.results() if bar is None else bar.around(calls.results())
+        if chunksize > 1:
+            results = (one for chunk in results for one in chunk)
+        if calls.has_more and buffersize is None:
+            self._unread.add(calls, results)
+        return results
 
-    def asubmit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> asyncio.Future[Any]:
-        """`submit` for asyncio: `await ex.asubmit(f, x)`."""
+    def asubmit(self, fn: Callable[..., _T], /, *args: Any, **kwargs: Any) -> asyncio.Future[_T]:
+        """Like `submit`, but return a future for asyncio: `await ex.asubmit(f, x)`."""
         return asyncio.wrap_future(self.submit(fn, *args, **kwargs))
 
-    async def amap(self, fn: Callable[..., Any], *iterables: Iterable[Any]) -> AsyncIterator[Any]:
-        """The results as they complete: `async for result in ex.amap(f, inputs)`."""
+    async def amap(self, fn: Callable[..., _T], *iterables: Iterable[Any]) -> AsyncIterator[_T]:
+        """Like `map`, but yield the results as they complete: `async for result in ex.amap(f, inputs)`."""
         arguments, _ = mapping.inputs(iterables)
         submit = self._mapped(fn)
         waiting = {asyncio.wrap_future(submit(each)) for each in itertools.islice(arguments, mapping.AHEAD)}
@@ -161,9 +208,12 @@ class Executor(futures.Executor):
                 yield future.result()
 
     def put(self, data: Any) -> Any:
-        """Gives data to the cluster, once.  In the arguments of calls, what this returns stands for the data.
+        """Send data to the cluster, and return a handle that stands for it in the arguments of calls.
 
-        It travels once to each machine.  Arrays in it are read-only there, and lie in memory once.
+        The data travels once to each machine.  Its large arrays are read-only there, and all calls share their memory.
+
+        Raises:
+            PicklingError: The data cannot be pickled.
         """
         arrays = Arrays(LARGE_ARRAY_BYTES, in_place=True)
         made = pickled(data, self._session, lambda: f"data of type {type(data).__name__}", arrays)
@@ -205,98 +255,117 @@ class Executor(futures.Executor):
         names = [paths] if isinstance(paths, str | os.PathLike) else paths
         return Collection.of([os.fspath(name) for name in names], self.mapreduce, options)
 
-    def futures(self) -> Sequence[Future[Any]]:
-        """Of all calls of an Executor with a name, also of earlier processes, in their order."""
+    def futures(self) -> Sequence[Call[Any]]:
+        """Return the futures of all calls submitted under this Executor's name, also by earlier processes, in order."""
         return self._session.all_calls()
 
-    def options(self, **options: Any) -> Executor:
-        """The same Executor, whose calls are run like this: `ex.options(cores=2, memory="4G").submit(f, x)`.
+    def options(self, **options: Unpack[CallOptions]) -> Executor:
+        """Return a view of this Executor whose calls have other options: `ex.options(cores=2).submit(f, x)`.
 
-        What is not named stays as it is here.
+        Options that are not given keep their values.
 
-        `cores`, `memory` (bytes, or "4G"), `retries` (also of exceptions), `timeout_s`, `labels` (that a machine must
-        have), `prints`, and `cache`, a version: a call with the same function name, arguments and version that was made
-        before, also by another script, is not made again.
+        Parameters:
+            cores: How many slots a call takes.
+            memory: The most memory that it may use, in bytes or as `"4G"`.
+            gpus: How many GPUs it gets, which `CUDA_VISIBLE_DEVICES` names.
+            labels: Labels that its machine must have.
+            retries: How often it is tried again after an exception, a crash or a timeout.
+            timeout_s: The time limit of one try.
+            prints: Whether its output is printed here, with the call's number, while it runs.
+            cache: A version.  A call with the same function name, arguments and version is not made again.
         """
         like = copy.copy(self)
         like._options, like._original = self._options.changed(options), self
         return like
 
+    def _retrying_crashes(self, count: int) -> Executor:
+        """Return a view whose calls are tried again if their process dies, unless they have a time limit."""
+        like = self.options()
+        like._crash_retries = count
+        return like
+
     def kill(self, future: Future[Any]) -> None:
-        """Ends a call, also one that runs; its future raises `CallKilled`, a `CancelledError`."""
+        """End a call, even if it is running.  Unless it ends first, its future raises `CallKilled`.
+
+        Raises:
+            ValueError: The future does not come from this Executor.
+        """
         if not isinstance(future, Call) or future.owner is not self._session:
-            raise ValueError("this future is none of this Executor's")
-        if not future.cancel():
-            self._session.kill(future)
+            raise ValueError("kill() needs a future that this Executor returned")
+        self._session.kill(future)
+
+    def __call__(self, graph: Any, keys: Any, **options: Any) -> Any:
+        """Compute keys of a Dask graph, so that `dask.compute(..., scheduler=executor)` works."""
+        from tasksprint.executor.dask_graph import compute
+
+        return compute(self, graph, keys)
+
+    def _before_calls(self) -> None:
+        self._session.check_open()
+        self._unread.submit_rest(only_dropped=True)
+
+    def _cancel_soon(self, calls: Sequence[Future[Any]]) -> None:
+        self._session.cancel_soon(calls)
 
     def _mapped(
         self, function: Callable[..., Any], arrays: Arrays | None = None, *, stays: bool = False
     ) -> Callable[[tuple[Any, ...]], Future[Any]]:
-        """What submits one call after another of this function, which is pickled once.
+        """Return a function that submits calls of this one, which is pickled once.
 
-        `arrays`: collects large ones of the arguments, so that each travels once.  `stays`: the result does not come
-        back; the future is an argument of other calls.
+        `arrays` collects the large arrays among the arguments, so that each travels once.  With `stays` the result does
+        not come back, and the future is only good as an argument of other calls.
         """
-        name = name_of(function)
         try:
-            once = self._function(function)
+            once = self._requests.function(function, self._options)
         except PicklingError as error:
             reason = error
-            return lambda _: failed(reason)
-        return lambda arguments: self._submit(name, once, arguments, {}, arrays, stays)
-
-    def _function(self, function: Callable[..., Any]) -> Pickled:
-        used = unchanging(function)
-        kept = self._functions.get(function) if used is not None else None
-        if kept is not None and used is not None and len(kept[0]) == len(used) and all(map(is_, kept[0], used)):
-            made = kept[1]
-            if self._options.cache:
-                made.identity = identity.of_function(function, made)
-            return made
-        made = pickled(function, self._session, lambda: f"the function {name_of(function)}")
-        if self._options.cache:
-            made.identity = identity.of_function(function, made)
-        travelling(made, self._session)
-        if used is not None:
-            self._functions[function] = (used, made)
-        return made
+            return lambda _: self._session.failed(name_of(function), reason)
+        return lambda arguments: self._submit(once, arguments, {}, arrays, stays)
 
     def _submit(
         self,
-        name: str,
-        function: Pickled,
+        function: Function,
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
         arrays: Arrays | None = None,
         stays: bool = False,
-    ) -> Future[Any]:
+    ) -> Call[Any]:
         try:
-            arguments = pickled_arguments(args, kwargs, self._session, name, arrays)
-            version = self._options.cache
-            same = identity.of_call(function.identity, version, arguments) if version else ""
-            travelling(arguments, self._session)
+            request = self._requests.request(function, args, kwargs, self._options, arrays)
         except PicklingError as error:
-            return failed(error)
-        return self._session.submit(name, Request(function, arguments, self._options, stays, same))
+            return self._session.failed(function.name, error)
+        request.stays, request.crash_retries = stays, self._crash_retries
+        return self._session.submit(function.name, request)
 
     # --- the end -----------------------------------------------------------------------------------------------
 
     def end(self) -> None:
-        """The work of an Executor with a name is over: what runs is ended, and the cluster forgets the results."""
+        """End the work of a named Executor: running calls are killed, and the cluster forgets all results."""
+        self._unread.clear()
         self._session.end()
 
     @property
     def slots(self) -> int:
-        """Calls that run at a time, as far as that is known."""
+        """The number of calls that can run at a time."""
         return self._session.workers
 
     @property
     def _broken(self) -> str:
-        """As the executors of `concurrent.futures` have it."""
+        """Why no call can be made, as in the executors of `concurrent.futures`."""
         return self._session.broken
 
+    def __repr__(self) -> str:
+        if not hasattr(self, "_session"):
+            return "<tasksprint.Executor inside of a call>"
+        session = self._session
+        name = f" {session.settings.name!r}" if session.settings.name else ""
+        state = f"{self.slots} worker{'s' * (self.slots != 1)}, {session.unfinished} unfinished"
+        if session.is_closing or session.broken:
+            state = "shut down" if session.is_closing else f"broken ({session.broken})"
+        return f"<tasksprint.Executor{name} on {self._where}: {state}>"
+
     def __new__(cls, *_: Any, **__: Any) -> Executor:
-        """Inside of a call: one that needs no place on the cluster."""
+        """Inside of a call, create an Executor that needs no cluster of its own."""
         if given.at_node and cls is Executor:
             from tasksprint.executor.nested import NestedExecutor
 
@@ -314,18 +383,33 @@ class Executor(futures.Executor):
         return like
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
-        """No more calls; with `wait`, returns when all have ended."""
-        self._session.close(wait=wait, cancel=cancel_futures)
+        """Take no more calls, and free the cluster when those that were submitted have ended.
+
+        Parameters:
+            wait: Whether to return only then.
+            cancel_futures: Whether to cancel the calls that have not started.
+        """
+        try:
+            if not (cancel_futures or self._broken):
+                self._unread.submit_rest(only_dropped=False)
+        except (KeyboardInterrupt, SystemExit):
+            self._session.close(wait=False, at_once=True)
+            raise
+        finally:
+            self._unread.clear()
+            self._session.close(wait=wait, cancel=cancel_futures)
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: Any) -> None:
-        """Waits for the calls; Ctrl-C ends them."""
-        if kind is not None and not issubclass(kind, Exception):
-            self._session.close(wait=True, at_once=True)
+        """Wait for the calls.  After Ctrl-C or `sys.exit`, end them instead."""
+        if kind is not None:
+            self._unread.clear()
+            if not issubclass(kind, Exception):
+                self._session.close(wait=True, at_once=True)
         self.shutdown()
 
 
 class Chunk:
-    """Several inputs of `map` as one call."""
+    """Several items of `map` as one call."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
@@ -335,44 +419,12 @@ class Chunk:
         return [self._function(*each) for each in chunk]
 
 
-def name_of(function: object) -> str:
-    while isinstance(function, partial):
-        function = function.func
-    return getattr(function, "__qualname__", None) or type(function).__name__
-
-
-def failed(error: Exception) -> Future[Any]:
-    future: Future[Any] = Future()
-    future.set_exception(error)
-    return future
-
-
-def prepared(
-    initializer: Callable[..., object] | None,
-    initargs: tuple[Any, ...],
-    requirements: Sequence[str],
-    environment: Mapping[str, str] | None,
-) -> dict[str, Any] | None:
-    """What each node does before its first call."""
-    if isinstance(requirements, str):
-        raise TypeError(f"requirements is a list of packages: requirements=[{requirements!r}]")
-    if not all(isinstance(text, str) for pair in (environment or {}).items() for text in pair):
-        raise TypeError(f"environment={environment!r}: names and values are texts")
-    if initializer is None and not requirements and not environment:
-        return None
-    preparation: dict[str, Any] = {"requirements": list(requirements), "environment": dict(environment or {})}
-    if initializer is not None:
-        what = pickled((initializer, initargs), None, lambda: f"the initializer {name_of(initializer)}")
-        preparation["initializer"] = blobs.text(blobs.VALUE, what.data)
-    return preparation
-
-
 _sessions: weakref.WeakSet[Session] = weakref.WeakSet()
 
 
 @atexit.register
 def _end_all() -> None:
-    """The script ends, and its calls with it; those of an Executor with a name go on."""
+    """End the calls of all Executors with the script.  Those of a named Executor continue on the cluster."""
     sessions = list(_sessions)
     for session in sessions:
         session.close(wait=False, at_once=True)

@@ -1,4 +1,8 @@
-"""What makes a call the same one in another script: the function's name, the version that is given, the arguments."""
+"""The key of a cached call: the function's name, the version, the arguments, and how the process was prepared.
+
+A call that uses none of the script's globals in its arguments, on an Executor without preparation, has the same key as
+in release 0.2, so stored entries stay valid.
+"""
 
 from __future__ import annotations
 
@@ -8,10 +12,11 @@ from typing import Any
 
 from tasksprint.apps.calls import given
 from tasksprint.executor.pickling import Pickled, Shared
+from tasksprint.executor.script import Table
 
 
-def of_function(function: Any, made: Pickled) -> str:
-    """Its name; and what else it holds, for a closure, a method, or an object that can be called."""
+def of_function(function: Any, made: Pickled, table: Table) -> str:
+    """Return its name, and for a closure, a method or a callable object also a digest of what it holds."""
     name = f"{getattr(function, '__module__', '')}.{getattr(function, '__qualname__', type(function).__name__)}"
     if "<lambda>" in name:
         raise ValueError("cache: a lambda has no name that tells it from others: define a function")
@@ -19,33 +24,37 @@ def of_function(function: Any, made: Pickled) -> str:
         return name
     if isinstance(function, BuiltinFunctionType) and isinstance(function.__self__, type(hashlib) | None):
         return name
-    digest = _digest(made)
-    return digest and f"{name} {digest}"
+    found = digest(made, table)
+    return found and f"{name} {found}"
 
 
-def of_call(function: str, version: str, arguments: Pickled) -> str:
-    """Empty for a call that depends on one without an identity."""
-    parts = [function, version, _digest(arguments)]
-    return hashlib.sha256(" ".join(parts).encode()).hexdigest() if all(parts) else ""
+def of_call(function: str, version: str, arguments: str, preparation: str = "") -> str:
+    """Return the key, or nothing for a call that depends on one without a key."""
+    parts = [function, version, arguments]
+    return hashlib.sha256(" ".join([*parts, *filter(None, [preparation])]).encode()).hexdigest() if all(parts) else ""
 
 
-def _digest(made: Pickled) -> str:
-    """What it refers to counts by its contents; empty where one has no identity."""
+def digest(made: Pickled, table: Table) -> str:
+    """Return a digest of a pickle and of all that it refers to, or nothing if that includes a call without a key."""
+    of_table = table.pickled or Pickled(b"", [])
+    if made.maps_files or of_table.maps_files:
+        raise ValueError("cache: the contents of a writable or very large numpy.memmap are not part of a call's key")
     data, contents = made.data, []
     for place, (number, referred) in enumerate(made.given.items()):
         data = data.replace(given.reference(number).encode(), b"%d" % place)
         contents.append(_content(referred))
+    contents += [table.digest, *map(_content, of_table.given.values())] if table.digest else []
     if not all(contents):
         return ""
-    digest = hashlib.sha256(data)
+    found = hashlib.sha256(data)
     for buffer in made.buffers:
-        digest.update(buffer)
-    digest.update(" ".join(contents).encode())
-    return digest.hexdigest()
+        found.update(buffer)
+    found.update(" ".join(contents).encode())
+    return found.hexdigest()
 
 
 def _content(referred: Any) -> str:
-    """Of data, or of the call whose result it is."""
+    """Return the identity of data, or of the call whose result it is."""
     if isinstance(referred, Shared) and not referred.identity:
         with open(referred.path, "rb") as file:
             referred.identity = hashlib.file_digest(file, "sha256").hexdigest()

@@ -17,14 +17,14 @@ from tasksprint.executor.orders import INPUT
 from tasksprint.submitter.calls import Calls, End
 from tasksprint.view.operations import StartTask
 
-KEPT = ("python", "modules", "preparation", "authkey", "spreads")  # of a call's arguments, for those that it has left
+KEPT = ("python", "context", "script", "prints", "spreads")  # of a call's arguments, for those that it has left
 
 
 @dataclass(eq=False)
 class _Leaver:
     """A task that has left calls to the cluster."""
 
-    call: Call  # of the caller, above all
+    call: Call[Any]  # of the caller, above all
     start: StartTask  # as it was at first
     outer: _Leaver | None  # one of whose groups it is, ...
     place: int  # ... and which
@@ -33,13 +33,15 @@ class _Leaver:
 
 
 class InnerCalls:
-    def __init__(self, calls: Calls, order: Callable[[Call], StartTask], begun: Callable[[Call, int], None]) -> None:
+    def __init__(
+        self, calls: Calls, order: Callable[[Call[Any]], StartTask], begun: Callable[[Call[Any], int], None]
+    ) -> None:
         """`order`: a call as a task.  `begun` is told that a task belongs to a call."""
         self._calls, self._order, self._tell_begun = calls, order, begun
         self._leavers: dict[int, _Leaver] = {}  # by the task that it is now
         self._groups: dict[int, tuple[_Leaver, int, StartTask]] = {}  # by task: whose, and which
 
-    def takes(self, end: End, call: Call | None) -> End | None:
+    def takes(self, end: End, call: Call[Any] | None) -> End | None:
         """`call`: whose task it is, or was at first.  Returns the end of a call of the caller's, if this is one."""
         leaver = self._leavers.pop(end.task, None)
         outer, place, start = self._groups.pop(end.task, (None, 0, None))
@@ -65,7 +67,7 @@ class InnerCalls:
             self._begin_again(outer)
         return None
 
-    def kill(self, call: Call) -> None:
+    def kill(self, call: Call[Any]) -> None:
         """What the call has left."""
         self._leavers = {task: leaver for task, leaver in self._leavers.items() if leaver.call is not call}
         for task, (outer, _, _) in list(self._groups.items()):
@@ -82,7 +84,7 @@ class InnerCalls:
             groups.append(self._start(leaver.call, start))
             self._groups[groups[-1]] = leaver, place, start
         if leaver.outer is None:
-            leaver.call.is_away = True
+            leaver.call.is_away = leaver.call.begun = True
 
     def _begin_again(self, leaver: _Leaver) -> None:
         task = self._start(leaver.call, again(leaver.start, leaver.rounds))
@@ -90,7 +92,7 @@ class InnerCalls:
         if leaver.outer is None:
             leaver.call.task, leaver.call.is_away = task, False
 
-    def _start(self, call: Call, start: StartTask) -> int:
+    def _start(self, call: Call[Any], start: StartTask) -> int:
         task = self._calls.next_task
         self._tell_begun(call, task)
         self._calls.start(replace(start, task=task))
@@ -101,9 +103,8 @@ def group_of(start: StartTask, left: int, place: int) -> StartTask:
     """Some of the calls that a task has left, with the options of that one."""
     before: dict[str, Any] = msgspec.json.decode(start.args)
     arguments = {name: before[name] for name in KEPT if name in before}
-    given = {INPUT - left: (left, "inner")}
-    if "modules" in before:
-        given[before["modules"]] = start.prerequisites[before["given_by"].index(before["modules"])]
+    # The inner calls may use the script's globals, and with them any input of the outer call.
+    given = {INPUT - left: (left, "inner"), **dict(zip(before.get("given_by", ()), start.prerequisites, strict=True))}
     arguments |= {"function": "", "arguments": "", "group": (INPUT - left, place), "given_by": list(given)}
     args = msgspec.json.encode(arguments)
     return replace(start, args=args, prerequisites=list(given.values()), keys=["left"], cause=-1)

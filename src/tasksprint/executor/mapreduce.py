@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import pickle
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -14,7 +13,7 @@ import msgpack
 
 from tasksprint.apps import APPS
 from tasksprint.apps.mapreduce import command
-from tasksprint.executor import own_modules
+from tasksprint.executor.context import standalone_source
 from tasksprint.executor.pickling import pickled
 from tasksprint.executor.places import Opened
 from tasksprint.storage.programs import content_hash, pack_program
@@ -27,10 +26,7 @@ from tasksprint.wire import messages as wire
 
 FILE = "job.py"
 TEXT = """
-import pickle
-from tasksprint.apps.calls.modules import travelled
-
-travelled.add(pickle.loads({modules!r}))
+{modules}
 globals().update(pickle.loads({functions!r}, buffers={buffers!r}))
 """
 
@@ -92,5 +88,5 @@ class MapReduce:
 def job_text(functions: dict[str, Any]) -> str:
     """The file that defines them.  It is read where nodes run, and by the caller, who made it."""
     made = pickled(functions, None, lambda: "a function of the job")
-    modules = pickle.dumps(own_modules.sources(made.modules))
+    modules = standalone_source(made.modules)
     return TEXT.format(modules=modules, functions=made.data, buffers=[bytes(each) for each in made.buffers])

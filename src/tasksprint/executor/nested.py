@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from typing import Any
 
 from tasksprint.apps.calls import blobs, given, inner
-from tasksprint.executor import outcomes
+from tasksprint.executor import mapping, outcomes
 from tasksprint.executor.executor import Executor
 
 given.began_s = time.monotonic()  # of the call at hand: what it took to import us will not be repeated
@@ -50,8 +50,9 @@ class NestedExecutor(Executor):
     def __init__(self, *_: Any, **__: Any) -> None:
         self._max_workers = 1
         self._closed = False
+        self._unread = mapping.UnreadMaps()
 
-    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         if self._closed:
             raise RuntimeError("cannot schedule new futures after shutdown")
         return InnerCall(inner.at_hand().submit(fn, args, kwargs))
@@ -64,10 +65,24 @@ class NestedExecutor(Executor):
     def options(self, **options: Any) -> Executor:
         return self
 
+    def _retrying_crashes(self, count: int) -> Executor:
+        return self
+
+    def _before_calls(self) -> None:
+        self._unread.submit_rest(only_dropped=True)
+
+    def _cancel_soon(self, calls: Sequence[Future[Any]]) -> None:
+        for call in calls:
+            call.cancel()
+
+    @property
+    def slots(self) -> int:
+        return max(given.spreads, 1)
+
     def put(self, data: Any) -> Any:
         return data
 
-    def futures(self) -> Sequence[Future[Any]]:
+    def futures(self) -> Sequence[Any]:
         return []
 
     def kill(self, future: Future[Any]) -> None:
@@ -79,6 +94,8 @@ class NestedExecutor(Executor):
         return ""
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        if not cancel_futures:
+            self._unread.submit_rest(only_dropped=False)
         self._closed = True
         if not cancel_futures:
             inner.at_hand().complete()

@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from numbers import Real
 from operator import index
-from typing import Any
+from typing import Any, TypedDict
 
 from tasksprint.limits import CORES_MAX, GPUS_MAX, LABELS_MAX, RETRIES_MAX
 from tasksprint.sdk.sizes import in_bytes
+
+
+class CallOptions(TypedDict, total=False):
+    """The keywords of `Executor.options`."""
+
+    cores: int
+    memory: int | str
+    retries: int
+    timeout_s: float | None
+    labels: Sequence[str]
+    cache: str
+    gpus: int
+    prints: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +58,7 @@ class Options:
             raise ValueError(f"{len(self.labels)} labels, at most {LABELS_MAX}")
         object.__setattr__(self, "memory", in_bytes(self.memory))
 
-    def changed(self, options: dict[str, Any]) -> Options:
+    def changed(self, options: Mapping[str, Any]) -> Options:
         """These, but for those that are given."""
         known = [field.name for field in fields(self)]
         for name in options.keys() - known:

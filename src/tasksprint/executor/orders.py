@@ -2,90 +2,58 @@
 
 from __future__ import annotations
 
-import json
-import multiprocessing
-import pickle
 import sys
 from typing import Any
 
 import msgspec
 
 from tasksprint import limits
-from tasksprint.apps.calls import blobs
-from tasksprint.executor import own_modules
 from tasksprint.executor.futures import Call
-from tasksprint.executor.settings import Settings
 from tasksprint.sdk.sizes import in_bytes
-from tasksprint.submitter.calls import Calls
 from tasksprint.view import gpus
 from tasksprint.view.operations import StartTask
 
-INPUT = -1 << 40  # inputs of a call are numbered: above are calls and data of the caller, below are tasks of ours
-MODULES = "$modules"  # the name of a task that is no call: it holds the sources of the caller's modules
+INPUT = -1 << 40  # the inputs of a call are numbered: calls and data of the caller above this, inner calls below
+MODULES = "$modules"  # the name of a task that is not a call, but holds a context or part of an archive
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
-class Orders:
-    def __init__(self, calls: Calls, settings: Settings, workers: int, *, is_here: bool) -> None:
-        """`workers`: calls that run at a time.  `is_here`: the nodes are on this machine."""
-        self._calls, self._settings, self._workers, self._is_here = calls, settings, workers, is_here
-        self._modules: set[str] = set()  # the caller's own ones that were needed so far ...
-        self._modules_given = (0, 0)  # ... and their sources: the number of the input, and its task
+def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str) -> StartTask:
+    """Return the task for a call.  `workers` calls run at a time.  `gate` names the start gate of a local cluster."""
+    request = call.request
+    assert request is not None
+    options, inputs = request.options, request.inputs
+    spreads = workers > 1 and not (is_named or request.stays or request.identity)
+    arguments = {
+        "function": request.function.blob,
+        "arguments": request.arguments.blob,
+        "context": request.context.blob,
+        "script": request.table.blob,
+        "python": PYTHON,
+        "given_by": list(inputs),
+        "gate": gate,
+        "retries": options.retries,
+        "prints": options.prints,
+        "durable": is_named or bool(request.identity),
+        "spreads": workers if spreads else 0,
+    }
+    return StartTask(
+        task,
+        call.name[: limits.NAME_CHARS],
+        msgspec.json.encode({name: value for name, value in arguments.items() if value}),
+        [(each.task, "value") for each in inputs.values()],
+        keys=["raised"] if request.stays else ["value", "left"] if spreads else ["value"],
+        # The cluster does not tell a crash from a timeout.
+        retries=options.retries if options.timeout_s else max(options.retries, request.crash_retries),
+        timeout_ms=max(round(options.timeout_s * 1000), 1) if options.timeout_s else 0,
+        cores=options.cores,
+        labels=[*options.labels, *gpus.asked(options.gpus)],
+        cause=-1 - call.number,
+        memory=in_bytes(options.memory),
+        cache=request.identity,
+    )
 
-    def order(self, call: Call) -> StartTask:
-        """The call as a task."""
-        request = call.request
-        assert request is not None
-        options = request.options
-        arguments: dict[str, Any] = {
-            "function": request.function.blob,
-            "arguments": request.arguments.blob,
-            "python": PYTHON,
-        }
-        inputs = request.function.given | request.arguments.given
-        given_by = {number: one.task for number, one in inputs.items()}
-        if request.function.modules or request.arguments.modules:
-            number, task = self._modules_for(request.function.modules | request.arguments.modules)
-            given_by[number] = task
-            arguments["modules"] = number
-        if options.retries:
-            arguments["retries"] = options.retries
-        if given_by:
-            arguments["given_by"] = list(given_by)
-        if self._settings.preparation:
-            arguments["preparation"] = self._settings.preparation
-        if self._is_here and "multiprocessing.managers" in sys.modules:  # their proxies work as in any pool
-            arguments["authkey"] = multiprocessing.current_process().authkey.hex()
-        spreads = self._workers > 1 and not (self._settings.name or request.stays or request.identity)
-        if spreads:
-            arguments["spreads"] = self._workers
-        return StartTask(
-            self._calls.next_task,
-            call.name[: limits.NAME_CHARS],
-            msgspec.json.encode(arguments),
-            [(task, "value") for task in given_by.values()],
-            keys=[] if request.stays else ["value", "left"] if spreads else ["value"],
-            retries=options.retries,
-            timeout_ms=round((options.timeout_s or 0) * 1000),
-            cores=options.cores,
-            labels=[*options.labels, *gpus.asked(options.gpus)],
-            cause=-1 - call.number,
-            memory=in_bytes(options.memory),
-            cache=request.identity,
-        )
 
-    def _modules_for(self, names: set[str]) -> tuple[int, int]:
-        """The data with the sources of the caller's own modules, these and all that were needed before."""
-        if not names <= self._modules:
-            self._modules |= names
-            found = pickle.dumps(own_modules.sources(self._modules), protocol=blobs.PROTOCOL)
-            task = self._keep(blobs.text(blobs.VALUE, found))
-            self._modules_given = (INPUT - task, task)
-        return self._modules_given
-
-    def _keep(self, data: str) -> int:
-        """A task whose result is small data of ours: it goes through the log, and does not need us any more."""
-        task = self._calls.next_task
-        text = json.dumps({"data": data}).encode()
-        self._calls.start(StartTask(task, MODULES, text, retries=limits.RETRIES_MAX))
-        return task
+def data_task(task: int, blob: str) -> StartTask:
+    """Return a task whose result is the blob.  It goes through the log, so it can be recovered without the caller."""
+    return StartTask(task, MODULES, msgspec.json.encode({"data": blob}), retries=limits.RETRIES_MAX)

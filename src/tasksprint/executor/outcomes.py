@@ -9,11 +9,13 @@ from concurrent.futures import CancelledError
 from concurrent.futures.process import BrokenProcessPool, _RemoteTraceback
 from typing import Any
 
-RemoteTraceback: Any = _RemoteTraceback  # its stub asks for more than it does
+from tasksprint.apps.calls.exceptions import set_cause
+
+RemoteTraceback: Any = _RemoteTraceback  # its type stub asks for more than the class does
 
 
 class CallFailed(BrokenProcessPool):
-    """The process of a call has ended, or was ended, without an answer, or could never begin.  Other calls go on."""
+    """A call has no outcome: its process crashed or was ended, or it could never start.  Other calls continue."""
 
 
 class CallKilled(CancelledError):
@@ -25,16 +27,18 @@ class CallTimeout(CallFailed, TimeoutError):
 
 
 def exception(raised: tuple[bytes, str, str]) -> BaseException:
-    """What a function raised, with the traceback of the other side as its cause."""
+    """Return what a function raised.  The remote traceback is the last in its chain of causes."""
     pickled, what, trace = raised
     try:
         error: Any = pickle.loads(pickled)
-    except Exception:  # it could not be pickled, or its class wants other arguments than it remembers
-        error = None
-    if not isinstance(error, BaseException):
-        error = CallFailed(f"the function raised what cannot be pickled: {what}")
+    except Exception as fault:
+        reason = f" ({type(fault).__name__}: {fault})" if pickled else ""
+        error = CallFailed(f"the function raised an exception that cannot be rebuilt here{reason}: {what}")
     assert isinstance(error, BaseException)
-    error.__cause__ = RemoteTraceback(f'\n"""\n{with_sources(trace) or what}"""')
+    chain = [error]
+    while (cause := chain[-1].__cause__) is not None and not any(cause is each for each in chain):
+        chain.append(cause)
+    set_cause(chain[-1], RemoteTraceback(f'\n"""\n{with_sources(trace) or what}"""'))
     return error
 
 
@@ -48,8 +52,15 @@ def with_sources(trace: str) -> str:
     return re.sub(r'^  File "(?P<file>[^"\n]+)", line (?P<line>\d+), in .*\n(?!    )', completed, trace, flags=re.M)
 
 
+def is_from_older_node(error: str) -> bool:
+    """Return whether a task has failed on a node of release 0.2, which does not know the arguments of today's calls."""
+    return "Calls.__call__() got an unexpected keyword argument" in error
+
+
 def failure(call: Any, error: str) -> Exception:
     """For a call without an answer: a sentence that says which one, and why."""
+    if is_from_older_node(error):
+        return CallFailed(f"{call} failed: the clients have an older TaskSprint than this script; upgrade them")
     error = re.sub(r"^(?:crash|error|timeout|protocol): | \(the only try\)$", "", error)
     if "no result within its timeout_s" in error:
         return CallTimeout(f"{call}: {error}")

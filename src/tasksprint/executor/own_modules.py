@@ -1,110 +1,223 @@
-"""Modules that only the caller has: his own files, as opposed to what is installed.  Their sources travel."""
+"""The caller's own modules, as opposed to installed ones: which of them the calls need, and in which version."""
 
 from __future__ import annotations
 
-import ast
 import importlib.util
 import marshal
 import os
 import site
 import sys
 import sysconfig
-from collections.abc import Iterable, Iterator
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import cache
-from importlib.machinery import SourceFileLoader
-from types import ModuleType
+from importlib.machinery import PathFinder, SourceFileLoader
+from operator import attrgetter, is_
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, NamedTuple
 
-from tasksprint.apps.calls.modules import Source
+from tasksprint.apps.calls.user_code import Module
+from tasksprint.executor import bytecode
+from tasksprint.executor.imported_code import Source, compiled, functions_of, imported_code, read_source
+
+CLOCK_STEP_S = 0.02  # the times of files come from a coarser clock than time.time()
+_LITERALS = frozenset([int, float, complex, bool, str, bytes, type(None)])
+_NEVER_OWN = frozenset(["__main__", "__mp_main__", "tasksprint", *sys.builtin_module_names])
+_code_of = attrgetter("__code__")
+
+
+class _Location(NamedTuple):
+    file: str  # empty for a namespace package
+    folders: tuple[str, ...] | None  # of a package
+
+
+def may_be_own(name: str) -> bool:
+    """Return False for a module that is known to be installed."""
+    if name.partition(".")[0] in _NEVER_OWN:
+        return False
+    return name not in sys.modules or _is_own(name, _location(name))
+
+
+def _is_own(name: str, location: _Location | None) -> bool:
+    if location is None or name.partition(".")[0] in _NEVER_OWN:
+        return False
+    if location.file:
+        return _is_own_path(location.file, name.count(".") + (location.folders is not None))
+    return location.folders is not None and all(_is_own_path(each, name.count(".")) for each in location.folders)
+
+
+@cache
+def _is_own_path(path: str, depth: int) -> bool:
+    """`depth`: how many packages lie between the path and the directory in which the import system has found it."""
+    if "/site-packages/" in path or "/dist-packages/" in path or path.startswith(_installed()):
+        return False
+    try:  # `pip install --target` has used the directory
+        return not any(entry.endswith(".dist-info") for entry in os.listdir(path.rsplit("/", depth + 1)[0] or "/"))
+    except OSError:
+        return True
 
 
 @cache
 def _installed() -> tuple[str, ...]:
-    """Folders of what every machine is expected to have."""
+    """Return the directories of what every machine is expected to have."""
     names = ("stdlib", "platstdlib", "purelib", "platlib")
     folders = {sysconfig.get_path(name) for name in names} | {*site.getsitepackages(), site.getusersitepackages()}
     return tuple(f"{folder.rstrip('/')}/" for folder in folders if folder)
 
 
-def is_own(name: str) -> bool:
-    """Whether nodes may lack this module, and its source can travel."""
-    if name.partition(".")[0] in ("__main__", "__mp_main__", "tasksprint") or name in sys.builtin_module_names:
-        return False
-    file = _file(name)
-    if not file.endswith(".py") or "/site-packages/" in file or "/dist-packages/" in file:
-        return False
-    return not file.startswith(_installed()) and not _has_packages(_root(file, name))
+def _location(name: str) -> _Location | None:
+    """Find a module without importing it or its parents."""
+    with suppress(Exception):  # sys.modules and import hooks can hold anything
+        if name in sys.modules:
+            attributes = object.__getattribute__(sys.modules[name], "__dict__")  # this does not load a lazy module
+            file, folders = attributes.get("__file__"), attributes.get("__path__")
+        else:
+            parent = name.rpartition(".")[0]
+            if not parent:
+                spec = importlib.util.find_spec(name)
+            elif (above := _location(parent)) and above.folders:
+                spec = PathFinder.find_spec(name.rpartition(".")[2], list(above.folders))
+            else:
+                return None
+            assert spec is not None
+            file, folders = spec.origin if spec.has_location else None, spec.submodule_search_locations
+        return _Location((file and os.path.abspath(file)) or "", None if folders is None else tuple(folders))
+    return None
 
 
-def _root(file: str, name: str) -> str:
-    """The folder that is searched for the module."""
-    depth = name.count(".") + file.endswith("/__init__.py") + 1
-    return "/".join(file.split("/")[:-depth])
+@dataclass(slots=True)
+class _Imported:
+    """An own module that the caller has imported, and what shows that it has changed since."""
+
+    module: ModuleType
+    spec: Any  # a reload replaces it
+    code: CodeType | None  # None for a namespace package and for a compiled extension
+    pinned: Module | None
+    functions: list[FunctionType] = field(default_factory=list)
+    codes: list[CodeType] = field(default_factory=list)  # IPython's autoreload replaces them in the functions
+    literals: dict[str, Any] = field(default_factory=dict)  # the top-level constants in the code
+    values: list[Any] = field(default_factory=list)  # their values in the module
+
+    def is_reloaded(self, name: str) -> bool:
+        return sys.modules.get(name) is not self.module or vars(self.module).get("__spec__") is not self.spec
+
+    def is_patched(self) -> bool:
+        return not all(map(is_, map(_code_of, self.functions), self.codes))
+
+    def has_new_constants(self) -> bool:
+        return not all(map(is_, map(vars(self.module).get, self.literals), self.values))
+
+    def take_constants(self) -> None:
+        """Send the constants that differ from the code, as after `settings.RATE = 2`, and those that did before."""
+        assert self.pinned is not None
+        self.values = list(map(vars(self.module).get, self.literals))
+        constants = {
+            name: value
+            for (name, literal), value in zip(self.literals.items(), self.values, strict=True)
+            if name in vars(self.module) and _is_literal(value)
+            if name in self.pinned.constants or (type(value), value) != (type(literal), literal)
+        }
+        self.pinned = self.pinned._replace(constants=constants)
 
 
-@cache
-def _has_packages(folder: str) -> bool:
-    """pip has installed something there: `pip install --target`, say."""
-    try:
-        return any(entry.endswith(".dist-info") for entry in os.listdir(folder or "/"))
-    except OSError:
-        return False
+def _is_literal(value: Any) -> bool:
+    return all(map(_is_literal, value)) if type(value) is tuple else type(value) in _LITERALS
 
 
-def _file(name: str) -> str:
-    """Where its source is; it need not be imported yet."""
-    module = sys.modules.get(name)
-    if module is not None:
-        return getattr(module, "__file__", None) or ""
-    try:
-        spec = importlib.util.find_spec(name)
-    except (ImportError, ValueError, AttributeError):
-        return ""
-    return spec.origin or "" if spec is not None else ""
+class OwnModules:
+    """The own modules that the calls of one Executor have needed so far, with all own modules that these import."""
 
+    def __init__(self) -> None:
+        self.pinned: dict[str, Module] = {}
+        self.packages: dict[str, tuple[str, ...]] = {}  # top-level name → its file, or its directories
+        self.reloads = 0
+        self._created_s = time.time()
+        self._roots: set[str] = set()
+        self._imported: dict[str, _Imported] = {}
+        self._unimported: dict[str, frozenset[str]] = {}  # by file: what a module that is only on the disk imports
+        self._module_count = 0
+        # The files may be edited before the first call needs them.
+        self._sources: dict[str, tuple[Any, Source | None]] = {}
+        for name, module in list(sys.modules.items()):
+            if (location := _location(name)) and location.file.endswith(".py") and _is_own(name, location):
+                self._sources[name] = (getattr(module, "__spec__", None), read_source(location.file))
 
-def sources(names: Iterable[str]) -> dict[str, Source]:
-    """The own ones of these modules, and all that they import, as far as it is the caller's own."""
-    found: dict[str, Source] = {}
-    waiting = list(names)
-    while waiting:
-        name = waiting.pop()
-        if name in found or not is_own(name):
-            continue
-        file = _file(name)
-        with open(file, "rb") as stream:
-            text = stream.read()
-        is_package = file.endswith("/__init__.py")
-        found[name] = Source(text, _code(name, text, file), file, is_package)
-        waiting += _imports(text, name if is_package else name.rpartition(".")[0])
-        parent = name.rpartition(".")[0]
-        while parent:
-            waiting.append(parent)
-            if isinstance(module := sys.modules.get(parent), ModuleType) and not getattr(module, "__file__", None):
-                found[parent] = Source(b"", _code(parent, b"", ""), "", True)  # a folder without __init__.py
-            parent = parent.rpartition(".")[0]
-    return found
+    def update(self, names: set[str]) -> bool:
+        """Add modules that a call needs, and look for reloads.  Return whether the nodes need to know of a change."""
+        if not names and not self._roots:
+            return False
+        is_unchanged = names <= self._roots and len(sys.modules) == self._module_count
+        if is_unchanged and not any(
+            each.is_reloaded(name) or each.is_patched() or each.has_new_constants()
+            for name, each in self._imported.items()
+        ):
+            return False
+        self._roots |= names
+        self._module_count = len(sys.modules)
+        before = (self.pinned, self.packages)
+        self._find_all()
+        return (self.pinned, self.packages) != before
 
+    def _find_all(self) -> None:
+        earlier, self._imported, self.packages = self._imported, {}, {}
+        seen: set[str] = set()
+        waiting = sorted(self._roots)
+        while waiting:
+            name = waiting.pop()
+            if not name or name in seen:
+                continue
+            seen.add(name)
+            location = _location(name) if may_be_own(name) else None
+            if location is None or not _is_own(name, location):
+                continue
+            if not location.file and name not in sys.modules:  # any directory looks like a namespace package
+                continue
+            waiting.append(name.rpartition(".")[0])
+            waiting += self._add_package(name.partition(".")[0])
+            package = name if location.folders is not None else name.rpartition(".")[0]
+            if name in sys.modules:
+                found = self._imported[name] = self._current(name, location, earlier.get(name))
+                waiting += bytecode.imports(found.code, package) if found.code else ()
+            elif location.file.endswith(".py"):
+                if location.file not in self._unimported:
+                    code = compiled(read_source(location.file), location.file)
+                    self._unimported[location.file] = bytecode.imports(code, package) if code else frozenset()
+                waiting += self._unimported[location.file]
+        self.pinned = {name: each.pinned for name, each in sorted(self._imported.items()) if each.pinned}
 
-def _code(name: str, text: bytes, file: str) -> bytes:
-    """Compiled once, here, or before."""
-    loader = getattr(sys.modules.get(name), "__loader__", None)
-    code = loader.get_code(name) if file and isinstance(loader, SourceFileLoader) else None
-    return marshal.dumps(code or compile(text, file or name, "exec", dont_inherit=True))
+    def _add_package(self, top: str) -> Iterable[str]:
+        """Record a top-level package.  Return its imported modules, since a call may import them by a computed name."""
+        location = _location(top) if top not in self.packages else None
+        if location is None:
+            return ()
+        paths = location.folders if location.folders is not None else (location.file,)
+        self.packages[top] = tuple(path for path in paths if _is_own_path(path, 0))
+        inside = ((name, module) for name, module in list(sys.modules.items()) if name.startswith(f"{top}."))
+        return [name for name, module in inside if type(getattr(module, "__loader__", None)) is SourceFileLoader]
 
-
-def _imports(text: bytes, package: str) -> Iterator[str]:
-    """Names that may be modules; `package` is what relative ones start from."""
-    try:
-        tree = ast.parse(text)
-    except SyntaxError:
-        return
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Import):
-            yield from (name.name for name in node.names)
-        elif isinstance(node, ast.ImportFrom):
-            base = node.module or ""
-            if node.level:
-                start = package.split(".")[: len(package.split(".")) - node.level + 1]
-                base = ".".join([*start, *filter(None, [base])])
-            yield base
-            yield from (f"{base}.{name.name}" for name in node.names)
+    def _current(self, name: str, location: _Location, known: _Imported | None) -> _Imported:
+        if known is not None and not known.is_reloaded(name) and not known.is_patched():
+            if known.has_new_constants():
+                known.take_constants()
+            return known
+        module, (file, folders) = sys.modules[name], location
+        spec = getattr(module, "__spec__", None)
+        if not file.endswith((".py", ".pyc")):
+            return _Imported(module, spec, None, None if file else Module("", folders, b"", "", {}))
+        first_spec, source = self._sources.pop(name, (self, None))
+        if first_spec is not spec:
+            source = read_source(file)
+        patched = compiled(source, file) if known is not None and not known.is_reloaded(name) else None
+        code = patched or imported_code(module, file, source, known and known.code)
+        # A node may have imported the module from the disk before the caller needed it.
+        is_changed = known is not None or (source is not None and source.stat.st_ctime > self._created_s - CLOCK_STEP_S)
+        self.reloads += is_changed
+        version = str(self.reloads) if is_changed else ""
+        found = _Imported(module, spec, code, Module(file, folders, marshal.dumps(code), version, {}))
+        found.functions = list(functions_of(module))
+        found.codes = list(map(_code_of, found.functions))
+        found.literals = bytecode.constants(code)
+        found.take_constants()
+        return found

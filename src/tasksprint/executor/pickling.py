@@ -1,32 +1,38 @@
 """A function and its arguments as bytes.
 
-cloudpickle writes functions and classes of `__main__`, lambdas and closures by value, and names those of modules.
-Which modules were named is noted here: those that are the caller's own travel.  Futures and data of `put` are written
-as references, and become prerequisites of the call.
+Functions and classes are written by name if they can be imported or belong to the script, and otherwise by value.  The
+pickle records what the names need on a node: the caller's own modules, and globals of the script (see `script`).
+Futures and data of `put` are written as references, and become prerequisites of the call.
 """
 
 from __future__ import annotations
 
-import dis
 import io
 import pickle
 import sys
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass, field
-from functools import cache
+from operator import is_
 from pathlib import Path
-from types import CodeType, FunctionType, ModuleType
+from types import FunctionType, ModuleType
 from typing import Any, Protocol
 
-from tasksprint.apps.calls import blobs, given
-from tasksprint.executor.own_modules import is_own
+import xxhash
+from cloudpickle import cloudpickle as internals
+
+from tasksprint.apps.calls import blobs, by_value, given, script
+from tasksprint.executor import bytecode, memmaps
+from tasksprint.executor.own_modules import may_be_own
 
 LARGE_ARRAY_BYTES = 64 << 10
+SIMPLE = frozenset([int, float, complex, bool, str, bytes, type(None)])
 
 
 class Owner(Protocol):
     """The session that calls and their data belong to."""
+
+    is_local: bool  # the nodes see this machine's files
 
     def give(self, pickled: Pickled) -> Shared: ...
 
@@ -37,10 +43,12 @@ class Owner(Protocol):
 class Pickled:
     data: bytes
     buffers: blobs.Buffers
-    given: dict[int, Any] = field(default_factory=dict)  # futures and data that it refers to, by number
-    modules: set[str] = field(default_factory=set)  # the caller's own ones that it needs
-    shared: Shared | None = None  # it was too large, and is data of its own now
-    identity: str = ""  # of a function, where calls are not to be made again
+    given: dict[int, Any] = field(default_factory=dict)  # the futures and data that it refers to, by number
+    modules: set[str] = field(default_factory=set)  # those that it needs and that may be the caller's own
+    names: set[str] = field(default_factory=set)  # the globals of the script that it may use
+    assigned: set[str] = field(default_factory=set)  # those of them that its code assigns to
+    maps_files: bool = False  # it refers to a `numpy.memmap` by the name of its file
+    shared: Shared | None = None  # set if it was too large for the log, and has become data of its own
 
     @property
     def is_small(self) -> bool:
@@ -48,8 +56,14 @@ class Pickled:
 
     @property
     def blob(self) -> str | int:
-        """As the node wants it: the pickle as text, or the number of its data."""
+        """Return what a node loads it from: the pickle as text, or the number of its data."""
         return self.shared.number if self.shared is not None else blobs.text(blobs.VALUE, self.data)
+
+    def digest(self) -> bytes:
+        digest = xxhash.xxh3_128(self.data)
+        for buffer in self.buffers:
+            digest.update(buffer)
+        return digest.digest()
 
     def write(self, path: Path) -> None:
         with open(path, "wb") as stream:
@@ -59,15 +73,27 @@ class Pickled:
 class Shared:
     """Data that `Executor.put` has given to the cluster.  As an argument of a call it becomes the data itself."""
 
-    __slots__ = ("__weakref__", "given", "identity", "modules", "number", "owner", "path", "task")
+    __slots__ = (
+        "__weakref__",
+        "given",
+        "identity",
+        "maps_files",
+        "modules",
+        "names",
+        "number",
+        "owner",
+        "path",
+        "task",
+    )
 
     def __init__(self, owner: Owner, number: int, path: Path, pickled: Pickled) -> None:
         self.owner = owner
         self.number = number
         self.path = path
-        self.given, self.modules = pickled.given, pickled.modules
-        self.identity = ""  # of its contents, once somebody wants to know
-        self.task = 0  # of the job, which has it as its result
+        self.given, self.modules, self.names = pickled.given, pickled.modules, pickled.names
+        self.maps_files = pickled.maps_files
+        self.identity = ""  # a digest of its contents, computed when the cache needs it
+        self.task = 0  # the task that has it as its result
 
     def __repr__(self) -> str:
         return f"<data {-self.number} of an Executor>"
@@ -76,54 +102,90 @@ class Shared:
         self.owner.forget(self)
 
     def __reduce__(self) -> Any:
-        raise pickle.PicklingError("data of `put` travels as an argument of a call of the same Executor, and not else")
+        raise pickle.PicklingError("the data of put() can only be passed to calls of the same Executor")
 
 
 class Arrays:
-    """What becomes of large arrays in a pickle.
+    """How large arrays are written.
 
-    `least_bytes`: smaller ones are copied as all else; None: all are.  Others are data of their own, once for all
-    pickles that are made with these Arrays: copies of it are the function's own, or it is a read-only `numpy.memmap` if
-    they `are_mapped`.  `in_place`: they stay in this pickle, which is such data.
+    An array of at least `least_bytes` becomes data of its own, which is sent once for all pickles that are made with
+    this object.  A call gets a private copy of it, or with `are_mapped` a read-only `numpy.memmap`.  With `in_place`
+    the pickle is itself such data, and its arrays stay in it.  Without `least_bytes`, arrays are ordinary values.
     """
 
     def __init__(self, least_bytes: int | None = None, *, are_mapped: bool = False, in_place: bool = False) -> None:
         self.least_bytes, self.are_mapped, self.in_place = least_bytes, are_mapped, in_place
-        self.shared: dict[Any, tuple[Any, Shared]] = {}
+        self.shared: dict[bytes, Shared] = {}  # by the digest of their contents
 
 
-class Pickler(given.Pickler):
-    def __init__(
-        self, stream: io.BytesIO, pickled: Pickled, owner: Owner | None, gathering: blobs.Gathering, arrays: Arrays
-    ) -> None:
-        super().__init__(stream, protocol=blobs.PROTOCOL, buffer_callback=gathering)
+class Pickler(by_value.Pickler):
+    """Without an owner, it writes a pickle that needs no table of the script's globals."""
+
+    def __init__(self, stream: io.BytesIO, pickled: Pickled, owner: Owner | None, arrays: Arrays) -> None:
+        gathering = blobs.Gathering()
+        super().__init__(stream, gathering)
+        pickled.buffers = gathering.buffers
         self._pickled, self._owner, self._arrays = pickled, owner, arrays
-        main = sys.modules["__main__"]
-        self.globals_ref[id(vars(main))] = Globals(
-            {name: vars(main)[name] for name in ("__package__", "__name__", "__file__") if name in vars(main)}
-        )
+        self._main = sys.modules["__main__"] if owner is not None else None
 
     def reducer_override(self, value: Any) -> Any:
-        if isinstance(value, Shared):
+        kind = type(value)
+        if kind is Shared:
             return self._shared(value)
-        if isinstance(value, Future):
+        if issubclass(kind, Future):
             return self._future(value)
-        if type(value).__module__ == "numpy" and type(value).__name__ in ("ndarray", "memmap"):
+        if kind.__module__ == "numpy" and kind.__name__ in ("ndarray", "memmap"):
             return self._array(value)
-        reduced = super().reducer_override(value)
-        if isinstance(value, ModuleType):
+        if issubclass(kind, script.NAMED):
+            if self._main is not None and (name := script.name_in(self._main, value)):
+                return self.reduce_named(value, name)
+            self._note(value.__module__)
+        elif issubclass(kind, ModuleType):
             self._note(value.__name__)
-        elif reduced is NotImplemented:
-            if isinstance(value, type | FunctionType | given.CachedFunction):
-                self._note(value.__module__)
-        elif isinstance(value, FunctionType):
-            for name in imported_by(value.__code__):
-                self._note(name)
+        elif kind is object:
+            return self._sentinel(value)
+        elif kind.__name__ in ("builtin_function_or_method", "cython_function_or_method"):
+            self._note(value.__module__)
+        return super().reducer_override(value)
+
+    def reduce_named(self, value: Any, name: str) -> Any:
+        """Reduce a function or class that the script has under its own name."""
+        self._pickled.names.add(name.partition(".")[0])
+        return NotImplemented
+
+    def reduce_class(self, value: type) -> Any:
+        reduced = super().reduce_class(value)
+        if (
+            reduced is not NotImplemented and len(reduced) > 2
+        ):  # the caller has the original, so a node updates its copy
+            return *reduced[:-1], by_value.fill_class
         return reduced
 
+    def reduce_function(self, value: FunctionType) -> Any:
+        reduced = super().reduce_function(value)
+        if reduced is NotImplemented or reduced[0] is not internals._make_function:
+            return reduced
+        for name in bytecode.imports(value.__code__, value.__globals__.get("__package__") or ""):
+            self._note(name)
+        if self._main is None or value.__globals__ is not vars(self._main):
+            return reduced
+        # It shares the node's __main__ instead of bringing its own copy of the globals.
+        make, (code, _, *rest), (attributes, slots), *others = reduced
+        self._pickled.names |= bytecode.globals_used(code)
+        self._pickled.assigned |= bytecode.globals_assigned(code)
+        return make, (code, _MAIN_NAMESPACE, *rest), (attributes, {**slots, "__globals__": {}}), *others
+
     def _note(self, name: str | None) -> None:
-        if name and name not in self._pickled.modules and is_own_cached(name):
+        if name and name not in self._pickled.modules and may_be_own(name):
             self._pickled.modules.add(name)
+
+    def _sentinel(self, value: object) -> Any:
+        """Keep the identity of a bare `object()` that is a global of the script."""
+        for name, each in list(vars(self._main).items()) if self._main is not None else ():
+            if each is value and not name.startswith("__"):
+                self._pickled.names.add(name)
+                return script.lookup, (name,)
+        return NotImplemented
 
     def _shared(self, value: Shared) -> Any:
         if value.owner is not self._owner:
@@ -132,99 +194,103 @@ class Pickler(given.Pickler):
         return given.shared, (given.reference(value.number),)
 
     def _future(self, value: Any) -> Any:
-        if getattr(value, "owner", None) is not self._owner:
+        if getattr(value, "owner", None) is not self._owner or self._owner is None:
             raise pickle.PicklingError("a future of another executor cannot be an argument: pass its result()")
+        if not value.number:
+            raise pickle.PicklingError(f"its call was never made, because {value.exception()}")
         self._refer(value)
         return given.result, (given.reference(value.number),)
 
     def _array(self, value: Any) -> Any:
         arrays = self._arrays
-        if value.dtype.hasobject or arrays.least_bytes is None or value.nbytes < arrays.least_bytes:
-            return NotImplemented
+        if (reduced := memmaps.reduce(value, is_local=self._owner is not None and self._owner.is_local)) is not None:
+            self._pickled.maps_files |= reduced[0] is given.memmap_view
+            return reduced
+        if value.dtype.hasobject or arrays.least_bytes is None or value.nbytes < max(arrays.least_bytes, 1):
+            return super().reducer_override(value)
         if arrays.in_place:
-            order = "C" if value.flags.c_contiguous else "F"
-            if not value.flags.forc:
-                return NotImplemented
-            return given.mapped, (pickle.PickleBuffer(value), value.dtype, value.shape, order)
+            return _in_place(value)
         assert self._owner is not None
-        # Its memory tells which it is: a table of pandas makes a new array object each time.  While we hold the array,
-        # no other has this memory.
-        which = (value.__array_interface__["data"][0], value.shape, value.strides, value.dtype.str)
-        if which not in arrays.shared:
-            inside = Arrays(0, in_place=True) if arrays.are_mapped else Arrays()
-            made = pickled(value, self._owner, lambda: "an array", inside)
-            arrays.shared[which] = (value, self._owner.give(made))
-        shared = arrays.shared[which][1]
+        made = pickled(value, self._owner, lambda: "an array", Arrays(0, in_place=True) if arrays.are_mapped else None)
+        digest = made.digest()
+        if digest not in arrays.shared:
+            arrays.shared[digest] = self._owner.give(made)
+        shared = arrays.shared[digest]
         self._refer(shared)
         return given.shared if arrays.are_mapped else given.result, (given.reference(shared.number),)
 
     def _refer(self, value: Any) -> None:
         self._pickled.given[value.number] = value
         self._pickled.modules |= value.modules
+        self._pickled.names |= value.names
         if isinstance(value, Shared):
             self._pickled.given |= value.given
+            self._pickled.maps_files |= value.maps_files
 
 
-class Globals(dict[str, Any]):
-    """The globals of `__main__` for functions that travel by value: they see there what the initializer has set."""
+def _in_place(array: Any) -> Any:
+    """Reduce an array so that it is loaded as a view of the mapped file."""
+    if not array.flags.forc:
+        array = array.copy(order="C")
+    order = "C" if array.flags.c_contiguous else "F"
+    try:
+        buffer = pickle.PickleBuffer(array)
+    except (ValueError, TypeError, BufferError):  # the buffer protocol has no format for dates, among others
+        buffer = pickle.PickleBuffer(array.reshape(-1, order=order).view("u1"))
+    return given.mapped, (buffer, array.dtype, array.shape, order)
 
+
+class _MainNamespace:
     def __reduce__(self) -> Any:
-        return given.module_globals, ("__main__", dict(self))
+        return script.namespace, ()
 
 
-@cache
-def is_own_cached(name: str) -> bool:
-    return is_own(name)
+_MAIN_NAMESPACE = _MainNamespace()
 
 
-@cache
-def imported_by(code: CodeType) -> tuple[str, ...]:
-    """Modules that a function imports when it runs."""
-    names = [step.argval for step in dis.get_instructions(code) if step.opname == "IMPORT_NAME"]
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            names += imported_by(constant)
-    return tuple(names)
+def unchanging(function: Any, *, shares_globals: bool = False) -> tuple[Any, ...] | None:
+    """Return the objects on which a function's pickle depends, if comparing their identities is enough to reuse it.
 
-
-def unchanging(function: Any) -> tuple[Any, ...] | None:
-    """What the pickle of a function depends on, where that can be compared by identity; None: it has to be made anew.
-
-    A function that travels by value takes the globals and variables with it that it uses.
+    Unless it `shares_globals`, a function that is pickled by value takes along the globals that it uses.
     """
     if type(function) is not FunctionType or function.__closure__ or function.__dict__ or function.__kwdefaults__:
         return None
-    used = [function.__globals__.get(name) for name in names_in(function.__code__)]
+    names = () if shares_globals else bytecode.globals_used(function.__code__)
+    used = [function.__globals__.get(name) for name in names]
     if all(type(value) in SIMPLE or isinstance(value, ModuleType) for value in (*used, *(function.__defaults__ or ()))):
         return (function.__code__, function.__defaults__, *used)
     return None
 
 
-@cache
-def names_in(code: CodeType) -> tuple[str, ...]:
-    """All names that may be globals, those of functions inside too."""
-    inside = (constant for constant in code.co_consts if isinstance(constant, CodeType))
-    return (*code.co_names, *(name for each in inside for name in names_in(each)))
+def are_same(these: tuple[Any, ...], those: tuple[Any, ...]) -> bool:
+    return len(these) == len(those) and all(map(is_, these, those))
 
 
-SIMPLE = frozenset([int, float, complex, bool, str, bytes, type(None)])
-
-
-def pickled(value: Any, owner: Owner | None, what: Callable[[], str], arrays: Arrays | None = None) -> Pickled:
-    """PicklingError with a sentence when it cannot be pickled; `what` says what it is."""
-    gathering = blobs.Gathering()
-    made = Pickled(b"", gathering.buffers)
+def pickled(
+    value: Any,
+    owner: Owner | None,
+    what: Callable[[], str],
+    arrays: Arrays | None = None,
+    pickler: Callable[..., Pickler] = Pickler,
+) -> Pickled:
+    """Pickle a value.  Raises PicklingError, with a message in which `what` describes the value."""
+    made = Pickled(b"", [])
     with io.BytesIO() as stream:
         try:
-            Pickler(stream, made, owner, gathering, arrays or Arrays()).dump(value)
+            pickler(stream, made, owner, arrays or Arrays()).dump(value)
         except (Exception, SystemExit) as error:
-            raise pickle.PicklingError(f"{what()} cannot be pickled: {error}") from error
+            raise by_value.pickling_error(what(), error) from error
         made.data = stream.getvalue()
     return made
 
 
+def plain(value: Any) -> Pickled:
+    """Pickle data that refers to nothing."""
+    return Pickled(pickle.dumps(value, protocol=blobs.PROTOCOL), [])
+
+
 def travelling(made: Pickled, owner: Owner) -> Pickled:
-    """What is too large for the log becomes data of its own, copied now."""
+    """Turn a pickle that is too large for the log into data of its own, which is copied now."""
     if not made.is_small and made.shared is None:
         made.shared = owner.give(made)
         made.data, made.buffers = b"", []
@@ -236,15 +302,15 @@ def pickled_arguments(
     positional: tuple[Any, ...], named: dict[str, Any], owner: Owner, name: str, arrays: Arrays | None = None
 ) -> Pickled:
     if not named and len(positional) < 10 and all(type(value) in SIMPLE for value in positional):
-        return Pickled(pickle.dumps((positional, named), protocol=blobs.PROTOCOL), [])
+        return plain((positional, named))
     return pickled((positional, named), owner, lambda: _which(positional, named, owner, name), arrays)
 
 
 def _which(positional: tuple[Any, ...], named: dict[str, Any], owner: Owner, name: str) -> str:
-    """The argument that is to blame."""
+    """Describe the argument that cannot be pickled."""
     for place, value in [*enumerate(positional, 1), *named.items()]:
         try:
-            pickled(value, owner, lambda: "")
+            pickled(value, owner, str)
         except pickle.PicklingError:
             which = f"argument {place}" if isinstance(place, int) else f"the argument {place!r}"
             return f"{which} of {name}, of type {type(value).__name__},"

@@ -6,16 +6,17 @@ import os
 import shutil
 import sys
 import tempfile
-from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
 
 from tasksprint import limits
 from tasksprint.apps.calls import given
+from tasksprint.executor.local_nodes import LocalNodes
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.names import login_name
+from tasksprint.sdk import inheritance
 from tasksprint.submitter.asking import Asking, session
 from tasksprint.transport import Identity
 from tasksprint.transport.secret import read_secret
@@ -25,21 +26,23 @@ from tasksprint.transport.secret import read_secret
 class Opened:
     asking: Asking
     folder: Path  # for large data on its way; gone afterwards
-    is_here: bool  # nodes see the folder, too
 
 
-class Place(Protocol):
-    def open(self) -> AbstractAsyncContextManager[Opened]:
-        """A session with its coordinators; what was made for it is gone afterwards."""
-
-
-@dataclass(frozen=True, slots=True)
 class Here:
-    """A cluster of its own, on this machine."""
+    """A cluster on this machine that belongs to the Executor.  With a `folder` it is kept there, and found again."""
 
-    slots: int
-    coordinators: int = 1
-    folder: Path | None = None  # kept there, and found again
+    def __init__(self, slots: int, coordinators: int, folder: Path | None, environment: Mapping[str, str]) -> None:
+        self.slots, self.coordinators, self.folder = slots, coordinators, folder
+        self.nodes = LocalNodes()
+        self._environment = {
+            **os.environ,  # now, since the cluster starts in another thread
+            **environment,
+            inheritance.ENVIRONMENT: "1",
+            inheritance.DESCRIPTORS: ",".join(map(str, self.nodes.descriptors)),
+            # For calls that release 0.2 has left in the folder.
+            given.PATH: os.pathsep.join(map(os.path.abspath, sys.path)),
+            given.FOLDER: os.getcwd(),
+        }
 
     def _cluster(self) -> LocalCluster:
         return LocalCluster(
@@ -47,8 +50,7 @@ class Here:
             slots=self.slots,
             data_dir=self.folder,
             in_memory=True,
-            # What can be imported or opened here can be imported or opened by the calls.
-            environment={given.PATH: os.pathsep.join(map(os.path.abspath, sys.path)), given.FOLDER: os.getcwd()},
+            environment=self._environment,
         )
 
     @asynccontextmanager
@@ -59,7 +61,7 @@ class Here:
             shutil.rmtree(folder, ignore_errors=True)
             folder.mkdir()
             try:
-                yield Opened(asking, folder, True)
+                yield Opened(asking, folder)
             finally:
                 await asking.close()
 
@@ -78,9 +80,12 @@ class Standing:
         async with session(list(self.addresses), identity) as asking:
             folder = Path(tempfile.mkdtemp(prefix="tasksprint-"))
             try:
-                yield Opened(asking, folder, False)
+                yield Opened(asking, folder)
             finally:
                 shutil.rmtree(folder, ignore_errors=True)
+
+
+Place = Here | Standing
 
 
 def standing(addresses: str, cluster: str | None, secret_file: str | os.PathLike[str] | None) -> Standing:

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import json
 from collections.abc import Callable
+from typing import Any
 
 import msgspec
 
@@ -31,7 +32,7 @@ class Printing:
         self._asking = asking
         self._keeping = Keeping(asking.identity)
         self._job_id, self._tell_end = job_id, ended
-        self._calls: dict[int, Call] = {}  # by task
+        self._calls: dict[int, Call[Any]] = {}  # by task
         self._ends: list[End] = []
         self._news = asyncio.Event()
         self._clients: dict[str, str] = {}  # id → address
@@ -39,7 +40,7 @@ class Printing:
         self._looked_s = 0.0
         self._listening: asyncio.Task[None] | None = None
 
-    def begin(self, call: Call, task: int) -> None:
+    def begin(self, call: Call[Any], task: int) -> None:
         self._calls[task] = call
         if self._listening is None:
             self._listening = asyncio.create_task(self._listen())

@@ -1,28 +1,41 @@
-"""How many calls of a `map` have ended, as a bar: in a terminal, and in a notebook."""
+"""A progress bar for the calls of a `map`, in a terminal or in a notebook."""
 
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Iterator
 from concurrent.futures import Future
 from typing import Any
 
+NOTEBOOK_DELAY_S = 1.0  # a map that ends sooner leaves no output in its cell, unless the bar was asked for
+NOTEBOOK_UPDATE_S = 0.2
+NOTEBOOK_WIDTH = 30
+
 
 def is_notebook() -> bool:
-    """Whether this is the kernel of one."""
+    """Return whether this process is the kernel of a notebook."""
     return "ipykernel.kernelapp" in sys.modules
 
 
-class Bar:
-    """Shows nothing where nobody could see it move."""
+def bar_for(name: str, total: int | None, wanted: bool | None) -> TerminalBar | NotebookBar | None:
+    """Return the bar for `map(progress=wanted)`."""
+    if is_notebook() and wanted is not False:
+        return NotebookBar(name, total, 0 if wanted else NOTEBOOK_DELAY_S)
+    return TerminalBar(name, total) if wanted else None
+
+
+class TerminalBar:
+    """Shows nothing unless standard error is a terminal."""
 
     def __init__(self, name: str, total: int | None) -> None:
         from rich.console import Console
         from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
         console = Console(stderr=True)
-        columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
-        self._progress = Progress(*columns, console=console, disable=not (console.is_terminal or console.is_jupyter))
+        description = TextColumn("{task.description}", markup=False)
+        columns = (description, BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
+        self._progress = Progress(*columns, console=console, disable=not console.is_terminal)
         self._task = self._progress.add_task(name, total=total)
 
     def add(self, future: Future[Any]) -> Future[Any]:
@@ -30,6 +43,49 @@ class Bar:
         return future
 
     def around(self, results: Iterator[Any]) -> Iterator[Any]:
-        """Shown while results are taken."""
+        """Show the bar while the results are taken."""
         with self._progress:
             yield from results
+
+
+class NotebookBar:
+    """One line of plain text that is updated in place, which needs no widgets."""
+
+    def __init__(self, name: str, total: int | None, delay_s: float) -> None:
+        self._name, self._total, self._done = name, total, 0
+        self._due_s = time.monotonic() + delay_s
+        self._is_taken = False
+        self._handle: Any = None
+
+    def add(self, future: Future[Any]) -> Future[Any]:
+        future.add_done_callback(self._advance)
+        return future
+
+    def around(self, results: Iterator[Any]) -> Iterator[Any]:
+        """Show the bar while the results are taken."""
+        self._is_taken = True
+        try:
+            yield from results
+            self._total = self._total or self._done
+            self._done = self._total  # the last callbacks may still be waiting
+        finally:
+            self._is_taken = False
+            if self._handle is not None or time.monotonic() >= self._due_s:
+                self._show()
+
+    def _advance(self, future: Future[Any]) -> None:
+        self._done += not future.cancelled()
+        if self._is_taken and time.monotonic() >= self._due_s:
+            self._due_s = time.monotonic() + NOTEBOOK_UPDATE_S
+            self._show()
+
+    def _show(self) -> None:
+        from IPython.display import display
+
+        done = min(self._done, self._total or self._done)
+        filled = NOTEBOOK_WIDTH * done // self._total if self._total else 0
+        text = f"{self._name} {'█' * filled}{'░' * (NOTEBOOK_WIDTH - filled)} {done}/{self._total or '?'}"
+        if self._handle is None:
+            self._handle = display({"text/plain": text}, raw=True, display_id=True)
+        else:
+            self._handle.update({"text/plain": text}, raw=True)

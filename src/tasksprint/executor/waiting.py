@@ -8,6 +8,7 @@ import json
 import logging
 import re
 from collections.abc import Callable, Mapping
+from typing import Any
 
 from tasksprint.executor.futures import Call
 from tasksprint.submitter.asking import Asking
@@ -23,8 +24,8 @@ async def explain(
     asking: Asking,
     job_id: str,
     state: Callable[[], tuple[int, int]],
-    calls: Mapping[int, Call],
-    fail: Callable[[Call, str], None] | None,
+    calls: Mapping[int, Call[Any]],
+    fail: Callable[[Call[Any], str], None] | None,
 ) -> None:
     """For as long as the Executor lives.  Each reason is told once.
 
@@ -54,7 +55,7 @@ async def explain(
                     _logger.warning("%s", f"{call} {reason}" if call is not None else why)
 
 
-def _divided(why: str, calls: Mapping[int, Call]) -> tuple[Call | None, str]:
+def _divided(why: str, calls: Mapping[int, Call[Any]]) -> tuple[Call[Any] | None, str]:
     """The call that a sentence on a task is about, and what it says."""
     found = re.match(r"task (\d+) \(.*?\) (?=is )", why)
     return (calls.get(int(found[1])), why[found.end() :]) if found else (None, why)

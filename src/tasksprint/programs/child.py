@@ -31,6 +31,7 @@ from tasksprint.programs.cgroup import with_children
 from tasksprint.programs.deadlines import Deadlines
 from tasksprint.programs.keeper import Keeper
 from tasksprint.programs.sandbox import Sandbox, exit_code
+from tasksprint.sdk import inheritance
 
 READ_BYTES = 16 << 10  # of short answers that is a thousand, which take some 20 ms to handle; the rest waits its turn
 WRITE_BYTES = 256 << 10
@@ -47,18 +48,34 @@ class StartError(Exception):
 
 
 def clean_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
-    """What a user's program finds in its environment: little, and the same on every machine."""
-    environment = {name: os.environ[name] for name in ("PATH", "HOME", "TMPDIR") if name in os.environ}
+    """Return the environment of a user's program: a few variables, so that it is the same on every machine.
+
+    In the cluster of an Executor, programs get all variables, as the workers of a process pool do.
+    """
+    inherits = inheritance.ENVIRONMENT in os.environ or inheritance.ENVIRONMENT in (extra or {})
+    names = os.environ if inherits else ("PATH", "HOME", "TMPDIR")
+    environment = {name: os.environ[name] for name in names if name in os.environ}
     environment.setdefault("PATH", "/usr/local/bin:/usr/bin:/bin")
     environment["LANG"] = os.environ.get("LANG", "C.UTF-8")
-    environment["PYTHONHASHSEED"] = "0"
-    root = str(Path(__file__).resolve().parents[2])
-    if root not in site.getsitepackages():
-        environment["PYTHONPATH"] = root
+    environment.setdefault("PYTHONHASHSEED", "0")
     ours = (name for name in os.environ if name.startswith("TASKSPRINT_") and name != "TASKSPRINT_SECRET_FILE")
     environment.update((name, os.environ[name]) for name in ours)
     environment.update(extra or {})
+    root, path = str(Path(__file__).resolve().parents[2]), environment.get("PYTHONPATH", "")
+    if root not in site.getsitepackages() and root not in path.split(os.pathsep):
+        environment["PYTHONPATH"] = f"{path}{os.pathsep}{root}" if path else root
     return environment
+
+
+def _inherited_descriptors(environment: Mapping[str, str]) -> list[int]:
+    """Return the descriptors that an Executor passes to its nodes, as far as this process has them."""
+    numbers = [int(each) for each in environment.get(inheritance.DESCRIPTORS, "").split(",") if each.isdecimal()]
+    try:
+        for number in numbers:
+            os.fstat(number)
+    except OSError:
+        return []
+    return numbers
 
 
 def expanded(command: Sequence[str]) -> list[str]:
@@ -168,7 +185,7 @@ class ChildProcess:
         if self._sandbox is not None:
             if _found(words[0], where, variables["PATH"]) is None:  # else the sandbox would start, and fail
                 raise StartError(f"cannot start {words[0]!r}: no such program")
-            words = self._sandbox.around(words, folder)
+            words = self._sandbox.around(words, folder, variables)
         try:
             with no_core_dumps():
                 return subprocess.Popen(
@@ -180,6 +197,7 @@ class ChildProcess:
                     stderr=subprocess.PIPE,
                     bufsize=0,
                     start_new_session=True,
+                    pass_fds=_inherited_descriptors(variables),
                 )
         except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or str(error)

@@ -24,6 +24,7 @@ from tasksprint.defects import described
 from tasksprint.limits import CANCEL_GRACE_MS, NODE_NICE, NODE_REST_MS, STDERR_TAIL_BYTES
 from tasksprint.programs.processes import Child, Processes
 from tasksprint.programs.user_process import UserProcess, with_tail
+from tasksprint.sdk import inheritance
 from tasksprint.wire import node_talk
 from tasksprint.wire.lines import LineTooLong
 from tasksprint.wire.node_talk import Checkpoint, Done, Failed, Log, NodeError, NodeTalk, Progress, Ready
@@ -36,8 +37,9 @@ THREADS = (  # what numerical libraries look at before they start as many thread
 
 
 def threads(cores: int) -> dict[str, str]:
-    """Variables for a node whose tasks take so many cores."""
-    return dict.fromkeys(THREADS, str(max(cores, 1)))
+    """Return the variables for a node whose tasks take so many cores.  Those that an Executor's script has set stay."""
+    inherited = os.environ if inheritance.ENVIRONMENT in os.environ else {}
+    return {name: str(max(cores, 1)) for name in THREADS if name not in inherited}
 
 
 @dataclass(slots=True, eq=False)

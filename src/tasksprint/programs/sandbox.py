@@ -8,16 +8,19 @@ In the sandbox folders that hold keys are empty, and a program sees no process b
 
 from __future__ import annotations
 
+import contextlib
 import glob
 import os
 import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
+from tasksprint.apps.calls.requirements import user_folder
 from tasksprint.programs.cgroup import Cgroup
+from tasksprint.sdk.inheritance import OWNER
 
 PATIENCE_S = 20
 NONE, KEYS, BWRAP = KINDS = ("none", "keys", "bwrap")
@@ -57,11 +60,17 @@ class Sandbox:
             reason = tried.stderr.strip().removeprefix("bwrap: ") or f"{sys.executable} is hidden in it"
             raise NoSandbox(f"`bwrap` does not work here ({reason}): allow user namespaces, or say --sandbox none")
 
-    def around(self, command: Sequence[str], folder: str | Path) -> list[str]:
-        """The command in the sandbox; `folder` is that in which it starts, directly in the folder of its job."""
+    def around(self, command: Sequence[str], folder: str | Path, environment: Mapping[str, str]) -> list[str]:
+        """Return the command in the sandbox.  It starts in `folder`, which lies directly in the folder of its job."""
         folder = os.path.abspath(folder)
-        job = os.path.dirname(folder)
-        return [*self._words, *self._folders(), "--bind", job, job, "--chdir", folder, "--", *command]
+        writable = [os.path.dirname(folder)]
+        if OWNER in environment:
+            packages = user_folder(environment)
+            with contextlib.suppress(OSError):  # the node then installs its packages for this job only
+                packages.mkdir(parents=True, exist_ok=True)
+                writable.append(str(packages))
+        binds = [word for path in writable for word in ("--bind", path, path)]
+        return [*self._words, *self._folders(), *binds, "--chdir", folder, "--", *command]
 
     def _folders(self) -> list[str]:
         """What is hidden, and what is shown of it all the same."""

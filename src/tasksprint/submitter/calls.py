@@ -58,7 +58,7 @@ GRACE_MAX_S = 1e12  # stands for infinity
 HEARTBEAT_MS = 1_000  # an idle caller sends one about this often
 ROUND_MAX_S = 10.0  # a try to reach a coordinator never takes longer, unless this process was suspended
 
-__all__ = ["GRACE_S", "Calls", "End"]
+__all__ = ["GRACE_MIN_S", "GRACE_S", "Calls", "End"]
 
 
 class Calls:

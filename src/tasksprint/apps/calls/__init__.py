@@ -1,10 +1,13 @@
-"""The node program behind `tasksprint.Executor`: each of its tasks is one call of a Python function.
+"""The node program behind `tasksprint.Executor`.  Each of its tasks is one call of a Python function.
 
-- `node`: the program.  `blobs`: a pickled value as text in a line or as a file, and how it is opened again.
-- `given`: what the pickles of a call refer to: results of other calls, data of `put`, what an initializer has set.
-- `inner`: calls that a call makes, here or elsewhere.
-- `modules`: modules of the caller that this machine lacks.  `requirements`: packages that a job wants.
+- `node` is the program, and `worker` brings its process in line with the caller's `context`.
+- `script` is the caller's `__main__`, `user_code` its own modules and files, and `requirements` its packages.
+- `local_caller` is what the nodes of a local cluster share with the caller.
+- `blobs` stores a pickle as text or as a file, and `file_memory` loads such files.
+- `by_value` and `exceptions` pickle what the standard library cannot.  `given` resolves references in pickles.
+- `inner` runs the calls that a call makes.
+- `legacy` and `modules` run calls in the format of release 0.2.
 
-Promises: pickles are opened here and in the caller's process, nowhere else; whatever a function does, its node answers
-or ends; what a function raises arrives as itself.
+Pickles are loaded here and in the caller's process, and nowhere else.  Whatever a function does, its node answers or
+ends.  An exception arrives as itself.
 """

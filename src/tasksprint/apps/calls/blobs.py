@@ -1,24 +1,24 @@
 """A pickled value on its way between the caller and the nodes.
 
-A small one is a JSON string: its kind, and the pickle in base64.  A large one is a file: large buffers (arrays) lie
-beside the pickle, aligned, so that the file is mapped into memory and nothing is copied.
+A small one is a JSON string: its kind, followed by the pickle in base64.  A large one is a file, in which large buffers
+such as arrays lie beside the pickle, aligned, so that the file can be mapped into memory instead of being copied:
 
     kind (8 bytes)  count of buffers (8)  size of the pickle and of each buffer (8 each)  pickle  buffers
-
-A mapped array may be changed if it belongs to whoever opens it: the pages that he writes are his own copies.
 """
 
 from __future__ import annotations
 
 import io
-import mmap
 import os
 import pickle
 import struct
 from binascii import a2b_base64, b2a_base64
 from typing import Any
 
+from tasksprint.apps.calls.file_memory import contents
+
 VALUE, ERROR, BROKEN = "v", "e", "b"  # what a function returned; what it raised; what the initializer raised
+PATH = "f"  # instead of a kind: the text is the path of a large blob on this machine
 SMALL_BYTES = 24 << 10  # a larger pickle is a file
 BUFFER_BYTES = 16 << 10  # a smaller array stays inside the pickle
 ALIGNED = 64
@@ -77,13 +77,14 @@ def read_text(blob: str) -> tuple[str, Any]:
 
 
 def read_file(path: str | os.PathLike[str], *, own: bool) -> tuple[str, Any]:
-    """(kind, value) of a large one.  `own`: its arrays may be changed, else they are read-only."""
-    with open(path, "rb") as stream:
-        access = mmap.ACCESS_COPY if own else mmap.ACCESS_READ
-        return read_bytes(memoryview(mmap.mmap(stream.fileno(), 0, access=access)))
+    """Return the kind and the value of a large blob.  With `own` its arrays are writable, without changing the file."""
+    kind, pickled, buffers = unpacked_file(path, own=own)
+    return kind, pickle.loads(pickled, buffers=buffers)
 
 
-def read_bytes(data: memoryview) -> tuple[str, Any]:
+def unpacked_file(path: str | os.PathLike[str], *, own: bool) -> tuple[str, memoryview, Buffers]:
+    """Return the kind, the pickle and the buffers of a large blob."""
+    data = contents(path, writable=own)
     kind, count = struct.unpack_from("<8sQ", data)
     sizes = struct.unpack_from(f"<{count + 1}Q", data, 16)
     at = 16 + 8 * (count + 1)
@@ -94,5 +95,4 @@ def read_bytes(data: memoryview) -> tuple[str, Any]:
         at += -at % ALIGNED
         buffers.append(data[at : at + size])
         at += size
-    return kind.rstrip(b"\0").decode(), pickle.loads(pickled, buffers=buffers)
-
+    return kind.rstrip(b"\0").decode(), pickled, buffers

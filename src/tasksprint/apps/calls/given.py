@@ -1,33 +1,25 @@
-"""What the pickles of a call refer to without holding it, looked up in the node that opens them.
+"""What the pickles of a call refer to without containing it: results of other calls, data of `put`, and mapped files.
 
-A pickle names a result of another call, or data of `put`, by its task: the node has it as an input of the task at hand.
-Functions that travel by value get a new set of globals each; `module_globals` gives each set what the job's initializer
-has set in the same module, as if they had been imported together.
+A pickle names such a value by a number, and the node has it as an input of the current task.  The names of the
+functions in this module are part of stored pickles.
 """
 
 from __future__ import annotations
 
-import pickle
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from functools import lru_cache
-from types import CodeType
 from typing import Any
 
-import cloudpickle
-from cloudpickle.cloudpickle import _lookup_module_and_qualname, _make_skeleton_class
-
 from tasksprint.apps.calls import blobs
+from tasksprint.apps.calls.by_value import cached as cached  # the next three are named by pickles of release 0.2
+from tasksprint.apps.calls.legacy import module_globals as module_globals
+from tasksprint.apps.calls.legacy import rebuilt as rebuilt
 from tasksprint.sdk.files import File
 
-PATH = "TASKSPRINT_CALLER_PATH"  # where a caller on this machine imports from ...
-FOLDER = "TASKSPRINT_CALLER_FOLDER"  # ... and where it looks for "table.csv"
-CachedFunction = type(lru_cache(id))
+PATH = "TASKSPRINT_CALLER_PATH"  # the `sys.path` of the script that started a local cluster
+FOLDER = "TASKSPRINT_CALLER_FOLDER"  # its working directory
 at_node = False  # this process is a node, and runs calls
 _inputs: dict[int, str | File] = {}
-_set_by_initializer: dict[str, dict[str, Any]] = {}  # module → its globals that the initializer has changed
-_globals: dict[str, dict[str, Any]] = {}  # module → the globals of the functions that were opened last
 
 
 # Of the call at hand, for the calls that it makes (inner.py).
@@ -77,36 +69,14 @@ def shared(number: int | str) -> Any:
     return _open(number, own=False)[1]
 
 
-def rebuilt(kind: type[BaseException], arguments: tuple[Any, ...], state: dict[str, Any]) -> BaseException:
-    """An exception whose class cannot be called with what it remembers."""
-    error = kind.__new__(kind, *arguments)
-    error.args = arguments
-    vars(error).update(state)
-    return error
-
-
-def pickled_error(error: BaseException) -> bytes:
-    """Empty where only its text can travel."""
-    for value in (error, Rebuilt(error)):
-        with suppress(Exception):
-            pickled: bytes = cloudpickle.dumps(value, protocol=blobs.PROTOCOL)
-            pickle.loads(pickled)  # one whose class wants other arguments than it remembers fails here
-            return pickled
-    return b""
-
-
-class Rebuilt:
-    """Opens as the exception, made without its `__init__`."""
-
-    def __init__(self, error: BaseException) -> None:
-        self._error = error
-
-    def __reduce__(self) -> Any:
-        return rebuilt, (type(self._error), self._error.args, vars(self._error))
+def raw(number: int) -> tuple[memoryview | bytes, blobs.Buffers]:
+    """Return the pickle and the buffers of an input, without loading them."""
+    piece = _inputs[number]
+    return (blobs.unpacked(piece)[1], []) if isinstance(piece, str) else blobs.unpacked_file(piece, own=True)[1:]
 
 
 def mapped(buffer: Any, dtype: Any, shape: tuple[int, ...], order: str) -> Any:
-    """An array whose bytes lie in a file that is mapped into memory."""
+    """Return a read-only array whose bytes lie in the mapped file of an input."""
     import numpy
 
     array: Any = numpy.ndarray.__new__(numpy.memmap, shape, dtype=dtype, buffer=buffer, order=order)  # type: ignore
@@ -114,55 +84,28 @@ def mapped(buffer: Any, dtype: Any, shape: tuple[int, ...], order: str) -> Any:
     return array
 
 
+def memmap_view(file: str, mode: str, span: tuple[int, int], layout: tuple[Any, ...], is_memmap: bool) -> Any:
+    """Return a view of the caller's `numpy.memmap`, by mapping the same file.
+
+    `span` is the offset and length of the bytes to map.  `layout` has the arguments of `numpy.ndarray` for the view.
+    """
+    import numpy
+
+    whole = numpy.memmap(file, "u1", mode, *span)  # type: ignore[call-overload]
+    shape, dtype, offset, strides = layout
+    view: Any = numpy.ndarray.__new__(
+        numpy.memmap if is_memmap else numpy.ndarray, shape, dtype, whole, offset, strides
+    )
+    if is_memmap:
+        view._mmap, view.filename, view.offset, view.mode = whole._mmap, file, span[0], mode
+    return view
+
+
+def read_only(array: Any) -> Any:
+    array.flags.writeable = False
+    return array
+
+
 def _open(number: int | str, own: bool) -> tuple[str, Any]:
     piece = _inputs[int(number)]
     return blobs.read_text(piece) if isinstance(piece, str) else blobs.read_file(piece, own=own)
-
-
-class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
-    """Writes by value what only this process has, also where cloudpickle does not."""
-
-    def reducer_override(self, value: Any) -> Any:
-        if isinstance(value, CodeType):
-            return code(value)
-        if isinstance(value, CachedFunction) and _lookup_module_and_qualname(value) is None:
-            return cached, (value.__wrapped__, value.cache_parameters())
-        reduced = super().reducer_override(value)
-        slots = vars(value).get("__slots__") if isinstance(value, type) else None
-        if slots and isinstance(reduced, tuple) and reduced[0] is _make_skeleton_class:
-            reduced[1][3]["__slots__"] = slots  # else its instances would have a __dict__ on the other side
-        return reduced
-
-
-def cached(function: Any, parameters: dict[str, Any]) -> Any:
-    """A function with `functools.cache` or `lru_cache`; what it remembers stays where it was."""
-    return lru_cache(**parameters)(function)
-
-
-def code(value: CodeType) -> Any:
-    """As cloudpickle does it, but with the name of its file: tracebacks show it."""
-    make, parts = cloudpickle.Pickler.dispatch_table[CodeType](value)
-    return make, tuple(value.co_filename if part == "<dynamic-code>" else part for part in parts)
-
-
-def module_globals(name: str, values: dict[str, Any]) -> dict[str, Any]:
-    """New globals for functions of the module `name` that travelled by value."""
-    _globals[name] = values
-    return values
-
-
-def complete() -> None:
-    """The functions that were just opened see what the initializer has set."""
-    for name, values in _globals.items():
-        values.update(_set_by_initializer.get(name, {}))
-    _globals.clear()
-
-
-def initialize(initializer: Any, arguments: tuple[Any, ...]) -> None:
-    """Calls the initializer, and remembers what it has set."""
-    before = [(name, values, dict(values)) for name, values in _globals.items()]
-    _globals.clear()
-    initializer(*arguments)
-    for name, values, old in before:
-        changed = {key: value for key, value in values.items() if key not in old or old[key] is not value}
-        _set_by_initializer[name] = changed

@@ -17,12 +17,10 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from math import ceil
-from types import SimpleNamespace
+from types import FunctionType, SimpleNamespace
 from typing import Any, NamedTuple
 
-import cloudpickle
-
-from tasksprint.apps.calls import blobs, given
+from tasksprint.apps.calls import blobs, by_value, given, script
 from tasksprint.sdk.faults import described
 
 GROUP_S = 0.05  # short calls go together, so that a task takes about this long
@@ -126,18 +124,17 @@ class AtHand:
         waiting = list(self._waiting.values())
         size = max(min(int(GROUP_S / mean_s), len(waiting) // (2 * self._spreads)), ceil(len(waiting) / GROUPS_MAX), 1)
         parts = [waiting[start : start + size] for start in range(0, len(waiting), size)]
-        gathering, spreads, self._spreads = blobs.Gathering(), self._spreads, 0  # an argument may be a call that waits
+        spreads, self._spreads = self._spreads, 0  # an argument may be a call that waits
         try:
             groups = [([each.number for each in part], _pickled((self._seed, part))) for part in parts]
-            left = (self._outcomes, groups)
-            pickled = cloudpickle.dumps(left, protocol=blobs.PROTOCOL, buffer_callback=gathering)
-            travels = len(pickled) + sum(buffer.nbytes for buffer in gathering.buffers) <= ARGUMENTS_BYTES
+            pickled, buffers = by_value.dumps((self._outcomes, groups), script.ResultPickler)
+            travels = len(pickled) + sum(buffer.nbytes for buffer in buffers) <= ARGUMENTS_BYTES
         except Exception:  # something cannot be pickled
             travels = False
         if not travels:
             return False
         self._spreads = spreads
-        given.left = pickled, gathering.buffers, len(groups)
+        given.left = pickled, buffers, len(groups)
         return True
 
 
@@ -164,7 +161,7 @@ def run(seed: int, inner: Inner) -> Outcome:
         except Elsewhere:
             raise
         except BaseException as error:
-            outcome = blobs.ERROR, (given.pickled_error(error), *described(error))
+            outcome = blobs.ERROR, (script.dumps_error(error), *described(error))
         finally:
             given.at_hand = outer
     name, took_s = _name(inner), time.monotonic() - began_s
@@ -184,11 +181,14 @@ def _name(inner: Inner) -> str:
     return f"{getattr(function, '__module__', '')}.{getattr(function, '__qualname__', type(function).__name__)}"
 
 
-class _Pickler(given.Pickler):
-    """A future becomes its value.  `same`: what nobody can change is left out when a pickle is opened at once."""
+class _Pickler(script.ResultPickler):
+    """Replaces a future by its value, and copies a function with its globals, so that an inner call changes none.
+
+    With `same`, read-only arrays are collected there instead of being copied.
+    """
 
     def __init__(self, stream: io.BytesIO, same: list[Any] | None = None) -> None:
-        super().__init__(stream, protocol=blobs.PROTOCOL)
+        super().__init__(stream)
         self._same = same
         self.failed: BaseException | None = None  # what a future has raised
 
@@ -199,6 +199,8 @@ class _Pickler(given.Pickler):
         return len(self._same)
 
     def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, FunctionType):
+            return self.reduce_function(value)
         if not isinstance(value, Future):
             return super().reducer_override(value)
         self.failed = value.exception()

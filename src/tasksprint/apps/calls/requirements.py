@@ -1,4 +1,4 @@
-"""Packages that a job wants: installed once on this machine, into a folder of their own, kept for later jobs."""
+"""Packages that an Executor requires.  They are installed once for each machine and user, and kept for later jobs."""
 
 from __future__ import annotations
 
@@ -6,46 +6,88 @@ import fcntl
 import hashlib
 import os
 import shutil
+import site
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from importlib import invalidate_caches
+from importlib.util import find_spec
 from pathlib import Path
 
-TAIL_CHARS = 1_000  # of what pip says
+from tasksprint.sdk.inheritance import OWNER
+
+TAIL_CHARS = 1_000  # of the installer's output, in an error
 
 
 class NotInstalled(Exception):
-    """pip could not install them; the text says which and why."""
+    """The packages could not be installed on this machine."""
 
 
-def provide(requirements: Sequence[str]) -> None:
-    """From now on `import` finds them first."""
-    folder = str(_folder(requirements))
-    if folder not in sys.path:
-        sys.path.insert(0, folder)
+def user_folder(environment: Mapping[str, str]) -> Path:
+    """Return the directory for the packages of the job's owner, given the environment of a node.
+
+    A sandbox shows a node this directory and no other user's, so users cannot change each other's packages.
+    """
+    home = environment.get("TASKSPRINT_HOME") or os.path.join(environment.get("HOME", "~"), ".tasksprint")
+    user = hashlib.sha256(os.fsencode(environment.get(OWNER, ""))).hexdigest()[:16]
+    return Path(home).expanduser().absolute() / "requirements" / f"user-{user}"
 
 
-def _folder(requirements: Sequence[str]) -> Path:
-    key = "\n".join([sys.version, *sorted(requirements)])
-    home = Path(os.environ.get("TASKSPRINT_HOME", "~/.tasksprint")).expanduser() / "requirements"
-    folder = home / hashlib.sha256(key.encode()).hexdigest()[:32]
-    home.mkdir(parents=True, exist_ok=True)
-    with open(f"{folder}.lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # other nodes of this machine want the same, and wait
-        if not folder.exists():
-            _install(requirements, folder)
-    return folder
+def provide(requirements: Sequence[str], folders: Sequence[Path]) -> str:
+    """Install the packages unless that was done before, and return their directory.  Raises NotInstalled.
+
+    They go into the first of `folders` that can be written.  The directory is put at the front of `sys.path`.
+    """
+    for parent in folders:
+        folder = parent / _key(requirements)
+        try:
+            parent.mkdir(parents=True, exist_ok=True)
+            with open(f"{folder}.lock", "w") as lock:
+                fcntl.flock(lock, fcntl.LOCK_EX)  # other nodes of this machine wait for the same packages
+                if not folder.exists():
+                    _install(requirements, folder)
+        except OSError as error:
+            reason = error
+            continue
+        sys.path.insert(0, str(folder))
+        site.addsitedir(str(folder))  # for the .pth files of the packages
+        invalidate_caches()
+        return str(folder)
+    raise NotInstalled(f"{', '.join(requirements)} cannot be installed on {os.uname().nodename}: {reason}")
+
+
+def _key(requirements: Sequence[str]) -> str:
+    digest = hashlib.sha256("\n".join([sys.version, *sorted(requirements)]).encode())
+    for wheel in filter(os.path.isfile, sorted(requirements)):  # it may have been built again under the same name
+        with open(wheel, "rb") as file:
+            digest.update(hashlib.file_digest(file, "sha256").digest())
+    return digest.hexdigest()[:32]
+
+
+def _installer() -> list[str]:
+    """Return the command that installs packages for this interpreter.  Environments made by uv have no pip."""
+    options = ["install", "--quiet", "--disable-pip-version-check"]
+    if find_spec("pip") is not None:
+        return [sys.executable, "-m", "pip", *options]
+    search = [os.environ.get("PATH", os.defpath), os.path.dirname(sys.executable), os.path.expanduser("~/.local/bin")]
+    if (uv := shutil.which("uv", path=os.pathsep.join(search))) is not None:
+        return [uv, "pip", "install", "--quiet", "--no-cache", "--compile-bytecode", "--python", sys.executable]
+    if (ensurepip := find_spec("ensurepip")) is not None and ensurepip.origin:
+        for wheel in Path(ensurepip.origin).parent.glob("_bundled/pip-*.whl"):
+            return [sys.executable, str(wheel / "pip"), *options]
+    raise NotInstalled(f"requirements= needs pip or uv, and {sys.executable} on {os.uname().nodename} has neither")
 
 
 def _install(requirements: Sequence[str], folder: Path) -> None:
     unfinished = folder.with_suffix(".unfinished")
     shutil.rmtree(unfinished, ignore_errors=True)
-    command = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--target"]
-    done = subprocess.run(
-        [*command, str(unfinished), "--", *requirements], stdin=subprocess.DEVNULL, capture_output=True, text=True
-    )
+    command = [*_installer(), "--target", str(unfinished), "--", *requirements]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace")
     if done.returncode != 0:
         shutil.rmtree(unfinished, ignore_errors=True)
-        said = (done.stderr or done.stdout).strip()[-TAIL_CHARS:]
-        raise NotInstalled(f"pip cannot install {', '.join(requirements)} on {os.uname().nodename}: {said}")
+        tail = (done.stderr or done.stdout).strip()[-TAIL_CHARS:]
+        raise NotInstalled(f"pip cannot install {', '.join(requirements)} on {os.uname().nodename}: {tail}")
     os.rename(unfinished, folder)
+    for path in [folder, *folder.rglob("*")]:  # later jobs use the same files
+        if not path.is_symlink():
+            path.chmod(path.stat().st_mode & ~0o222)

@@ -1,0 +1,243 @@
+"""Pickling of functions and classes that the receiver cannot import.  This extends cloudpickle where it falls short.
+
+The names of the functions in this module are part of stored pickles.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import io
+import pickle
+import threading
+import types
+import typing
+import weakref
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from enum import EnumType
+from typing import Any
+
+import cloudpickle
+from cloudpickle import cloudpickle as internals
+
+from tasksprint.apps.calls import blobs, exceptions
+
+CachedFunction = type(functools.lru_cache(id))
+_DISPATCHER_CODE = functools.singledispatch(id).__code__  # type: ignore[attr-defined]
+_SENTINELS = {id(getattr(dataclasses, name)): name for name in ("MISSING", "_HAS_DEFAULT_FACTORY", "KW_ONLY")}
+_MEMBERS = "__members__"  # in the state of an Enum: the attributes of its members
+
+_rebuilt: weakref.WeakSet[type] = weakref.WeakSet()  # classes that this process has built from pickles
+_empty: weakref.WeakSet[type] = weakref.WeakSet()  # those of them that have no attributes yet
+
+
+class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+    """Writes a pickle whose loading never modifies a class that the receiver already has."""
+
+    def __init__(self, stream: Any, buffer_callback: blobs.Gathering | None = None) -> None:
+        super().__init__(stream, protocol=blobs.PROTOCOL, buffer_callback=buffer_callback)
+
+    def reducer_override(self, value: Any) -> Any:
+        kind = type(value)
+        if issubclass(kind, type):
+            return self.reduce_class(value)
+        if kind is types.FunctionType:
+            return self.reduce_function(value)
+        if issubclass(kind, BaseException):
+            return exceptions.reduce(value)
+        if kind is types.CodeType:
+            return reduce_code(value)
+        if kind is CachedFunction and not is_importable(value):
+            return reduce_cached(value)
+        if kind is functools.cached_property:
+            return functools.cached_property, (value.func,), {"attrname": value.attrname}
+        if kind is typing.NewType and not is_importable(value):
+            return typing.NewType, (value.__name__, value.__supertype__), vars(value)
+        if id(value) in _SENTINELS:  # dataclasses compares them by identity
+            return getattr, (dataclasses, _SENTINELS[id(value)])
+        if kind.__name__ == "ndarray" and kind.__module__ == "numpy" and not value.flags.writeable:
+            # Protocol 5 keeps the read-only flag.  The receiver owns its copy and may change it, as in a process pool.
+            return value.copy(order="K").__reduce_ex__(blobs.PROTOCOL)
+        return NotImplemented
+
+    def reduce_class(self, value: type) -> Any:
+        reduced = super().reducer_override(value)
+        if reduced is NotImplemented or len(reduced) == 2:  # importable, or built in
+            return reduced
+        identifier = internals._get_or_create_tracker_id(value)
+        return tracked_class, (identifier, *skeleton_of(value)), class_state(value), None, None, fill_new_class
+
+    def reduce_function(self, value: types.FunctionType) -> Any:
+        if value.__code__ is _DISPATCHER_CODE and not is_importable(value):
+            registry = dict(vars(value)["registry"])
+            return functools.singledispatch, (vars(value)["__wrapped__"],), registry, None, None, register_all
+        return super().reducer_override(value)
+
+
+def dumps(value: Any, pickler: Callable[..., Pickler] = Pickler) -> tuple[bytes, blobs.Buffers]:
+    """Return the pickle of a value, and the large buffers that are stored beside it."""
+    gathering = blobs.Gathering()
+    with io.BytesIO() as stream:
+        pickler(stream, gathering).dump(value)
+        return stream.getvalue(), gathering.buffers
+
+
+def is_importable(value: Any) -> bool:
+    """Return whether a module other than `__main__` has the value under its own name."""
+    return internals._lookup_module_and_qualname(value) is not None
+
+
+class UnpicklableType(pickle.PicklingError, TypeError):
+    """An object of this type cannot be pickled.  It is a TypeError too, since that is what `pickle` raises."""
+
+
+def pickling_error(what: str, cause: BaseException) -> pickle.PicklingError:
+    """Return the exception which reports that `what` cannot be pickled."""
+    kind = UnpicklableType if isinstance(cause, TypeError) else pickle.PicklingError
+    return kind(f"{what} cannot be pickled: {cause}")
+
+
+# --- functions ---------------------------------------------------------------------------------------------
+
+
+def reduce_code(value: types.CodeType) -> Any:
+    """Reduce a code object as cloudpickle does, but keep the name of its file for tracebacks."""
+    make, parts = cloudpickle.Pickler.dispatch_table[types.CodeType](value)
+    return make, tuple(value.co_filename if part == "<dynamic-code>" else part for part in parts)
+
+
+def reduce_cached(value: Any) -> Any:
+    return cached, (value.__wrapped__, value.cache_parameters())
+
+
+def cached(function: Any, parameters: dict[str, Any]) -> Any:
+    """Wrap a function in a new, empty `functools.lru_cache`."""
+    return functools.lru_cache(**parameters)(function)
+
+
+def register_all(dispatcher: Any, registry: dict[type, Any]) -> None:
+    for kind, function in registry.items():
+        dispatcher.register(kind, function)
+
+
+def reduce_lock(value: Any) -> Any:
+    """Reduce a lock or thread-local storage to a new one, which is what importing its module again would create."""
+    make = _LOCKS.get(type(value))
+    return NotImplemented if make is None else (make, ())
+
+
+_LOCKS = {type(make()): make for make in (threading.Lock, threading.RLock, threading.local)}
+
+
+# --- classes -----------------------------------------------------------------------------------------------
+# A class is built in two steps, an empty skeleton and then its attributes, because these may refer to the class.
+
+
+def skeleton_of(value: type) -> tuple[Callable[..., type], tuple[Any, ...]]:
+    """Return the function that builds the empty class, and its arguments."""
+    if isinstance(value, EnumType):
+        members = {name: member.value for name, member in value.__members__.items()}  # type: ignore[var-annotated]
+        arguments = (value.__bases__, value.__name__, value.__qualname__, members, value.__module__, None, None)
+        return internals._make_skeleton_enum, arguments
+    meta, name, bases, namespace, *_ = internals._class_getnewargs(value)
+    namespace["__qualname__"] = value.__qualname__
+    if "__slots__" in vars(value):  # otherwise its instances would get a __dict__
+        namespace["__slots__"] = vars(value)["__slots__"]
+    return skeleton, (meta, name, bases, namespace)
+
+
+def skeleton(meta: type[type], name: str, bases: tuple[Any, ...], namespace: dict[str, Any]) -> type:
+    """Build an empty class without running the hooks of a metaclass or base class that was pickled by value.
+
+    Those hooks ran when the class was defined, and their effects, such as an entry in a registry, are in the pickle.
+    """
+    resolved = types.resolve_bases(bases)
+    with _without_subclass_hooks(resolved):
+        if meta not in _rebuilt:
+            return types.new_class(name, bases, {"metaclass": meta}, lambda body: body.update(namespace))
+        if resolved != bases:
+            namespace["__orig_bases__"] = bases
+        importable: Any = next(each for each in meta.__mro__ if each not in _rebuilt)
+        made: type = importable.__new__(meta, name, resolved, namespace)
+        return made
+
+
+@contextmanager
+def _without_subclass_hooks(bases: tuple[type, ...]) -> Iterator[None]:
+    ancestors = {each for base in bases for each in base.__mro__ if each in _rebuilt}
+    hooks = {each: vars(each)["__init_subclass__"] for each in ancestors if "__init_subclass__" in vars(each)}
+    for each in hooks:
+        delattr(each, "__init_subclass__")
+    try:
+        yield
+    finally:
+        for each, hook in hooks.items():
+            setattr(each, "__init_subclass__", hook)  # noqa: B010
+
+
+def build_class(make: Callable[..., type], arguments: tuple[Any, ...]) -> type:
+    made = make(*arguments)
+    _rebuilt.add(made)
+    _empty.add(made)
+    return made
+
+
+def tracked_class(identifier: str, make: Callable[..., type], arguments: tuple[Any, ...]) -> type:
+    """Return the class that this process knows by the identifier, or build an empty one."""
+    known: type | None = internals._DYNAMIC_CLASS_TRACKER_BY_ID.get(identifier)
+    if known is None:
+        known = internals._lookup_class_or_track(identifier, build_class(make, arguments))
+    assert known is not None
+    return known
+
+
+def class_state(value: type) -> dict[str, Any]:
+    """Return the attributes to set on the skeleton of a class."""
+    state: dict[str, Any] = internals._class_getstate(value)[0]
+    state.pop("__slotnames__", None)  # a cache that pickle adds to the class
+    if isinstance(value, EnumType):
+        members: Any = value.__members__
+        made_by_enum = (
+            "_generate_next_value_",
+            "_member_names_",
+            "_member_map_",
+            "_member_type_",
+            "_value2member_map_",
+        )
+        for name in (*made_by_enum, *members):
+            state.pop(name, None)
+        state[_MEMBERS] = {name: dict(vars(member)) for name, member in members.items()}
+    return state
+
+
+def fill_class(value: Any, state: dict[str, Any]) -> None:
+    """Set attributes that `class_state` returned."""
+    _empty.discard(value)
+    for name, attributes in state.get(_MEMBERS, {}).items():
+        vars(value[name]).update(attributes)
+    internals._class_setstate(value, ({name: each for name, each in state.items() if name != _MEMBERS}, {}))
+
+
+def fill_new_class(value: type, state: dict[str, Any]) -> None:
+    if value in _empty:
+        fill_class(value, state)
+
+
+class _TooLarge(Exception):
+    pass
+
+
+def small_pickle(value: Any, limit_bytes: int) -> bytes:
+    """Return a self-contained pickle of the value, or nothing if that is impossible or exceeds the limit."""
+
+    class Bounded(io.BytesIO):
+        def write(self, data: Any) -> int:
+            if self.tell() + memoryview(data).nbytes > limit_bytes:
+                raise _TooLarge
+            return super().write(data)
+
+    with suppress(Exception), Bounded() as stream:
+        Pickler(stream).dump(value)
+        return stream.getvalue()
+    return b""

@@ -1,0 +1,140 @@
+"""Pickling of exceptions with their class, text, attributes, cause and group members.
+
+`pickle` rebuilds an exception by calling its class with `args`, which is wrong for any class whose `__init__` takes
+something else or formats a message.  Here an exception is rebuilt as its built-in base class would be, and its
+attributes are then restored.  The names of the functions in this module are part of stored pickles.
+"""
+
+from __future__ import annotations
+
+import copyreg
+import pickle
+from collections.abc import Callable
+from contextlib import suppress
+from types import MemberDescriptorType
+from typing import Any
+
+Check = Callable[[Any], bool]  # whether a value survives pickling
+
+
+class Unpicklable:
+    """Stands in for an argument or attribute of an exception that could not be pickled, and prints like it."""
+
+    def __init__(self, value: object) -> None:
+        self._repr = self._str = object.__repr__(value)
+        with suppress(Exception):
+            self._repr, self._str = repr(value), str(value)
+
+    def __repr__(self) -> str:
+        return self._repr
+
+    def __str__(self) -> str:
+        return self._str
+
+
+def reduce(error: BaseException, survives: Check | None = None) -> Any:
+    """Reduce an exception for `pickle`.
+
+    With `survives`, the class's own `__reduce__` is used only if it works, and what fails the check is replaced.
+    """
+
+    def kept(value: Any) -> Any:
+        return value if survives is None or survives(value) else Unpicklable(value)
+
+    kind = type(error)
+    base: Any = next(each for each in kind.__mro__ if each.__module__ == "builtins" and issubclass(each, BaseException))
+    attributes = {name: kept(value) for name, value in vars(error).items()}
+    slots = {name: kept(value) for name, value in _slots(error).items()}
+    cause = error.__cause__ if survives is None or survives(type(error.__cause__)) else None
+    if (own := _own_reduction(error, base, survives)) is not None:
+        return own[0], own[1], (own[2], attributes, cause), None, None, restore_reduced
+    if isinstance(error, BaseExceptionGroup):
+        arguments, args = (error.message, list(error.exceptions)), error.args
+    else:
+        arguments, args = tuple(map(kept, base.__reduce__(error)[1])), tuple(map(kept, error.args))
+    return create, (kind, base, arguments), (args, attributes, slots, cause), None, None, restore
+
+
+def _own_reduction(error: BaseException, base: Any, survives: Check | None) -> tuple[Any, Any, Any] | None:
+    """Return (callable, arguments, state) if the class defines how it is pickled, and that works."""
+    kind = type(error)
+    registered = copyreg.dispatch_table.get(kind)
+    if registered is None and (kind.__reduce__, kind.__reduce_ex__) == (base.__reduce__, base.__reduce_ex__):
+        return None
+    try:
+        make, arguments, state, *_ = (*(registered(error) if registered else error.__reduce_ex__(4)), None)
+        if survives is not None:
+            make(*arguments)
+    except Exception:
+        return None
+    return (make, arguments, state) if survives is None or survives((make, arguments, state)) else None
+
+
+def _slots(error: BaseException) -> dict[str, Any]:
+    """Return the attributes that are not in `__dict__`, such as `errno` or those of `__slots__`."""
+    found = {}
+    for kind in type(error).__mro__:
+        if kind in (BaseException, BaseExceptionGroup):
+            continue
+        for name, member in vars(kind).items():
+            if isinstance(member, MemberDescriptorType) and (kind, name) != (AttributeError, "obj"):
+                with suppress(AttributeError):
+                    value = member.__get__(error)
+                    if value is not None or kind.__module__ != "builtins":  # OSError prints a filename of None
+                        found[name] = value
+    return found
+
+
+def create(kind: type[BaseException], base: Any, arguments: tuple[Any, ...]) -> BaseException:
+    """Create an exception without calling the constructor of its class."""
+    try:
+        error: BaseException = base.__new__(kind, *arguments)
+    except TypeError:  # an extension type has to be allocated by its own __new__
+        return kind(*arguments)
+    with suppress(TypeError, ValueError):  # the subclass may have bypassed the constructor of its base
+        base.__init__(error, *arguments)
+    return error
+
+
+def restore(error: BaseException, state: tuple[Any, ...]) -> None:
+    args, attributes, slots, cause = state
+    vars(error).update(attributes)
+    for name, value in {"args": args, **slots}.items():
+        with suppress(AttributeError, TypeError):  # read-only, and set by `create`
+            object.__setattr__(error, name, value)
+    if cause is not None:
+        set_cause(error, cause)
+
+
+def restore_reduced(error: BaseException, state: tuple[Any, ...]) -> None:
+    own_state, attributes, cause = state
+    if own_state is not None:
+        error.__setstate__(own_state)
+    for name, value in attributes.items():
+        vars(error).setdefault(name, value)
+    if cause is not None:
+        set_cause(error, cause)
+
+
+def set_cause(error: BaseException, cause: BaseException) -> None:
+    """Set `__cause__`, also on a frozen dataclass."""
+    object.__setattr__(error, "__cause__", cause)
+
+
+def dumps(error: BaseException, dump: Callable[[Any, Check | None], bytes]) -> bytes:
+    """Return a pickle of the exception that is known to load, or nothing if not even its class can be pickled.
+
+    `dump(value, survives)` pickles a value, and passes `survives` to `reduce`.
+    """
+
+    def loadable(value: Any, check: Check | None) -> bytes:
+        with suppress(Exception):
+            pickled = dump(value, check)
+            pickle.loads(pickled)
+            return pickled
+        return b""
+
+    def survives(value: Any) -> bool:
+        return bool(loadable(value, None))
+
+    return loadable(error, None) or loadable(error, survives)

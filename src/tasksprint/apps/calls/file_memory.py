@@ -1,0 +1,49 @@
+"""The contents of a file as memory that holds no file descriptor, so that a script can keep any number of results."""
+
+from __future__ import annotations
+
+import mmap
+import os
+import weakref
+from functools import cache
+from typing import Any
+
+MAP_BYTES = 1 << 20  # smaller files are read, because a process can have only some 65,000 mappings
+
+
+def contents(path: str | os.PathLike[str], *, writable: bool) -> memoryview:
+    """Return the bytes of a file.  Writing to them does not change the file."""
+    with open(path, "rb") as file:
+        size = os.fstat(file.fileno()).st_size
+        data = _mapped(file.fileno(), size, writable) if size >= MAP_BYTES else None
+        if data is None:
+            data = memoryview(bytearray(size))
+            file.readinto(data)
+    return data if writable else data.toreadonly()
+
+
+def _mapped(descriptor: int, size: int, writable: bool) -> memoryview | None:
+    """Map the file with the C library, since `mmap.mmap` keeps a descriptor open.  Return None if that fails."""
+    try:
+        import ctypes
+    except ImportError:
+        return None
+    library = _library()
+    protection = mmap.PROT_READ | (mmap.PROT_WRITE if writable else 0)
+    address = library.mmap(None, size, protection, mmap.MAP_PRIVATE, descriptor, 0)
+    if address == ctypes.c_void_p(-1).value:
+        return None
+    memory = (ctypes.c_ubyte * size).from_address(address)
+    weakref.finalize(memory, library.munmap, address, size).atexit = False
+    return memoryview(memory).cast("B")
+
+
+@cache
+def _library() -> Any:
+    from ctypes import CDLL, c_int, c_long, c_size_t, c_void_p
+
+    library = CDLL(None)
+    library.mmap.restype = c_void_p
+    library.mmap.argtypes = [c_void_p, c_size_t, c_int, c_int, c_int, c_long]
+    library.munmap.argtypes = [c_void_p, c_size_t]
+    return library

@@ -1,0 +1,75 @@
+"""Calls in the format of release 0.2: stored named work, and scripts that have not been upgraded yet.
+
+Such a call carries a copy of the script's globals with each function, and its caller can load only what cloudpickle
+and that release write.  `modules` has the import hook for these calls.
+"""
+
+from __future__ import annotations
+
+import pickle
+from contextlib import suppress
+from typing import Any
+
+import cloudpickle
+
+from tasksprint.apps.calls import blobs
+
+_set_by_initializer: dict[str, dict[str, Any]] = {}  # module → its globals that the initializer has changed
+_globals: dict[str, dict[str, Any]] = {}  # module → the globals of the functions that were loaded last
+
+
+def module_globals(name: str, values: dict[str, Any]) -> dict[str, Any]:
+    """Return the globals for functions of the module `name` that were pickled by value."""
+    _globals[name] = values
+    return values
+
+
+def complete_globals() -> None:
+    """Give the functions that were just loaded what the initializer has set."""
+    for name, values in _globals.items():
+        values.update(_set_by_initializer.get(name, {}))
+    _globals.clear()
+
+
+def initialize(initializer: Any, arguments: tuple[Any, ...]) -> None:
+    """Call the initializer, and remember what it has set."""
+    before = [(name, values, dict(values)) for name, values in _globals.items()]
+    _globals.clear()
+    initializer(*arguments)
+    for name, values, old in before:
+        changed = {key: value for key, value in values.items() if key not in old or old[key] is not value}
+        _set_by_initializer[name] = changed
+
+
+def dumps(value: Any) -> tuple[bytes, blobs.Buffers]:
+    gathering = blobs.Gathering()
+    return cloudpickle.dumps(value, protocol=blobs.PROTOCOL, buffer_callback=gathering), gathering.buffers
+
+
+def dumps_error(error: BaseException) -> bytes:
+    """Return the pickle of an exception, or nothing if only its text can be sent."""
+    for value in (error, _Rebuilt(error)):
+        with suppress(Exception):
+            pickled: bytes = cloudpickle.dumps(value, protocol=blobs.PROTOCOL)
+            pickle.loads(pickled)  # this fails if the class cannot be called with the exception's `args`
+            return pickled
+    return b""
+
+
+def rebuilt(kind: type[BaseException], arguments: tuple[Any, ...], state: dict[str, Any]) -> BaseException:
+    """Create an exception without calling its `__init__`."""
+    error = kind.__new__(kind, *arguments)
+    error.args = arguments
+    vars(error).update(state)
+    return error
+
+
+rebuilt.__module__ = "tasksprint.apps.calls.given"  # where release 0.2 looks for it
+
+
+class _Rebuilt:
+    def __init__(self, error: BaseException) -> None:
+        self._error = error
+
+    def __reduce__(self) -> Any:
+        return rebuilt, (type(self._error), self._error.args, vars(self._error))

@@ -1,0 +1,133 @@
+"""What the nodes of a local cluster share with their caller: its terminal, its log handlers, and the start gate.
+
+The caller opens four file descriptors, which the nodes inherit through the cluster's daemons.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import pickle
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import Any, NamedTuple
+
+from tasksprint.sdk.inheritance import DESCRIPTORS
+
+STARTED, CANCELLED = b"s", b"c"
+NAME_BYTES = 8  # the gate begins with its name; tasks that an earlier caller left in a kept cluster name another one
+RECORD_BYTES = 128 << 10  # a log record is one datagram
+_TEXT_CHARS = 12_000  # of its message and of its traceback, where the whole does not fit
+
+
+class Descriptors(NamedTuple):
+    stdout: int
+    stderr: int
+    log: int  # a datagram socket for log records
+    gate: int  # a file; see `decide`
+
+
+def decide(gate: int, task: int, outcome: bytes) -> bool:
+    """Record that a call has STARTED or was CANCELLED, unless the opposite came first.  Return whether it holds.
+
+    The gate has one byte for each task.  Its lock excludes other processes, but not other threads.
+    """
+    fcntl.lockf(gate, fcntl.LOCK_EX, 1, NAME_BYTES + task)
+    try:
+        found = decided(gate, task)
+        if not found:
+            os.pwrite(gate, outcome, NAME_BYTES + task)
+        return found in (b"", outcome)
+    finally:
+        fcntl.lockf(gate, fcntl.LOCK_UN, 1, NAME_BYTES + task)
+
+
+def decided(gate: int, task: int) -> bytes:
+    """Return STARTED, CANCELLED, or nothing for a call that is still pending."""
+    return os.pread(gate, 1, NAME_BYTES + task).strip(b"\0")
+
+
+class LocalCaller:
+    """A node's side.  Creating it directs the standard output and error of this process to the caller's."""
+
+    def __init__(self, descriptors: Descriptors) -> None:
+        self._descriptors = descriptors
+        self._gate = os.pread(descriptors.gate, NAME_BYTES, 0).decode()
+        self._job_log, self._job_stdout = os.dup(2), sys.stdout
+        self._to_terminal()
+
+    @classmethod
+    def inherited(cls) -> LocalCaller | None:
+        """Return the caller that started this cluster, or None on any other cluster."""
+        numbers = os.environ.get(DESCRIPTORS)
+        return cls(Descriptors(*map(int, numbers.split(",")))) if numbers else None
+
+    def may_start(self, gate: str, task: int) -> bool:
+        """Return whether the task was not cancelled.  From now on it cannot be."""
+        return gate != self._gate or decide(self._descriptors.gate, task, STARTED)
+
+    def flush(self) -> None:
+        for stream in (sys.stdout, sys.stderr):
+            with suppress(OSError, ValueError, AttributeError):  # a call may have closed or replaced it
+                stream.flush()
+
+    @contextmanager
+    def printing_to_job_log(self) -> Iterator[None]:
+        """Direct the output to the job's log meanwhile, as on any other cluster."""
+        os.dup2(self._job_log, 1)
+        os.dup2(self._job_log, 2)
+        sys.stdout = self._job_stdout
+        try:
+            yield
+        finally:
+            self.flush()
+            self._to_terminal()
+
+    def _to_terminal(self) -> None:
+        os.dup2(self._descriptors.stdout, 1)
+        os.dup2(self._descriptors.stderr, 2)
+        sys.stdout = sys.__stdout__
+
+    def forward_logging(self, loggers: Mapping[str, tuple[int, bool, bool]], disabled: int) -> None:
+        """Configure the loggers like the caller's, and send it the records for those of them that have handlers."""
+        if not loggers and not disabled:
+            return
+        import logging
+
+        socket = self._descriptors.log
+
+        class Forwarder(logging.Handler):
+            def __init__(self, logger: logging.Logger) -> None:
+                super().__init__()
+                self._logger = logger
+
+            def emit(self, record: logging.LogRecord) -> None:
+                if self._logger.parent is not None and len(self._logger.handlers) > 1:
+                    return  # a module adds its handlers when it is imported, so the caller's would repeat the record
+                try:
+                    os.write(socket, _datagram(self._logger.name, record))
+                except Exception:
+                    self.handleError(record)
+
+        logging.disable(disabled)
+        for name, (level, propagates, has_handlers) in loggers.items():
+            logger = logging.getLogger(name)
+            logger.setLevel(level)
+            logger.propagate = propagates
+            if has_handlers:
+                logger.addHandler(Forwarder(logger))
+
+
+def _datagram(logger: str, record: Any) -> bytes:
+    from logging import Formatter
+
+    trace = record.exc_text or (Formatter().formatException(record.exc_info) if record.exc_info else None)
+    fields = {**vars(record), "msg": record.getMessage(), "args": None, "exc_info": None, "exc_text": trace}
+    plain = {key: it if isinstance(it, str | int | float | None) else str(it) for key, it in fields.items()}
+    data = pickle.dumps((logger, plain))
+    if len(data) > RECORD_BYTES:
+        data = pickle.dumps(
+            (logger, {key: it[:_TEXT_CHARS] if isinstance(it, str) else it for key, it in plain.items()})
+        )
+    return data

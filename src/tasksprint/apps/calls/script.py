@@ -1,0 +1,210 @@
+"""The caller's script in a worker process: one `__main__` module that all calls share, as in a process pool.
+
+A node never runs the script.  Instead, each call comes with a *table* of the script's globals that it can reach.  Each
+global is pickled separately as a *definition*, with a digest of its contents.  A global is loaded only when its digest
+differs from the one that was loaded before, so whatever the initializer or an earlier call has done to it stays until
+the caller changes it.  Arguments and results then refer to the script's functions and classes by name, as plain
+`pickle` does.  `executor.script` builds the tables.
+
+The names of the functions in this module are part of stored pickles.
+"""
+
+from __future__ import annotations
+
+import io
+import pickle
+import sys
+from collections.abc import Callable, Mapping
+from functools import reduce
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, NamedTuple
+
+from tasksprint.apps.calls import blobs, by_value, exceptions
+
+FALLBACK_BYTES = 1 << 20  # of the copy of a class that goes with a result which another script may read
+
+
+class Definition(NamedTuple):
+    digest: bytes
+    blob: bytes | int  # the pickle, or the number of the input that holds it
+    is_optional: bool = False  # no code names it, so the call does not fail if it cannot be loaded
+
+
+class Script:
+    def __init__(self, open_input: Callable[[int], tuple[Any, blobs.Buffers]]) -> None:
+        """`open_input` returns the pickle and the buffers of one of the current call's inputs."""
+        self.module = ModuleType("__main__")
+        self._open_input = open_input
+        self._table: Mapping[str, Definition] = {}
+        self._loaded: dict[str, tuple[bytes, Any]] = {}  # name → (digest, value)
+        self._classes: dict[str, tuple[int, type, dict[str, bytes]]] = {}  # name → (version, class, attribute digests)
+        self._fallbacks: dict[str, bytes] = {}
+
+    def update(self, table: Mapping[str, Definition]) -> None:
+        """Load the globals of the table that are new, or that the caller has changed."""
+        self._table = table
+        for name, definition in table.items():
+            if self._is_loaded(name):
+                continue
+            before = self._loaded.copy()
+            try:
+                self.value(name)
+            except BaseException as error:
+                for each in [each for each, loaded in self._loaded.items() if before.get(each) is not loaded]:
+                    del self._loaded[each]  # it may be half built
+                if not (definition.is_optional and isinstance(error, Exception)):
+                    raise
+
+    def value(self, name: str) -> Any:
+        """Return a global of the current table, loading it first if necessary."""
+        if not self._is_loaded(name):
+            blob = self._table[name].blob
+            data, buffers = (blob, []) if isinstance(blob, bytes) else self._open_input(blob)
+            unpickler = pickle.Unpickler(io.BytesIO(data), buffers=buffers)
+            unpickler.persistent_load = self.value  # type: ignore[method-assign]
+            self.define(name, unpickler.load())
+        return self._loaded[name][1]
+
+    def define(self, name: str, value: Any) -> Any:
+        """Bind a global and return its value.  Definitions in a cycle are loaded twice, and the first value stays."""
+        if not self._is_loaded(name):
+            self._loaded[name] = (self._table[name].digest, value)
+            vars(self.module)[name] = value
+            self._fallbacks.clear()
+        return self._loaded[name][1]
+
+    def _is_loaded(self, name: str) -> bool:
+        return name in self._loaded and self._loaded[name][0] == self._table[name].digest
+
+    def define_class(self, name: str, version: int, make: Callable[..., type], arguments: tuple[Any, ...]) -> Any:
+        """Bind a class.  Unless the caller has executed its `class` statement again, it stays the same object."""
+        if name not in self._classes or self._classes[name][0] != version:
+            self._classes[name] = (version, by_value.build_class(make, arguments), {})
+        return self.define(name, self._classes[name][1])
+
+    def update_class(self, name: str, attributes: dict[str, tuple[bytes, Any]]) -> None:
+        """Set the attributes whose digests have changed, and remove those that the caller has removed."""
+        _, kind, digests = self._classes[name]
+        for gone in (digests.keys() - attributes.keys()) & vars(kind).keys():
+            delattr(kind, gone)
+        changed = {key: value for key, (digest, value) in attributes.items() if digests.get(key) != digest}
+        by_value.fill_class(kind, changed)
+        digests.clear()
+        digests.update((key, digest) for key, (digest, _) in attributes.items())
+
+    def has(self, value: Any) -> bool:
+        """Return whether the value is a function or class that the caller has under the same name."""
+        name = name_in(self.module, value)
+        top = name.partition(".")[0]
+        return top in self._loaded and self._loaded[top][1] is vars(self.module).get(top)
+
+    def fallback(self, value: Any) -> bytes:
+        """Return a copy of one of the script's functions or classes, for a receiver that lacks it."""
+        if value.__qualname__ not in self._fallbacks:
+            self._fallbacks[value.__qualname__] = by_value.small_pickle(value, FALLBACK_BYTES)
+        return self._fallbacks[value.__qualname__]
+
+
+_current: Script | None = None
+_replaced: list[ModuleType] = []  # the node's own __main__, which is still running
+
+
+def install(script: Script) -> None:
+    """Make the script the `__main__` module of this process."""
+    global _current
+    _current = script
+    _replaced.append(sys.modules["__main__"])
+    sys.modules["__main__"] = sys.modules["__mp_main__"] = script.module
+
+
+def _script() -> Script:
+    if _current is None:
+        raise pickle.UnpicklingError("this pickle belongs to a call, and can be loaded only in its worker process")
+    return _current
+
+
+def name_in(main: ModuleType, value: Any) -> str:
+    """Return the qualified name of a function or class, if it leads to this very object in the script; else ""."""
+    if getattr(value, "__module__", None) != "__main__":
+        return ""
+    name: str = getattr(value, "__qualname__", "")
+    top, *rest = name.split(".")
+    found = reduce(lambda outer, part: getattr(outer, part, None), rest, vars(main).get(top))
+    return name if found is value else ""
+
+
+# --- what the caller's pickles refer to ---------------------------------------------------------------------
+
+
+def namespace() -> dict[str, Any]:
+    return vars(_script().module)
+
+
+def lookup(name: str) -> Any:
+    top, *rest = name.split(".")
+    return reduce(getattr, rest, _script().value(top))
+
+
+def define_function(name: str, code: CodeType, scope: dict[str, Any], _: None, __: None, closure: Any) -> Any:
+    return _script().define(name, FunctionType(code, scope, None, None, closure))
+
+
+def define_class(name: str, version: int, make: Callable[..., type], arguments: tuple[Any, ...]) -> Any:
+    return _script().define_class(name, version, make, arguments)
+
+
+def update_class(kind: type, attributes: dict[str, tuple[bytes, Any]]) -> None:
+    _script().update_class(kind.__qualname__, attributes)
+
+
+# --- results ------------------------------------------------------------------------------------------------
+
+
+def named_or(name: str, fallback: bytes) -> Any:
+    """Return the function or class of this name in the receiver's script, or else a copy of the sender's."""
+    try:
+        return reduce(getattr, name.split("."), sys.modules["__main__"])
+    except AttributeError:
+        if not fallback:
+            raise
+    return pickle.loads(fallback)
+
+
+class ResultPickler(by_value.Pickler):
+    """Writes the script's functions and classes by name, so that the caller gets its own objects back."""
+
+    def __init__(
+        self,
+        stream: Any,
+        buffer_callback: blobs.Gathering | None = None,
+        *,
+        outlives_caller: bool = False,
+        survives: exceptions.Check | None = None,
+    ) -> None:
+        """`outlives_caller`: another script may read the result.  `survives`: see `exceptions.reduce`."""
+        super().__init__(stream, buffer_callback)
+        self._outlives_caller, self._survives = outlives_caller, survives
+
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, BaseException):
+            return exceptions.reduce(value, self._survives)
+        if _current is None or not isinstance(value, NAMED) or not _current.has(value):
+            return super().reducer_override(value)
+        # A call that takes this result as an argument gets the classes of this call, but not its functions.
+        if isinstance(value, type) and not self._outlives_caller:
+            return NotImplemented
+        return named_or, (value.__qualname__, _current.fallback(value))
+
+
+NAMED: Any = (type, FunctionType, by_value.CachedFunction)  # what `pickle` writes by name
+
+
+def dumps_error(error: BaseException, *, outlives_caller: bool = False) -> bytes:
+    """Return the pickle of an exception that a call raised, or nothing if only its text can be sent."""
+
+    def dump(value: Any, survives: exceptions.Check | None) -> bytes:
+        with io.BytesIO() as stream:
+            ResultPickler(stream, outlives_caller=outlives_caller, survives=survives).dump(value)
+            return stream.getvalue()
+
+    return exceptions.dumps(error, dump)

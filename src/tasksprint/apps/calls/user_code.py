@@ -1,0 +1,194 @@
+"""The caller's own modules and files in a worker process.
+
+A module that the caller has imported is *pinned*: the node executes the caller's code for it, whatever the file on the
+disk contains by now.  Everything else about the module is ordinary.  It has a real `__file__` and `__path__`, either
+the caller's or those of an unpacked *archive*, so package data, plugins and compiled extensions work.
+
+The names of the classes in this module are part of stored pickles.
+"""
+
+from __future__ import annotations
+
+import _imp
+import io
+import marshal
+import os
+import sys
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from importlib import invalidate_caches
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from types import CodeType, ModuleType
+from typing import Any, NamedTuple
+
+UNPACKED = ".tasksprint-code"  # in the job's working directory
+
+
+class Module(NamedTuple):
+    file: str  # on the caller's machine; empty for a namespace package
+    folders: tuple[str, ...] | None  # the `__path__` of a package
+    code: bytes  # marshalled
+    version: str  # empty until the module changes during the life of the Executor
+    constants: dict[str, Any]  # the values of top-level constants that the caller has assigned to
+
+
+class Archive(NamedTuple):
+    """A ZIP file with a top-level package or module, or with the files of `Executor(files=...)`."""
+
+    digest: str
+    origins: dict[str, str]  # path on the caller's machine → path in the archive; empty for `files=`
+    parts: tuple[bytes | int, ...]  # of the ZIP file: bytes, or the number of the input that holds them
+
+
+class _Loader(SourceFileLoader):
+    def __init__(self, name: str, file: str, pinned: Module) -> None:
+        super().__init__(name, file)
+        self._pinned = pinned
+
+    def get_code(self, fullname: str) -> CodeType:
+        code: CodeType = marshal.loads(self._pinned.code)
+        _imp._fix_co_filename(code, self.path)  # as importlib does for a cached module that has moved
+        return code
+
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        vars(module).update(self._pinned.constants)
+
+
+class UserCode:
+    """The import hook for pinned modules."""
+
+    def __init__(self, folder: str) -> None:
+        """`folder` is where archives may be unpacked.  The job's other nodes on this machine share it."""
+        self._folder = os.path.join(folder, UNPACKED)
+        self._modules: Mapping[str, Module] = {}
+        self._versions: dict[str, str] = {}  # of all modules that were ever pinned here
+        self._moved: dict[str, str] = {}  # path on the caller's machine → path here
+        self._is_shared: dict[str, bool] = {}  # by digest: the caller's own files are visible here
+
+    def is_outdated(self, modules: Mapping[str, Module]) -> bool:
+        """Return whether this process has imported another version of one of the modules."""
+        return any(name in sys.modules and self._versions.get(name, "") != it.version for name, it in modules.items())
+
+    def pin(self, modules: Mapping[str, Module]) -> None:
+        for name, module in modules.items():
+            self._versions[name] = module.version
+            if name in sys.modules and (name not in self._modules or self._modules[name].constants != module.constants):
+                vars(sys.modules[name]).update(module.constants)
+        self._modules = modules
+        if modules and self not in sys.meta_path:
+            sys.meta_path.insert(0, self)
+
+    def unpack(self, archives: Sequence[Archive], read: Callable[[int], bytes]) -> tuple[str, list[str]]:
+        """Make the archives' files available.  Return the directory of those that were unpacked, and of the others.
+
+        Where the caller's own files are visible and equal, as on a shared file system, they are used in place, so that
+        paths relative to a module's `__file__` lead to the same files as in the caller.
+        """
+        from hashlib import sha256
+        from shutil import copytree
+
+        for archive in archives:
+            if archive.digest not in self._is_shared:
+                self._is_shared[archive.digest] = self._extract(archive, read)
+        own = [archive for archive in archives if not self._is_shared[archive.digest]]
+        parts = [os.path.join(self._folder, archive.digest) for archive in own]
+        tree = os.path.join(self._folder, "all-" + sha256(" ".join(parts).encode()).hexdigest()[:32])
+
+        def link_all(target: str) -> None:
+            for part in parts:
+                copytree(part, target, copy_function=_link, dirs_exist_ok=True)
+
+        _create(tree, link_all)
+        self._moved = {path: os.path.join(tree, inside) for each in own for path, inside in each.origins.items()}
+        invalidate_caches()
+        shared = [path for archive in archives if self._is_shared[archive.digest] for path in archive.origins]
+        return tree, list(dict.fromkeys(map(os.path.dirname, shared)))
+
+    def _extract(self, archive: Archive, read: Callable[[int], bytes]) -> bool:
+        """Unpack an archive into a directory of its own, unless its files are visible.  Return whether they are."""
+        from zipfile import ZipFile
+
+        target = os.path.join(self._folder, archive.digest)
+        if os.path.isdir(target):
+            return False
+        data = b"".join(read(part) if isinstance(part, int) else part for part in archive.parts)
+        with ZipFile(io.BytesIO(data)) as files:
+            roots = [os.path.dirname(path) for path in archive.origins]
+            if roots and all(_is_visible(roots, name, files.read(name)) for name in files.namelist()):
+                return True
+
+            def extract_all(folder: str) -> None:
+                for member in files.infolist():
+                    os.chmod(files.extract(member, folder), member.external_attr >> 16)
+
+            _create(target, extract_all)
+        return False
+
+    def find_spec(self, name: str, path: Any = None, target: ModuleType | None = None) -> ModuleSpec | None:
+        module = self._modules.get(name)
+        if module is None:
+            return None
+        if module.file:
+            file = self._here(module.file)
+            spec = ModuleSpec(name, _Loader(name, file, module), origin=file)
+            spec.has_location = True
+        else:
+            spec = ModuleSpec(name, None)
+        if module.folders is not None:
+            spec.submodule_search_locations = list(dict.fromkeys(map(self._here, module.folders)))
+        return spec
+
+    def _here(self, path: str) -> str:
+        for origin, moved in self._moved.items():
+            if path == origin or path.startswith(origin + os.sep):
+                return moved + path[len(origin) :]
+        return path
+
+
+def install(modules: Mapping[str, Module], archives: Sequence[Archive]) -> None:
+    """Make the caller's modules importable in a program of another kind of job.  In the caller this does nothing."""
+    if any(name not in sys.modules for name in modules):
+        code = UserCode(os.getcwd())
+        tree, shared = code.unpack(archives, bytes) if archives else ("", [])
+        code.pin(modules)
+        sys.path[:] = dict.fromkeys(filter(None, [tree, *sys.path, *shared]))
+
+
+def _is_visible(roots: Iterable[str], name: str, content: bytes) -> bool:
+    for path in (os.path.join(root, name) for root in roots):
+        try:
+            if name.endswith("/"):
+                return os.path.isdir(path)
+            with open(path, "rb") as file:
+                return file.read(len(content) + 1) == content
+        except OSError:
+            continue
+    return False
+
+
+def _link(source: str, target: str) -> None:
+    from shutil import copy
+
+    if not os.path.exists(target):  # `files=` may name a file of a package too
+        try:
+            os.link(source, target)
+        except OSError:
+            copy(source, target)
+
+
+def _create(folder: str, fill: Callable[[str], None]) -> None:
+    """Create a directory with its contents atomically.  Other processes may do the same at the same time."""
+    from shutil import rmtree
+    from tempfile import mkdtemp
+
+    if os.path.isdir(folder):
+        return
+    os.makedirs(os.path.dirname(folder), exist_ok=True)
+    unfinished = mkdtemp(prefix="unfinished-", dir=os.path.dirname(folder))
+    try:
+        fill(unfinished)
+        os.rename(unfinished, folder)
+    except OSError:
+        rmtree(unfinished, ignore_errors=True)
+        if not os.path.isdir(folder):
+            raise

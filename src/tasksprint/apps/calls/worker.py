@@ -1,0 +1,215 @@
+"""The state of a worker process, which is brought in line with the caller's before each call."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import sys
+import warnings
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from importlib.machinery import ModuleSpec
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from tasksprint.apps.calls import blobs, context, given, legacy, script
+from tasksprint.apps.calls.context import Blob, Context, Setup
+from tasksprint.apps.calls.local_caller import LocalCaller
+from tasksprint.apps.calls.user_code import UserCode
+from tasksprint.sdk import inheritance
+
+if TYPE_CHECKING:
+    from tasksprint.sdk.node_loop import Work
+
+_IGNORE_ALL = ("ignore", None, Warning, None, 0)
+
+
+class MissingModule(ModuleNotFoundError):
+    """A call needs a module that this machine lacks."""
+
+
+class InitializerFailed(Exception):
+    """The initializer has raised `__cause__`, so this process cannot run calls."""
+
+
+class Worker:
+    def __init__(self, work: Work) -> None:
+        self._work = work
+        self._folder = os.getcwd()
+        # The environment in which the client started this process, and the caller's variables that are in effect.
+        self._base_environment, self._environment = work.carried or (dict(os.environ), {})
+        self.local = LocalCaller.inherited()
+        for name in (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS):  # they are not for programs that a call starts
+            os.environ.pop(name, None)
+        self._caller: str | None = None  # whose calls this process runs; "" for one of release 0.2
+        self._script = script.Script(given.raw)
+        self._code = UserCode(self._folder)
+        self._context: Blob | None = None
+        self._table: Blob = ""
+        self._packages: list[str] = []  # the directory of the requirements, if there are any
+        self._filters_warnings = False
+        self._failure: Exception | None = None  # of the installation or the initializer; all later calls get it too
+
+    def prepare(self, blob: Blob, table: Blob) -> None:
+        """Apply a call's context and load its table of the script's globals.  This may restart the process."""
+        if blob == self._context and table in ("", self._table) and self._failure is None:
+            return
+        if blob != self._context:
+            self._apply(self.load(blob))
+            self._context = blob
+        if self._failure is not None:
+            raise self._failure.with_traceback(None)
+        self._load_table(table)
+        self._work._seed(self._work.seed)  # the random numbers of a call must not depend on what was set up for it
+
+    def prepare_legacy(self, modules: int, preparation: Mapping[str, Any], authkey: str) -> None:
+        """Do the same for a call of release 0.2."""
+        from tasksprint.apps.calls.modules import travelled
+
+        if self._caller:
+            self._restart({})
+        is_first, self._caller = self._caller is None, ""
+        if is_first:
+            self._enter(os.environ.get(given.FOLDER, ""))
+            sys.path += filter(None, os.environ.get(given.PATH, "").split(os.pathsep))
+        _set_authkey(bytes.fromhex(authkey))
+        if modules and modules != self._table:
+            travelled.add(given.shared(modules))
+            self._table = modules
+        if preparation and repr(preparation) != self._context:
+            self._context = repr(preparation)
+            os.environ.update(preparation.get("environment", {}))
+            self._install(preparation.get("requirements", ()))
+            if preparation.get("initializer"):
+                self._initialize(lambda: legacy.initialize(*self.load(preparation["initializer"])))
+        if self._failure is not None:
+            raise self._failure.with_traceback(None)
+
+    def load(self, blob: Blob) -> Any:
+        """Return the value of a pickle that the caller has sent."""
+        with self._loading():
+            if isinstance(blob, int):
+                return given.result(blob)
+            if blob.startswith(blobs.PATH):
+                return blobs.read_file(blob[1:], own=True)[1]
+            return blobs.read_text(blob)[1]
+
+    def _load_table(self, table: Blob) -> None:
+        if table and table != self._table:
+            self._table = ""
+            definitions = self.load(table)
+            with self._loading():
+                self._script.update(definitions)
+            self._table = table
+
+    @contextmanager
+    def _loading(self) -> Iterator[None]:
+        """Explain the errors of unpickling, and hide the warnings of imports, which the caller has had already."""
+        filters = warnings.filters
+        if self._filters_warnings:
+            warnings.filters = [_IGNORE_ALL]
+        try:
+            yield
+        except ModuleNotFoundError as error:
+            raise MissingModule(
+                f"the node on {os.uname().nodename} has no module {error.name!r}, which the call needs: "
+                "install it there, or name its package in Executor(requirements=[...])",
+                name=error.name,
+            ) from None
+        except (MemoryError, given.InputFailed):
+            raise
+        except (Exception, SystemExit) as error:  # the classes of the arguments can do anything
+            from concurrent.futures.process import BrokenProcessPool
+
+            reason = f"cannot be opened on {os.uname().nodename}: {type(error).__name__}: {error}"
+            raise BrokenProcessPool(f"what the call was given {reason}") from error
+        finally:
+            warnings.filters = filters
+
+    # --- a new context ---------------------------------------------------------------------------------------
+
+    def _apply(self, new: Context) -> None:
+        setup = new.setup
+        is_first = self._caller is None
+        if is_first:
+            wanted = setup.environment
+            needs_restart = wanted != self._environment and any(os.getenv(name) != wanted[name] for name in wanted)
+        else:
+            needs_restart = setup.caller != self._caller or self._code.is_outdated(new.modules)
+        if needs_restart:
+            self._restart(setup.environment)
+        tree, folders = "", []
+        if new.archives:
+            tree, folders = self._code.unpack(new.archives, lambda number: pickle.loads(given.raw(number)[0]))
+        self._code.pin(new.modules)
+        _set_authkey(new.authkey)
+        if is_first:
+            self._enter(tree if any(not archive.origins for archive in new.archives) else setup.folder)
+            self._set_up(setup)
+        wanted_path = [*filter(None, [tree]), *self._packages, *new.path]
+        rest = [entry for entry in sys.path if entry not in wanted_path]
+        sys.path[:] = [*wanted_path, *rest, *(folder for folder in folders if folder not in rest)]
+        if is_first and setup.initializer is not None and self._failure is None:
+            self._initialize(lambda: self._call_initializer(*setup.initializer))  # type: ignore[misc]
+
+    def _restart(self, wanted: Mapping[str, str | None]) -> None:
+        environment = _changed(self._base_environment, wanted)
+        if "PYTHONPATH" in wanted and "PYTHONPATH" in self._base_environment:  # it may be where TaskSprint is found
+            paths = [wanted["PYTHONPATH"], self._base_environment["PYTHONPATH"]]
+            environment["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
+        if self.local is not None:
+            self.local.flush()
+        self._work.restart(environment, (self._base_environment, wanted))
+
+    def _enter(self, folder: str) -> None:
+        with suppress(OSError):  # named work may be continued after its directory has gone
+            os.chdir(folder)
+
+    def _set_up(self, setup: Setup) -> None:
+        self._caller = setup.caller
+        for name, value in setup.environment.items():
+            if value is not None:
+                os.environ[name] = value
+        main = dict(setup.main)
+        main["__spec__"] = main["__spec__"] and ModuleSpec(main["__spec__"], None)  # multiprocessing looks at its name
+        vars(self._script.module).update(main)
+        script.install(self._script)
+        sys.argv[:] = setup.argv
+        self._install(setup.requirements)
+        if setup.warning_filters is not None:
+            context.apply_filters(setup.warning_filters)
+            self._filters_warnings = True
+        if self.local is not None:
+            self.local.forward_logging(setup.loggers, setup.logging_disabled)
+
+    def _install(self, requirements: Sequence[str]) -> None:
+        if requirements:
+            from tasksprint.apps.calls.requirements import NotInstalled, provide, user_folder
+
+            try:
+                self._packages = [provide(requirements, [user_folder(self._base_environment), Path(self._folder)])]
+            except NotInstalled as error:
+                self._failure = error
+
+    def _call_initializer(self, blob: Blob, table: Blob) -> None:
+        self._load_table(table)
+        initializer, arguments = self.load(blob)
+        initializer(*arguments)
+
+    def _initialize(self, call: Callable[[], None]) -> None:
+        try:
+            call()
+        except BaseException as error:
+            self._failure = InitializerFailed()
+            self._failure.__cause__ = error
+
+
+def _changed(environment: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:
+    return {name: value for name, value in {**environment, **changes}.items() if value is not None}
+
+
+def _set_authkey(authkey: bytes) -> None:
+    if authkey:
+        from multiprocessing import current_process
+
+        current_process().authkey = authkey

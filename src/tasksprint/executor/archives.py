@@ -1,0 +1,105 @@
+"""The caller's own packages and the files of `Executor(files=...)` as ZIP files, for machines that do not see them."""
+
+from __future__ import annotations
+
+import io
+import logging
+import os
+import zipfile
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from tasksprint.limits import MIB
+
+PACKAGE_BYTES = 64 * MIB  # of a larger package, only the code is sent
+PACKAGE_FILES = 10_000
+FILES_BYTES = 256 * MIB  # of `files=`
+_logger = logging.getLogger("tasksprint")
+
+Entries = dict[str, tuple[str, int]]  # name in the archive → (path, size); the name of a directory ends in a slash
+
+
+def of_package(name: str, paths: Sequence[str], limit_bytes: int = PACKAGE_BYTES) -> bytes:
+    """Return the archive of a package or module.  Above the limits, data files are left out with a warning."""
+    entries = {inside: found for path in reversed(paths) for inside, found in _walk(path, os.path.basename(path))}
+    if _size(entries) > limit_bytes or len(entries) > PACKAGE_FILES:
+        code = {inside: found for inside, found in entries.items() if inside.endswith((".py", ".so"))}
+        if _size(code) > limit_bytes:
+            code = {inside: found for inside, found in code.items() if inside.endswith(".py")}
+        left_out = sorted(entries.keys() - code.keys(), key=lambda inside: -entries[inside][1])
+        _logger.warning(
+            "the package %s has more than %d MiB or %d files, so only its code is sent to the cluster, and not %s "
+            "and %d other files: install the package on the machines, or name the files in Executor(files=[...])",
+            *(name, limit_bytes // MIB, PACKAGE_FILES, "".join(left_out[:1]), max(len(left_out) - 1, 0)),
+        )
+        entries = code
+    return _zipped(entries, skips_unreadable=True)
+
+
+def listed(files: Iterable[str | os.PathLike[str]]) -> list[Path]:
+    """Check the argument `files=`, and return its absolute paths."""
+    if isinstance(files, str | os.PathLike):
+        raise TypeError(f"files is a list of paths: files=[{os.fspath(files)!r}]")
+    paths = [Path(os.path.abspath(each)) for each in files]
+    for path in paths:
+        if not path.exists():
+            raise FileNotFoundError(f"files= names {path}, which does not exist")
+    return paths
+
+
+def of_files(paths: Sequence[Path]) -> bytes:
+    """Return the archive of `files=`.  Paths stay relative to the working directory; others keep only their last part.
+
+    Raises ValueError above the limit, or if two files would get the same name.
+    """
+    entries: Entries = {}
+    here, size = Path.cwd(), 0
+    for path in paths:
+        for inside, found in _walk(str(path), str(path.relative_to(here)) if path.is_relative_to(here) else path.name):
+            if inside not in entries:
+                entries[inside] = found
+                size += found[1]
+            elif entries[inside] != found:
+                raise ValueError(f"files= names {entries[inside][0]} and {found[0]}, which would both be {inside}")
+            if size > FILES_BYTES:
+                raise ValueError(f"files= has more than {FILES_BYTES // MIB} MiB: send large data with Executor.put()")
+    return _zipped(entries, skips_unreadable=False)
+
+
+def _walk(path: str, inside: str, above: frozenset[str] = frozenset()) -> Iterator[tuple[str, tuple[str, int]]]:
+    """Yield a file, or a directory's contents without hidden files, bytecode caches and virtual environments."""
+    if os.path.isfile(path):
+        yield inside, (path, os.path.getsize(path))
+    elif os.path.isdir(path) and (real := os.path.realpath(path)) not in above:  # links may form a cycle
+        names = []
+        with suppress(OSError):
+            names = sorted(os.listdir(path))
+        if "pyvenv.cfg" in names:
+            return
+        if inside != os.curdir:
+            yield f"{inside}/", (path, 0)
+        for name in names:
+            if not name.startswith(".") and name != "__pycache__":
+                yield from _walk(os.path.join(path, name), os.path.normpath(f"{inside}/{name}"), above | {real})
+
+
+def _size(entries: Entries) -> int:
+    return sum(size for _, size in entries.values())
+
+
+def _zipped(entries: Entries, *, skips_unreadable: bool) -> bytes:
+    """The result depends only on names, contents and whether a file is executable."""
+    with io.BytesIO() as stream:
+        with zipfile.ZipFile(stream, "w") as archive:
+            for inside, (path, _) in sorted(entries.items()):
+                member = zipfile.ZipInfo(inside)
+                member.external_attr = (0o755 if os.access(path, os.X_OK) else 0o644) << 16
+                try:
+                    content = b"" if inside.endswith("/") else Path(path).read_bytes()
+                    archive.writestr(member, content, zipfile.ZIP_DEFLATED, 1)
+                except (OSError, UnicodeError) as error:
+                    if not skips_unreadable:
+                        raise
+                    _logger.warning("%r is not sent to the cluster: %s", path, error)
+        return stream.getvalue()

@@ -1,0 +1,81 @@
+"""What compiled code refers to: the globals that it uses, and the modules that it imports."""
+
+from __future__ import annotations
+
+import dis
+from collections import Counter
+from collections.abc import Iterator
+from functools import lru_cache
+from itertools import pairwise
+from types import CodeType
+
+# In place of a name: the code may look up any global of the script, or any of its classes.
+ANY_GLOBAL, ANY_CLASS = "*", "*class"
+
+_CACHED = 4_096
+_ASSIGNS = ("STORE_GLOBAL", "DELETE_GLOBAL")
+_PICKLE_LIBRARIES = frozenset(["pickle", "cloudpickle", "dill", "joblib", "torch"])
+_PICKLE_LOADERS = frozenset(["load", "loads", "Unpickler"])
+
+
+def nested(code: CodeType) -> Iterator[CodeType]:
+    """Yield the code, and that of all functions and classes that are defined in it."""
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from nested(constant)
+
+
+def _operands(code: CodeType, *operations: str) -> frozenset[str]:
+    steps = (step for each in nested(code) for step in dis.get_instructions(each))
+    return frozenset(step.argval for step in steps if step.opname in operations)
+
+
+@lru_cache(_CACHED)
+def globals_used(code: CodeType) -> frozenset[str]:
+    """Return the globals that a function may read or assign, with ANY_GLOBAL or ANY_CLASS for dynamic lookups."""
+    names = _operands(code, "LOAD_GLOBAL", "LOAD_NAME", *_ASSIGNS)
+    mentioned = {name for each in nested(code) for name in each.co_names}
+    if names & {"globals", "eval", "exec"} or {"sys", "modules"} <= mentioned or "__main__" in mentioned:
+        return names | {ANY_GLOBAL}
+    unpickles = names & _PICKLE_LOADERS or (mentioned & _PICKLE_LOADERS and mentioned & _PICKLE_LIBRARIES)
+    if unpickles or mentioned & {"read_pickle", "get_type_hints"}:
+        return names | {ANY_CLASS}
+    return names
+
+
+@lru_cache(_CACHED)
+def globals_assigned(code: CodeType) -> frozenset[str]:
+    return _operands(code, *_ASSIGNS)
+
+
+@lru_cache(_CACHED)
+def imports(code: CodeType, package: str) -> frozenset[str]:
+    """Return the names that may be modules which the code imports.  Relative imports start from `package`."""
+    found = set()
+    for each in nested(code):
+        if dis.opmap["IMPORT_NAME"] not in each.co_code[::2]:
+            continue
+        steps = _steps(each)
+        for level, taken, step in zip(steps, steps[1:], steps[2:], strict=False):
+            if step.opname == "IMPORT_NAME":
+                start = package.rsplit(".", level.argval - 1)[0] if level.argval else ""
+                module = ".".join(filter(None, [start, step.argval]))
+                found |= {module, *(f"{module}.{name}" for name in taken.argval or () if name != "*")}
+    return frozenset(filter(None, found))
+
+
+def constants(module: CodeType) -> dict[str, object]:
+    """Return the top-level names of a module that are assigned only once, with a literal, and that literal."""
+    steps = _steps(module)
+    assignments = Counter(step.argval for step in steps if step.opname == "STORE_NAME")
+    return {
+        store.argval: load.argval
+        for load, store in pairwise(steps)
+        if load.opname in ("LOAD_CONST", "LOAD_SMALL_INT") and store.opname == "STORE_NAME" and not store.is_jump_target
+        if assignments[store.argval] == 1 and not store.argval.startswith("__")
+    }
+
+
+def _steps(code: CodeType) -> list[dis.Instruction]:
+    return [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]

@@ -1,0 +1,59 @@
+"""The caller's side of what it shares with the nodes of a local cluster (`apps.calls.local_caller`)."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import logging
+import os
+import pickle
+import secrets
+import socket
+import tempfile
+
+from tasksprint.apps.calls import local_caller
+from tasksprint.apps.calls.local_caller import CANCELLED, NAME_BYTES, RECORD_BYTES, STARTED, Descriptors
+
+
+class LocalNodes:
+    def __init__(self) -> None:
+        self.gate_name = secrets.token_hex(NAME_BYTES // 2)
+        self.records, sender = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
+        self.records.setblocking(False)
+        self.records.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2 * RECORD_BYTES)
+        sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2 * RECORD_BYTES)
+        with sender, tempfile.TemporaryFile(buffering=0) as gate:
+            gate.write(self.gate_name.encode())
+            self.descriptors = Descriptors(*map(_duplicate, (1, 2, sender.fileno(), gate.fileno())))
+
+    def cancel(self, task: int) -> bool:
+        """Keep the task from starting, and return True, unless a node has started it.  Threads must take turns."""
+        return local_caller.decide(self.descriptors.gate, task, CANCELLED)
+
+    def has_started(self, task: int) -> bool:
+        return local_caller.decided(self.descriptors.gate, task) == STARTED
+
+    def handle_records(self) -> None:
+        """Pass the log records that have arrived to the script's handlers."""
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                logger, fields = pickle.loads(self.records.recv(RECORD_BYTES))
+                record = logging.makeLogRecord(fields)
+                for handler in logging.getLogger(logger).handlers:
+                    if record.levelno >= handler.level:
+                        with contextlib.suppress(Exception):  # a filter of the script must not break the Executor
+                            handler.handle(record)
+
+    def close(self) -> None:
+        self.records.close()
+        for descriptor in self.descriptors:
+            os.close(descriptor)
+
+
+def _duplicate(descriptor: int) -> int:
+    """Return a copy that is none of the standard descriptors, or one of the null device if the original is closed."""
+    try:
+        return fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, 3)
+    except OSError:
+        with open(os.devnull, "wb") as null:
+            return fcntl.fcntl(null, fcntl.F_DUPFD_CLOEXEC, 3)

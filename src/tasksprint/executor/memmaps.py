@@ -1,0 +1,49 @@
+"""Arrays that are views of a `numpy.memmap`.  On a local cluster a call maps the same file, as it does under joblib."""
+
+from __future__ import annotations
+
+import mmap
+import os
+import pickle
+from typing import Any
+
+from tasksprint.apps.calls import given
+
+COPIED_BYTES = 64 << 20  # a read-only view up to this size is copied, so that its file may be removed after `submit`
+
+
+def reduce(array: Any, *, is_local: bool) -> tuple[Any, ...] | None:
+    """Reduce a view of a mapped file, or return None for an array that is sent like any other.
+
+    Raises PicklingError if writes to the view could not reach its file.
+    """
+    root = array
+    while (base := getattr(root, "base", None)) is not None and not isinstance(base, mmap.mmap):
+        root = base
+    if base is None or not array.size or getattr(root, "mode", "c") == "c":
+        return None
+    is_writable = array.flags.writeable
+    has_file = root.filename is not None and os.path.exists(root.filename)
+    if is_local and has_file and (is_writable or array.nbytes > COPIED_BYTES):
+        return given.memmap_view, (os.fspath(root.filename), "r+" if is_writable else "r", *_place(array, root))
+    if not is_writable:
+        return None
+    if is_local:  # a temporary file without a name: the call gets a copy, which fails on writing
+        return given.read_only, (array.view(type(root).__base__).copy(order="K"),)
+    raise pickle.PicklingError(
+        f"writes to the numpy.memmap of {root.filename} would not reach its file from another machine: "
+        "open it with mode='r', or pass a copy made with numpy.array()"
+    )
+
+
+def _place(array: Any, root: Any) -> tuple[tuple[int, int], tuple[Any, ...], bool]:
+    """Return the last three arguments of `given.memmap_view`."""
+    extents = [(length - 1) * stride for length, stride in zip(array.shape, array.strides, strict=True)]
+    before = -sum(extent for extent in extents if extent < 0)  # bytes in front of the first item
+    length = sum(map(abs, extents)) + array.itemsize
+    start = root.offset + _address(array) - before - _address(root)
+    return (start, length), (array.shape, array.dtype, before, array.strides), type(array) is type(root)
+
+
+def _address(array: Any) -> int:
+    return int(array.__array_interface__["data"][0])

@@ -1,0 +1,110 @@
+"""Turning a function and its arguments into the request of a call.  This runs in the thread that submits the call."""
+
+from __future__ import annotations
+
+import sys
+import weakref
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from types import FunctionType
+from typing import Any
+
+from tasksprint.apps.calls.script import name_in
+from tasksprint.executor import identity
+from tasksprint.executor.context import Contexts, Owner, Preparation, Sent
+from tasksprint.executor.futures import Request
+from tasksprint.executor.options import Options
+from tasksprint.executor.pickling import Arrays, Pickled, are_same, pickled, pickled_arguments, travelling, unchanging
+from tasksprint.executor.script import Checked, Script, Table
+
+
+@dataclass(slots=True)
+class Function:
+    """A function as it was at one moment, with the globals that it uses.  All calls of a `map` share one."""
+
+    name: str
+    pickled: Pickled
+    table: Table
+    checked: Checked
+    modules: set[str]
+    identity: str
+    context: Sent | None = None  # the last one that its calls have used
+    context_modules: set[str] = field(default_factory=set)  # the modules for which that context was made
+
+
+class Requests:
+    def __init__(self, owner: Owner, preparation: Preparation) -> None:
+        self.contexts = Contexts(owner, preparation)
+        self._owner = owner
+        self._script = Script(owner)
+        self._pickles: weakref.WeakKeyDictionary[Any, tuple[tuple[Any, ...], Pickled]] = weakref.WeakKeyDictionary()
+        self._preparation_key: str | None = None
+
+    def initialize_with(self, initializer: Callable[..., object], arguments: tuple[Any, ...]) -> None:
+        """Raises PicklingError."""
+        made = pickled((initializer, arguments), self._owner, lambda: f"the initializer {name_of(initializer)}")
+        table = self._script.table([made], initializes=True)
+        self.contexts.initialize_with(travelling(made, self._owner), table)
+
+    def function(self, function: Callable[..., Any], options: Options) -> Function:
+        """Pickle a function.  Raises PicklingError, and ValueError for one that cannot be cached."""
+        name = name_of(function)
+        made = self._pickled(function, name)
+        checked: Checked = {}
+        table = self._script.table([made], checked)
+        key = identity.of_function(function, made, table) if options.cache else ""
+        return Function(name, travelling(made, self._owner), table, checked, _modules(made, table), key)
+
+    def _pickled(self, function: Callable[..., Any], name: str) -> Pickled:
+        main = sys.modules["__main__"]
+        is_of_script = type(function) is FunctionType and function.__globals__ is vars(main)
+        stamp = unchanging(function, shares_globals=is_of_script)
+        if stamp is not None:
+            # After a reload or a new `def`, its name leads to another function, so it has to be pickled by value.
+            module = sys.modules.get(function.__module__)
+            stamp += (getattr(module, "__spec__", None), bool(name_in(main, function)))
+            if (known := self._pickles.get(function)) is not None and are_same(known[0], stamp):
+                return known[1]
+        made = pickled(function, self._owner, lambda: f"the function {name}")
+        if stamp is not None:
+            self._pickles[function] = (stamp, made)
+        return made
+
+    def request(
+        self,
+        function: Function,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        options: Options,
+        arrays: Arrays | None = None,
+    ) -> Request:
+        """Pickle the arguments of a call.  Raises PicklingError, and ValueError for some that cannot be cached."""
+        arguments = pickled_arguments(args, kwargs, self._owner, function.name, arrays)
+        table, modules = function.table, function.modules
+        if arguments.names:
+            table = self._script.table([function.pickled, arguments], function.checked)
+        if arguments.names or not arguments.modules <= modules:
+            modules = modules | _modules(arguments, table)
+        if function.context is None or not modules <= function.context_modules:
+            function.context = self.contexts.current(modules)
+            function.context_modules |= modules
+        key = self._key(function, arguments, options.cache) if options.cache else ""
+        arguments = travelling(arguments, self._owner)
+        return Request(function.pickled, arguments, table, function.context, modules, options, identity=key)
+
+    def _key(self, function: Function, arguments: Pickled, version: str) -> str:
+        if self._preparation_key is None:
+            self._preparation_key = self.contexts.identity(identity.digest)
+        of_arguments = identity.digest(arguments, self._script.table([arguments], function.checked))
+        return identity.of_call(function.identity, version, of_arguments, self._preparation_key)
+
+
+def _modules(made: Pickled, table: Table) -> set[str]:
+    return made.modules | table.pickled.modules if table.pickled is not None else made.modules
+
+
+def name_of(function: object) -> str:
+    while isinstance(function, partial):
+        function = function.func
+    return getattr(function, "__qualname__", None) or type(function).__name__
