@@ -114,6 +114,11 @@ def test_the_input_of_a_shell_loop_is_not_taken_for_arguments():
     assert done.stderr.count(b"\n") == 1 and b"or the lines of standard input" in done.stderr
 
 
+def test_a_loop_over_a_file_keeps_the_short_form(tmp_path):
+    done = script("seq 2 > list; while read n; do MAP --dry-run wc a$n; done < list", tmp_path)
+    assert done.stdout == b"wc a1\nwc a2\n" and done.stderr.count(b"standard input is not read") == 1
+
+
 def test_an_idle_pipe_does_not_block_the_short_form():
     reader, writer = os.pipe()
     with open(reader, "rb") as idle, open(writer, "wb"):
@@ -210,6 +215,11 @@ def test_a_background_process_neither_delays_its_command_nor_dies_of_its_output(
     go.touch()
     awaited(done.exists, "the background process has ended")
     assert printed == [b"now\n"]
+
+
+def test_a_process_substitution_is_waited_for(tmp_path):
+    Spawner("bash", os.environ).run(f"echo text > >(sleep 0.3; cat > {tmp_path}/copy)")
+    assert (tmp_path / "copy").read_text() == "text\n"
 
 
 def test_output_that_cannot_be_stored_fails_its_command_even_if_that_ignores_errors():

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from tasksprint.apps.commands.placeholders import Syntax, Values
-from tasksprint.apps.commands.quoting import UnsafeArgument, quote, split
+from tasksprint.apps.commands.quoting import UnsafeArgument, leaves_background, quote, split
 from tasksprint.apps.commands.template import Template
 
 SHELLS = [name for name in ("bash", "dash") if shutil.which(name)]
@@ -101,6 +101,11 @@ def test_where_no_quoting_works_only_harmless_arguments_are_accepted(template):
 
 def test_a_first_word_may_bring_options_but_no_shell_syntax():
     assert commands(["{} x"], ["ls -l", "a; b"]) == ["ls -l x", "'a; b' x"]
+
+
+def test_background_processes_are_noticed():
+    assert leaves_background("a & b") and leaves_background("(a >/dev/null 2>&1 &)")
+    assert not any(map(leaves_background, ["a & wait", "a && b 2>&1 &>c |& d", "curl 'x?a&b' \\&"]))
 
 
 def test_splitting_undoes_quoting():

@@ -215,6 +215,8 @@ def _run(planned: Plan, jobs: Callable[[int], Iterator[Job]], output: Output, op
 
     halt: Halt | None = options["halt"]
     machines = _machines(planned, options)
+    if planned.template.leaves_background:
+        warn("what a command starts with & is killed when map ends: add `wait` to the command")
     log = (
         Joblog(options["joblog"], resumes=options["resume"] or options["resume_failed"]) if options["joblog"] else None
     )

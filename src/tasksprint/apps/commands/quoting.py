@@ -63,6 +63,11 @@ def split(command: str) -> list[str]:
     return [_QUOTED.sub(_unquoted, word) for word in _WORD.findall(command)]
 
 
+def leaves_background(command: str) -> bool:
+    """Return whether the command starts something with `&` and does not wait for it."""
+    return "wait" not in split(command) and re.search(r"(?<![&<>|;])&(?![&>])", _WORD.sub("_", command)) is not None
+
+
 def _unquoted(found: re.Match[str]) -> str:
     single, double, escaped = found.groups()
     return _ESCAPED_IN_QUOTES.sub(r"\1", double) if double else single or escaped or ""

@@ -71,7 +71,9 @@ class Spawner:
                 pipes.close_child_ends()
             in_time = False
             try:
-                in_time = pipes.follow(pid, since + timeout_s if timeout_s else math.inf)
+                # The shell does not wait for >(...), which may still be writing a file.
+                to_the_end = isinstance(command, str) and ">(" in command
+                in_time = pipes.follow(pid, since + timeout_s if timeout_s else math.inf, to_the_end=to_the_end)
             finally:
                 if not in_time:
                     _end(pid)
@@ -121,12 +123,15 @@ class _Pipes:
         for descriptor in self.child_ends:
             os.close(descriptor)
 
-    def follow(self, pid: int, deadline_s: float) -> bool:
-        """Pass on the output until the command exits or closes its pipes.  Return False if the deadline comes first."""
+    def follow(self, pid: int, deadline_s: float, *, to_the_end: bool) -> bool:
+        """Pass on the output until the pipes close or, unless `to_the_end`, the command exits.
+
+        Return False if the deadline comes first.
+        """
         while self._sinks:
             left_s = deadline_s - time.monotonic()
             self.read(max(0, min(left_s, POLL_MAX_S)))
-            if self._sinks and _has_exited(pid):  # a background process may keep the pipes open
+            if self._sinks and not to_the_end and _has_exited(pid):  # a background process may keep the pipes open
                 return True
             if left_s <= 0:
                 return False

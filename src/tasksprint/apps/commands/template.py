@@ -8,7 +8,7 @@ import re
 from collections.abc import Sequence
 
 from tasksprint.apps.commands.placeholders import SLOT, Part, Placeholder, Syntax, Values, has_placeholder, repeats
-from tasksprint.apps.commands.quoting import GAP, Layers, escape, escapers, quote
+from tasksprint.apps.commands.quoting import GAP, Layers, escape, escapers, leaves_background, quote
 
 _SHELL_SYNTAX = re.compile(r"[|&;<>()$`\\\"'*?\[\]#~!{}^\n]")
 _PLAIN_WORDS = re.compile(r"[-_.+/a-zA-Z0-9][-_.+/a-zA-Z0-9@%=:, ]*")
@@ -37,6 +37,7 @@ class Template:
         self.needs_shell = not quoted and (
             self._runs_arguments or bool(_SHELL_SYNTAX.search(outline) or re.match(r"\s*\S*=", outline))
         )
+        self.leaves_background = self.needs_shell and leaves_background(outline)
         self._repeated = [unit for word in self._words for unit in syntax.units(word) if any(map(repeats, unit))]
         self._layout = functools.lru_cache(maxsize=16)(self._lay_out)
 

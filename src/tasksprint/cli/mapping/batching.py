@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from tasksprint.apps.commands.template import Template
+from tasksprint.cli.commands import Failure
 from tasksprint.cli.mapping.records import Record
 
 LINE_BYTES = 63_664  # the length up to which GNU parallel fills a command line on Linux
@@ -16,20 +17,22 @@ LINE_BYTES = 63_664  # the length up to which GNU parallel fills a command line 
 @dataclass(frozen=True)
 class Batching:
     most: int | None = 1  # records for a command; None is as many as fit; 0 uses up one and inserts none
-    line_bytes: int = LINE_BYTES
+    line_bytes: int | None = None  # -s: no command line may reach this length
     spreads: bool = False  # the last batch is divided among the slots
 
     def batches(self, records: Iterable[Record], template: Template, slots: int) -> Iterator[list[Record]]:
-        if self.most in (0, 1):
+        if self.most == 0 or (self.most == 1 and not self.line_bytes):
             yield from ([record] if self.most else [] for record in records)
             return
         batch: list[Record] = []
-        length = template.fixed_length
+        length, limit = template.fixed_length, min(self.line_bytes or LINE_BYTES, LINE_BYTES)
         for record in records:
             added = template.length(record)
-            if batch and (len(batch) == self.most or length + added >= self.line_bytes):
+            if batch and (len(batch) == self.most or length + added >= limit):
                 yield batch
                 batch, length = [], template.fixed_length
+            if self.line_bytes and length + added >= self.line_bytes:
+                raise Failure(f"the command for {' '.join(record)[:60]!r} does not fit into -s {self.line_bytes}", 2)
             batch.append(record)
             length += added
             if len(batch) == self.most and not self.spreads:  # do not wait for the next record

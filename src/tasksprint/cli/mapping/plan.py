@@ -12,7 +12,7 @@ from tasksprint.apps.commands.placeholders import Syntax
 from tasksprint.apps.commands.template import Template
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.mapping import reading
-from tasksprint.cli.mapping.batching import LINE_BYTES, Batching
+from tasksprint.cli.mapping.batching import Batching
 from tasksprint.cli.mapping.blocks import BLOCK_BYTES, Blocks
 from tasksprint.cli.mapping.options import regular_expression
 from tasksprint.cli.mapping.queue import Job
@@ -75,7 +75,8 @@ def plan(words: Sequence[str], options: Options) -> Plan:
     def jobs(slots: int) -> Iterator[Job]:
         return (Job(number, batch) for number, batch in enumerate(batching.batches(table, template, slots), 1))
 
-    return Plan(template, jobs, table.names, has_arguments=batching.most != 0)
+    names = [*files, *table.names[len(files) :]]  # for --results, GNU parallel lets a file's name replace a column's
+    return Plan(template, jobs, names, has_arguments=batching.most != 0)
 
 
 def _syntax(options: Options) -> Syntax:
@@ -109,7 +110,7 @@ def _batching(options: Options) -> Batching:
         most = 1
     elif most == 0 and (spreads or options["xargs"]):
         raise Failure("a count of 0 inserts no arguments, so it cannot be combined with -X, -m or --xargs", 2)
-    return Batching(most, min(options["max_chars"] or LINE_BYTES, LINE_BYTES), spreads)
+    return Batching(most, options["max_chars"], spreads)
 
 
 def _first_given(options: Options, *names: str) -> int | None:

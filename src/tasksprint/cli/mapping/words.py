@@ -13,6 +13,7 @@ from tasksprint.cli.mapping.caller import Stdin
 from tasksprint.cli.mapping.output import warn
 
 LINKED = "+"
+INPUT_WAIT_S = 1.0  # for the first byte of a pipe that may not be meant for us
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,8 @@ def split_at_marks(
             raise Failure(f"{mark} must be followed by the names of files", 2)
         else:
             sources += [Source(file=value, linked=linked) for value in values]
+    if files and any(source.linked for source in sources):
+        warn("with -a, GNU parallel links other sources than those written; write :::: FILE to get the same from both")
     return words[: marks[0]] if marks else words, sources
 
 
@@ -57,7 +60,7 @@ def split_unmarked(words: Sequence[str], syntax: Syntax, *, has_header: bool) ->
         return words, STDIN
     option = next((word for word in words[1:] if word.startswith("-") and word != "-"), None)
     is_template = option is None and has_placeholder(syntax.parse(words[0]))
-    stdin = caller.standard_input(0 if is_template else caller.INPUT_WAIT_S)
+    stdin = caller.standard_input(0 if is_template else INPUT_WAIT_S)
     remedy = "put ::: before the arguments, or {} in the last word to read them from standard input"
     if option is not None and stdin is Stdin.NOTHING:
         raise Failure(
@@ -69,6 +72,6 @@ def split_unmarked(words: Sequence[str], syntax: Syntax, *, has_header: bool) ->
         return words, STDIN
     if stdin is Stdin.SHARED and not is_template:
         raise Failure(f"the arguments may be the words after {words[0]} or the lines of standard input: {remedy}", 2)
-    if stdin is (Stdin.OURS if is_template else Stdin.SILENT):
+    if stdin is (Stdin.OURS if is_template else Stdin.DOUBTFUL):
         warn(f"standard input is not read, and the words after the command are its arguments; to choose, {remedy}")
     return words[:1], Source(words[1:], marked=False)
