@@ -119,9 +119,6 @@ class Executor(futures.Executor):
 
     # --- calls -------------------------------------------------------------------------------------------------
 
-    @overload
-    def submit(self, fn: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> Call[_T]: ...
-
     # A future stands for its result, which the type of the function's parameter does not allow for.
     @overload
     def submit(self, fn: Callable[..., _T], first: Future[Any], /, *args: Any, **kwargs: Any) -> Call[_T]: ...
@@ -130,6 +127,9 @@ class Executor(futures.Executor):
     def submit(
         self, fn: Callable[..., _T], first: Any, second: Future[Any], /, *args: Any, **kwargs: Any
     ) -> Call[_T]: ...
+
+    @overload
+    def submit(self, fn: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> Call[_T]: ...
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Call[Any]:
         """Run `fn(*args, **kwargs)` on the cluster, and return its future.
@@ -218,6 +218,12 @@ class Executor(futures.Executor):
         arrays = Arrays(LARGE_ARRAY_BYTES, in_place=True)
         made = pickled(data, self._session, lambda: f"data of type {type(data).__name__}", arrays)
         return self._session.give(made)
+
+    def _put_private(self, data: Any) -> Any:
+        """Like `put`, but each call gets its own writable copy, as it does of an ordinary argument."""
+        shared = self._session.give(pickled(data, self._session, lambda: f"data of type {type(data).__name__}"))
+        shared.is_private = True
+        return shared
 
     def mapreduce(
         self,

@@ -82,6 +82,8 @@ class NestedExecutor(Executor):
     def put(self, data: Any) -> Any:
         return data
 
+    _put_private = put
+
     def futures(self) -> Sequence[Any]:
         return []
 

@@ -210,7 +210,7 @@ class OwnModules:
         if first_spec is not spec:
             source = read_source(file)
         patched = compiled(source, file) if known is not None and not known.is_reloaded(name) else None
-        code = patched or imported_code(module, file, source, known and known.code)
+        code = patched or imported_code(module, file, source, known.code if known else None)
         # A node may have imported the module from the disk before the caller needed it.
         is_changed = known is not None or (source is not None and source.stat.st_ctime > self._created_s - CLOCK_STEP_S)
         self.reloads += is_changed

@@ -26,6 +26,7 @@ from tasksprint.executor import bytecode, memmaps
 from tasksprint.executor.own_modules import may_be_own
 
 LARGE_ARRAY_BYTES = 64 << 10
+ARRAYS_KEPT = 100
 SIMPLE = frozenset([int, float, complex, bool, str, bytes, type(None)])
 
 
@@ -73,25 +74,13 @@ class Pickled:
 class Shared:
     """Data that `Executor.put` has given to the cluster.  As an argument of a call it becomes the data itself."""
 
-    __slots__ = (
-        "__weakref__",
-        "given",
-        "identity",
-        "maps_files",
-        "modules",
-        "names",
-        "number",
-        "owner",
-        "path",
-        "task",
-    )
-
     def __init__(self, owner: Owner, number: int, path: Path, pickled: Pickled) -> None:
         self.owner = owner
         self.number = number
         self.path = path
         self.given, self.modules, self.names = pickled.given, pickled.modules, pickled.names
         self.maps_files = pickled.maps_files
+        self.is_private = False  # each call gets a writable copy
         self.identity = ""  # a digest of its contents, computed when the cache needs it
         self.task = 0  # the task that has it as its result
 
@@ -191,7 +180,7 @@ class Pickler(by_value.Pickler):
         if value.owner is not self._owner:
             raise pickle.PicklingError("this data was given to another Executor with `put`: give it to this one, too")
         self._refer(value)
-        return given.shared, (given.reference(value.number),)
+        return given.result if value.is_private else given.shared, (given.reference(value.number),)
 
     def _future(self, value: Any) -> Any:
         if getattr(value, "owner", None) is not self._owner or self._owner is None:
@@ -213,9 +202,9 @@ class Pickler(by_value.Pickler):
         assert self._owner is not None
         made = pickled(value, self._owner, lambda: "an array", Arrays(0, in_place=True) if arrays.are_mapped else None)
         digest = made.digest()
-        if digest not in arrays.shared:
-            arrays.shared[digest] = self._owner.give(made)
-        shared = arrays.shared[digest]
+        shared = arrays.shared[digest] = arrays.shared.pop(digest, None) or self._owner.give(made)
+        if len(arrays.shared) > ARRAYS_KEPT:  # the least recently used one stays only as long as calls need it
+            del arrays.shared[next(iter(arrays.shared))]
         self._refer(shared)
         return given.shared if arrays.are_mapped else given.result, (given.reference(shared.number),)
 

@@ -6,6 +6,7 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import Future
+from importlib import import_module
 from typing import Any
 
 NOTEBOOK_DELAY_S = 1.0  # a map that ends sooner leaves no output in its cell, unless the bar was asked for
@@ -80,8 +81,7 @@ class NotebookBar:
             self._show()
 
     def _show(self) -> None:
-        from IPython.display import display
-
+        display = import_module("IPython.display").display
         done = min(self._done, self._total or self._done)
         filled = NOTEBOOK_WIDTH * done // self._total if self._total else 0
         text = f"{self._name} {'█' * filled}{'░' * (NOTEBOOK_WIDTH - filled)} {done}/{self._total or '?'}"

@@ -124,7 +124,8 @@ class Asking:
 
     async def _try(self, message: wire.ToCoordinator, request: int) -> Reply | wire.NotLeader:
         link = await self._connected()
-        reply = self._replies[request] = asyncio.get_running_loop().create_future()
+        self._replies[request] = asyncio.get_running_loop().create_future()
+        reply = self._replies[request]
         try:
             link.send(wire.encode(message))
             while True:

@@ -62,7 +62,8 @@ def _own_reduction(error: BaseException, base: Any, survives: Check | None) -> t
     if registered is None and (kind.__reduce__, kind.__reduce_ex__) == (base.__reduce__, base.__reduce_ex__):
         return None
     try:
-        make, arguments, state, *_ = (*(registered(error) if registered else error.__reduce_ex__(4)), None)
+        reduced: Any = registered(error) if registered else error.__reduce_ex__(4)
+        make, arguments, state, *_ = (*reduced, None)
         if survives is not None:
             make(*arguments)
     except Exception:

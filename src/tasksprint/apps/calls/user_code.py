@@ -46,7 +46,8 @@ class _Loader(SourceFileLoader):
 
     def get_code(self, fullname: str) -> CodeType:
         code: CodeType = marshal.loads(self._pinned.code)
-        _imp._fix_co_filename(code, self.path)  # as importlib does for a cached module that has moved
+        # As importlib does for a cached module that has moved.
+        _imp._fix_co_filename(code, self.path)  # type: ignore[attr-defined]
         return code
 
     def exec_module(self, module: ModuleType) -> None:
@@ -84,6 +85,8 @@ class UserCode:
         Where the caller's own files are visible and equal, as on a shared file system, they are used in place, so that
         paths relative to a module's `__file__` lead to the same files as in the caller.
         """
+        if not archives:
+            return "", []
         from hashlib import sha256
         from shutil import copytree
 
@@ -149,7 +152,7 @@ def install(modules: Mapping[str, Module], archives: Sequence[Archive]) -> None:
     """Make the caller's modules importable in a program of another kind of job.  In the caller this does nothing."""
     if any(name not in sys.modules for name in modules):
         code = UserCode(os.getcwd())
-        tree, shared = code.unpack(archives, bytes) if archives else ("", [])
+        tree, shared = code.unpack(archives, bytes)
         code.pin(modules)
         sys.path[:] = dict.fromkeys(filter(None, [tree, *sys.path, *shared]))
 

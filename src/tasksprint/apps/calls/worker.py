@@ -37,7 +37,8 @@ class Worker:
         self._work = work
         self._folder = os.getcwd()
         # The environment in which the client started this process, and the caller's variables that are in effect.
-        self._base_environment, self._environment = work.carried or (dict(os.environ), {})
+        self._base_environment: dict[str, str] = work.carried[0] if work.carried else dict(os.environ)
+        self._environment: dict[str, str | None] = work.carried[1] if work.carried else {}
         self.local = LocalCaller.inherited()
         for name in (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS):  # they are not for programs that a call starts
             os.environ.pop(name, None)
@@ -138,9 +139,7 @@ class Worker:
             needs_restart = setup.caller != self._caller or self._code.is_outdated(new.modules)
         if needs_restart:
             self._restart(setup.environment)
-        tree, folders = "", []
-        if new.archives:
-            tree, folders = self._code.unpack(new.archives, lambda number: pickle.loads(given.raw(number)[0]))
+        tree, folders = self._code.unpack(new.archives, lambda number: pickle.loads(given.raw(number)[0]))
         self._code.pin(new.modules)
         _set_authkey(new.authkey)
         if is_first:
