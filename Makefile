@@ -7,7 +7,7 @@ INPUTS ?= 100000
 SEEDS ?= 300
 MINUTES ?= 10
 
-.PHONY: develop check test quick fuzz reached soak docs build clean
+.PHONY: develop check test quick fuzz differential models reached soak docs build clean
 
 develop:            ## an editable install with everything a developer needs
 	$(PYTHON) -m venv $(VENV)
@@ -23,6 +23,12 @@ quick:              ## the tests that need no cluster
 
 fuzz:               ## mutated messages, lines, records and snapshots: `make fuzz INPUTS=10000000` for each decoder
 	python -m tests.fuzz --inputs $(INPUTS)
+
+differential:       ## generated programs on a process pool and on Executors: `make differential MINUTES=30`
+	python -m tests.differential --minutes $(MINUTES)
+
+models:             ## the large configurations of the Promela models; needs spin
+	python -m tests.models
 
 reached:            ## which lines of coordinator, client and submitter run under SEEDS seeds of the simulator
 	coverage run -m tasksprint sim --seeds $(SEEDS)
