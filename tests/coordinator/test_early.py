@@ -21,7 +21,7 @@ class Chain:
         self._hangs, self._options = hangs, options
         self.cluster = CoreHarness(self._decide)
         self.leader = self.cluster.leader()
-        self.cluster.until(lambda: self.leader.machine.world.rules.early_events, "the rules stay old")
+        self.cluster.until(lambda: self.leader.machine.world.rules.since_5, "the rules stay old")
         self._incarnation = self.cluster.join(self.leader)
         self.cluster.submit(self.leader)
 

@@ -14,7 +14,7 @@ from tasksprint.coordinator.requests import NOTHING, operation_of, status_answer
 from tasksprint.coordinator.rights import admitted
 from tasksprint.view.operations import CancelJob
 from tasksprint.wire import messages as wire
-from tasksprint.wire.credentials import CLIENT, EVERYTHING, SUBMITTER, VIEWER, Credential, client_id
+from tasksprint.wire.credentials import CLIENT, COORDINATOR, EVERYTHING, SUBMITTER, VIEWER, Credential, client_id
 
 ABOUT_A_JOB = [
     wire.WatchJob(1, "job", 0),
@@ -83,8 +83,17 @@ def test_a_job_belongs_to_the_proven_user_whatever_the_message_says(stage: ViewH
 def test_a_named_job_of_somebody_else_is_not_taken_over(stage: ViewHarness) -> None:
     stage.submit("named", name="mine", scheduler=[], caller="detached", owner="anna")
     taking = wire.OpenCalls(1, "another", 1, spec(name="mine", scheduler=[], caller="detached"), 0, False)
+    assert stage.machine.called_job("another", admitted(somebody(SUBMITTER), taking, stage.machine).spec) is None
     with pytest.raises(Refused, match="job named belongs to anna"):
-        admitted(somebody(SUBMITTER), taking, stage.machine)
+        admitted(somebody(SUBMITTER), wire.OpenCalls(1, "named", 1, taking.spec, 0, False), stage.machine)
+
+
+@pytest.mark.parametrize("claimed", [True, False])
+@pytest.mark.parametrize("role", [SUBMITTER, COORDINATOR])
+def test_only_the_secret_makes_a_job_privileged(stage: ViewHarness, role: str, claimed: bool) -> None:
+    asked = spec(privileged=claimed)
+    for message in (wire.SubmitJob(1, "new", asked), wire.OpenCalls(1, "new", 1, asked, 0, False)):
+        assert admitted(somebody(role), message, stage.machine).spec.privileged == (role == COORDINATOR)
 
 
 def test_a_job_that_is_just_being_logged_cannot_be_cancelled_by_another(stage: ViewHarness) -> None:

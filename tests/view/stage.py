@@ -34,7 +34,7 @@ from tasksprint.view.operations import (
 )
 from tasksprint.view.part import Assign, Cancel, Change, Drop, GiveBack, JobEnded, JobInfo, Keep, Supplier, Suppliers
 from tasksprint.view.records import Lane
-from tasksprint.view.rules import FIRST
+from tasksprint.view.rules import FIRST, RULES
 from tasksprint.view.world import World
 
 
@@ -48,7 +48,7 @@ def spec(**changes: Any) -> JobSpec:
 
 
 class ViewHarness:
-    def __init__(self, *, checked: bool = True, rules: int = FIRST) -> None:
+    def __init__(self, *, checked: bool = True, rules: int = RULES.newest) -> None:
         self.machine = Machine()
         self.ballot = (1, 1)
         self.checked = checked

@@ -68,7 +68,7 @@ def test_a_version_needs_prerequisites_that_have_one() -> None:
 
 
 def test_the_latest_are_remembered_also_by_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cache, "KNOWN_BYTES", 3 * (cache.ENTRY_BYTES + len("out") + 1))
+    monkeypatch.setattr(cache, "KNOWN_BYTES", 3 * (cache.ENTRY_BYTES + len("out") + 1) + 10)
     stage = ViewHarness()
     client = stage.join("a", slots=8)
     job = stage.submit()

@@ -5,13 +5,12 @@ from __future__ import annotations
 import pytest
 from tests.view.stage import ViewHarness, task
 
-from tasksprint.view import RULES
 from tasksprint.view.companions import AFTERMATH_MS
 from tasksprint.view.operations import CancelJob
 
 
 def pair():
-    stage = ViewHarness(rules=RULES.newest)
+    stage = ViewHarness()
     return stage, stage.submit("main", owner="ann"), stage.submit("helper", owner="ann", serves="main")
 
 

@@ -8,14 +8,14 @@ from random import Random
 import pytest
 from tests.view.stage import ViewHarness, task
 
-from tasksprint.view import RULES, Machine
+from tasksprint.view import Machine
 from tasksprint.view.failover import LONG_SHOTS_MAX, SETBACKS_MAX, UNFIT_MAX
 
 LIMIT_MS = 60_000
 
 
 def cluster(clients, tasks, **options):
-    stage = ViewHarness(rules=RULES.newest, checked=clients <= 12)
+    stage = ViewHarness(checked=clients <= 12)
     for number in range(clients):
         stage.join(f"c{number}", slots=1)
     stage.start(stage.submit(), *[task(number, retries=0, **options) for number in range(1, tasks + 1)])

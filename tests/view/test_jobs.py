@@ -18,7 +18,6 @@ from tasksprint.view.operations import (
     Finish,
     JobSpec,
     KillTask,
-    NewRules,
     ProgramChunk,
     Release,
     Restart,
@@ -302,7 +301,6 @@ def test_a_job_that_has_just_left_the_state_does_not_run_a_second_time(monkeypat
     monkeypatch.setattr("tasksprint.view.jobs.JOBS_KEPT", 1)
     monkeypatch.setattr("tasksprint.view.jobs.JOB_IDS_KEPT", 2)
     stage = ViewHarness()
-    stage.apply(NewRules(3))
     spec = JobSpec("test", ["s"], ["n"], b"{}", 0)
     for name in "abcd":
         stage.apply(Submit(name, spec), CancelJob(name))
@@ -381,7 +379,6 @@ def test_a_program_comes_in_chunks_and_is_kept_until_one_more_job_ends() -> None
 
 def test_a_program_that_is_put_again_is_there_for_the_submit_that_follows() -> None:
     stage = ViewHarness()
-    stage.apply(NewRules(2))
     data = b"a program"
     name = hashlib.sha256(data).hexdigest()
     for job_id in ("first", "second"):

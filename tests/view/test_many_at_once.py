@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from tests.view.stage import FakeClient, ViewHarness, go_on, task, waiting
 
-from tasksprint.view import RULES, Machine, events, is_idle, jobs, placement, tasks
-from tasksprint.view.operations import Finish, Leave, NewRules
+from tasksprint.view import Machine, events, is_idle, jobs, placement, tasks
+from tasksprint.view.operations import Finish, Leave
 
 LONG_US = 10**6  # so windows stay small
 
@@ -17,9 +17,7 @@ def stage(monkeypatch: pytest.MonkeyPatch) -> ViewHarness:
     monkeypatch.setattr(tasks, "FOUND_PER_ENTRY", 3)
     monkeypatch.setattr(events, "ORDERED_PER_ENTRY", 3)
     monkeypatch.setattr(jobs, "STOPPED_PER_ENTRY", 3)
-    stage = ViewHarness()
-    stage.apply(NewRules(RULES.newest))
-    return stage
+    return ViewHarness()
 
 
 def work(client: FakeClient, but: int = 0) -> None:

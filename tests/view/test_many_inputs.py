@@ -7,8 +7,8 @@ from collections.abc import Callable
 import pytest
 from tests.view.stage import FakeClient, ViewHarness, go_on, task
 
-from tasksprint.view import RULES, Machine, clients, dependencies, jobs, operations, tasks
-from tasksprint.view.operations import Finish, Held, KillTask, Leave, Lost, NewRules, Release, StartTask
+from tasksprint.view import Machine, clients, dependencies, jobs, operations, tasks
+from tasksprint.view.operations import Finish, Held, KillTask, Leave, Lost, Release, StartTask
 from tasksprint.view.records import READY, WAITING, State
 
 MAPS = 8
@@ -55,13 +55,13 @@ def test_a_task_is_linked_with_some_of_its_inputs_at_a_time() -> None:
     stage.start(job, task(21, *range(1, 21)))
     assert stage.machine.is_linking(job), "the scheduler's next decision has to wait"
     assert client.numbers() == []
-    assert go_on(stage, "a") == 2
+    assert go_on(stage, "a") == 9
     assert not stage.machine.is_linking(job)
     assert client.numbers() == [21]
     stage.decide(job, *[Release(number) for number in range(1, 21)])
     client.done(21)
     client.poll()
-    assert len(client.held) == 11, "the last ones are let go with the report"
+    assert len(client.held) == 19, "the last ones are let go with the report"
     go_on(stage, "a")
     client.poll()
     assert [number for _, number in client.held] == [21]
@@ -73,7 +73,6 @@ def long(monkeypatch: pytest.MonkeyPatch) -> ViewHarness:
     monkeypatch.setattr(operations, "LONG_BYTES", 20)
     monkeypatch.setattr(operations, "READ_AT_ONCE", 2)
     stage = ViewHarness()
-    stage.apply(NewRules(RULES.newest))
     stage.join("a", slots=30)
     return stage
 
@@ -217,7 +216,6 @@ def broad(monkeypatch: pytest.MonkeyPatch) -> ViewHarness:
     monkeypatch.setattr(tasks, "FAILED_PER_ENTRY", 2)
     monkeypatch.setattr(jobs, "STOPPED_PER_ENTRY", 2)
     stage = ViewHarness()
-    stage.apply(NewRules(RULES.newest))
     stage.join("a", slots=20)
     stage.start(stage.submit(), task(1), *[task(number, 1) for number in range(2, 11)])
     return stage

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from tests.view.stage import ViewHarness, digest_of, go_on, task, waiting
 
-from tasksprint.view import RULES, Machine, lanes, placement, rooms
-from tasksprint.view.operations import CancelJob, KillTask, Leave, NewRules, Saved
+from tasksprint.view import Machine, lanes, placement, rooms
+from tasksprint.view.operations import CancelJob, KillTask, Leave, Saved
 from tasksprint.view.records import READY
 
 LONG_US = 10**6  # so windows stay small
@@ -18,9 +18,7 @@ MANY = 300
 
 @pytest.fixture
 def stage() -> ViewHarness:
-    stage = ViewHarness(checked=False)
-    stage.apply(NewRules(RULES.newest))
-    return stage
+    return ViewHarness(checked=False)
 
 
 def looks(monkeypatch: pytest.MonkeyPatch, work: Callable[[], object]) -> int:

@@ -59,8 +59,8 @@ def test_a_failed_task_does_not_wait_for_ever_behind_others_where_the_first_clie
 
 
 def test_a_single_client_tries_again_until_there_are_no_retries_left() -> None:
-    for kind in ("error", "start", "disk"):
-        stage = ViewHarness()
+    for kind, rules in (("error", RULES.newest), ("start", RULES.newest), ("disk", 5)):  # now a full disk is waited for
+        stage = ViewHarness(rules=rules)
         client = stage.join("a")
         job = stage.submit()
         stage.start(job, task(1, retries=2))
@@ -136,8 +136,8 @@ def test_a_program_that_no_client_can_start_fails_its_task_at_once() -> None:
     assert "start: no such program" in stage.events()[-1].error
 
 
-def test_a_task_does_not_go_on_through_all_clients() -> None:
-    stage = ViewHarness()
+def test_under_version_5_a_task_tries_few_clients() -> None:
+    stage = ViewHarness(rules=5)
     for number in range(20):
         stage.join(f"c{number}")
     stage.start(stage.submit(), task(1, retries=0))

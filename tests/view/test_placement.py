@@ -67,7 +67,7 @@ def test_jobs_take_turns() -> None:
     assert [len(client.numbers(job)) for job in (first, second)] == [3, 3]
     for number in client.numbers(first):
         client.done(number, job=first, run_us=10**6)
-    assert sorted(len(client.numbers(job)) for job in (first, second)) == [2, 4], "and the other one is served first"
+    assert [len(client.numbers(job)) for job in (first, second)] == [3, 3], "the job with fewer slots is served first"
 
 
 def test_a_dependent_task_goes_where_its_inputs_are() -> None:

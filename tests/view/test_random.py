@@ -54,9 +54,10 @@ FOUND = (2082, 3186, 4109, 4225, 6947)  # seeds that have found something
 class Play:
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
-        self.stage = ViewHarness()
+        self.marks = random.Random(seed)  # apart, so that the seeds in FOUND keep their plays
+        self.stage = ViewHarness(rules=1)
         if seed % 4:  # else the log is that of an old cluster
-            self.stage.apply(NewRules(RULES.newest))
+            self.stage.apply(NewRules(5 if seed % 8 == 1 else RULES.newest))
         self.jobs = 0
         self.inputs: list[int] = []  # of the task that was started last
         self.wild = self.random.random() < 0.5  # a wild play has more accidents
@@ -247,7 +248,7 @@ class Play:
             return Failed(job, number, mine.attempt, kind, "it broke")
         if not ready:
             return None
-        report = actor.done_report(number, job)
+        report = actor.done_report(number, job, unfit="no module" if self.marks.random() < 0.1 else "")
         if self.chance(3):
             report = actor.done_report(number, job, digest=digest_of(str(self.random.random())))
         if inputs and self.chance(3):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.view.stage import FakeClient, ViewHarness, digest_of, task
+from tests.view.stage import FakeClient, ViewHarness, digest_of, go_on, task
 
 from tasksprint.limits import CLIENT_DEATHS
 from tasksprint.view import Machine
@@ -123,6 +123,7 @@ def test_a_long_chain_fails_without_recursion() -> None:
     count = 5_000
     stage.start(job, task(1, retries=0), *[task(number, number - 1) for number in range(2, count + 1)])
     client.failed(1)
+    go_on(stage, "a")
     assert stage.job().failed == count
 
 

@@ -13,7 +13,6 @@ from tasksprint.view.records import RETIRED
 @pytest.fixture
 def stage() -> ViewHarness:
     stage = ViewHarness()
-    stage.apply(NewRules(RULES.newest))
     stage.submit()
     return stage
 
@@ -84,7 +83,7 @@ def test_a_task_that_is_released_early_is_retired_when_it_ends(stage: ViewHarnes
 
 
 def test_tasks_that_a_retired_one_causes_have_the_seeds_that_they_would_have_had(stage: ViewHarness) -> None:
-    other = ViewHarness()  # its rules retire nothing
+    other = ViewHarness(rules=1)  # its rules retire nothing
     other.submit()
     for each in (stage, other):
         each.start(1, task(1))
@@ -130,7 +129,7 @@ def test_a_result_that_need_not_be_made_again_any_more_leaves_no_checkpoint(stag
 
 
 def test_a_job_that_is_older_than_the_rule_retires_its_later_tasks() -> None:
-    stage = ViewHarness()
+    stage = ViewHarness(rules=1)
     stage.start(stage.submit(), task(1), task(2, 1))
     stage.apply(NewRules(RULES.newest))
     stage.start(1, task(3, 2), task(4, 3))

@@ -8,7 +8,6 @@ import pytest
 from tests.view.stage import FakeClient, ViewHarness, task
 
 from tasksprint.limits import SLOW_TASK_LEAST_MS
-from tasksprint.view.operations import NewRules
 from tasksprint.view.rules import RULES
 
 LONG = SLOW_TASK_LEAST_MS // 100 + 1  # ticks
@@ -18,9 +17,7 @@ def last_task(
     rules: int = RULES.newest, run_us: int = 1_000, **changes: Any
 ) -> tuple[ViewHarness, FakeClient, FakeClient]:
     """Of four tasks the last one is left, at client a; client b has a core free."""
-    stage = ViewHarness()
-    if rules > 1:
-        stage.apply(NewRules(rules))
+    stage = ViewHarness(rules=rules)
     slow, fast = stage.join("a", slots=1), stage.join("b", slots=1)
     job = stage.submit()
     stage.start(job, *[task(number, **changes) for number in range(1, 5)])
@@ -66,12 +63,10 @@ def test_some_tasks_get_none(changes: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("rules", "tasks", "done", "seconds"),
-    [(3, 2, 1, 1), (3, 3, 2, 1), (3, 8, 6, 2), (3, 1, 0, 0), (3, 2, 0, 0), (3, 3, 1, 0), (2, 2, 1, 0), (2, 3, 2, 0)],
+    ("tasks", "done", "seconds"), [(2, 1, 1), (3, 2, 1), (8, 6, 2), (1, 0, 0), (2, 0, 0), (3, 1, 0)]
 )
-def test_most_of_a_phase_must_be_done(rules: int, tasks: int, done: int, seconds: int) -> None:
+def test_most_of_a_phase_must_be_done(tasks: int, done: int, seconds: int) -> None:
     stage = ViewHarness()
-    stage.apply(NewRules(rules))
     slow = stage.join("a", slots=tasks)
     stage.start(stage.submit(), *[task(number + 1, name="map") for number in range(tasks)])
     fast = stage.join("b", slots=2)

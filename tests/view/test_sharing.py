@@ -5,15 +5,13 @@ from __future__ import annotations
 import pytest
 from tests.view.stage import FakeClient, ViewHarness, task
 
-from tasksprint.view import RULES, Machine, placement
-from tasksprint.view.operations import NewRules
+from tasksprint.view import Machine, placement
 
 LONG_US = 10**9
 
 
 def stage_of_today(**slots: int) -> ViewHarness:
     stage = ViewHarness()
-    stage.apply(NewRules(RULES.newest))
     for name, count in slots.items():
         stage.join(name, slots=count)
     return stage

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.view.stage import ViewHarness, task
 
-from tasksprint.view import RULES, Machine
+from tasksprint.view import Machine
 from tasksprint.view.operations import CancelJob
 from tasksprint.view.stalls import CLIENTS_PER_TICK
 
@@ -14,7 +14,7 @@ LONG, BULK, SMALL = 1, 2, 3
 
 def crowded(slots=1, cores=1, others=0, **small):
     """`slow` runs a long task, `quick` is kept full by a large job, and then a small job arrives."""
-    stage = ViewHarness(rules=RULES.newest, checked=not others)
+    stage = ViewHarness(checked=not others)
     for number in range(others):
         stage.join(f"idle{number}", slots=0)
     stage.join("slow", slots, labels=["slow"])

@@ -6,8 +6,7 @@ import pytest
 from tests.view.stage import FakeClient, ViewHarness, digest_of, task
 
 from tasksprint.limits import DISAGREEMENTS
-from tasksprint.view import RULES
-from tasksprint.view.operations import Leave, NewRules, Register, Saved, StartTask
+from tasksprint.view.operations import Leave, Register, Saved, StartTask
 from tasksprint.view.part import Drop
 
 LIE = {"values": {"out": b"666"}, "digest": digest_of("a lie")}
@@ -125,7 +124,6 @@ def test_a_quorum_that_cannot_be_is_refused(wrong: dict[str, object]) -> None:
 
 def test_a_client_whose_disk_was_full_gives_the_vote_that_nobody_else_can() -> None:
     stage = ViewHarness()
-    stage.apply(NewRules(RULES.newest))
     first, second = stage.join("a"), stage.join("b")
     stage.start(stage.submit(), task(1, replicas=2, quorum=2))
     second.failed(1, kind="disk")

@@ -104,7 +104,7 @@ class Callers:
         self._hear(job)
         names = [] if message.again else [job.tasks[number].spec.name for number in islice(job.open, NAMES)]
         state = (job.job_id, job.number, job.caller[1], job.next_task, spans(job.open), names)
-        self._send(link, wire.CallsOpened(message.request, "", *state, bool(self._now.machine.world.rules.withdraws)))
+        self._send(link, wire.CallsOpened(message.request, "", *state, self._now.machine.world.rules.since_6))
         self.job_changed(job)
         self.feed(job.number)
 
@@ -128,7 +128,7 @@ class Callers:
             self.feed(message.job)
         if not message.number and job is not None and message.heard <= job.decided:
             return  # a heartbeat: there is nothing to log
-        may_withdraw = self._now.machine.world.rules.withdraws or not message.number
+        may_withdraw = self._now.machine.world.rules.since_6 or not message.number
         if not may_withdraw and any(isinstance(action, Withdraw) for action in unpack_calls(message.actions)):
             raise Refused("calls cannot be withdrawn while a coordinator of an earlier release takes part")
         caller.offered = message.number or caller.offered

@@ -65,7 +65,8 @@ class KnownMembers:
     def newer_rules(self, machine: Machine) -> list[NewRules]:
         """For the log, when all members know newer ones than those in force (view/rules.py)."""
         known = {**self.rules, self._replica.id: machine.rulebook.newest}
-        newest = min(known.get(member.id, FIRST) for member in self.members.table)
+        common = min(known.get(member.id, FIRST) for member in self.members.table)
+        newest = max((version for version in machine.rulebook.versions if version <= common), default=FIRST)
         return [NewRules(newest)] if newest > machine.rules else []
 
     def not_leader(self) -> NotLeader:

@@ -42,7 +42,7 @@ class SchedulerOutput:
     def relay(self, machine: Machine) -> list[Printed]:
         """Return what the leader has to log for the jobs in `ending`."""
         found = []
-        for job in self.ending if machine.world.rules.relays_output else ():
+        for job in self.ending if machine.world.rules.since_6 else ():
             output, state = self._jobs.get(job), machine.job(job)
             if output is not None and state is not None and not output.is_relayed:
                 output.is_relayed = True

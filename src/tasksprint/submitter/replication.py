@@ -9,12 +9,12 @@ from typing import Any
 from tasksprint.limits import ARGS_BYTES
 from tasksprint.submitter.asking import Asking
 from tasksprint.submitter.following import new_job_id, submit
-from tasksprint.view import RULES
 from tasksprint.view.operations import JobSpec
 from tasksprint.view.stages import DONE, FAILED
 from tasksprint.wire.messages import StatusRequest
 
 PROGRAM = ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.files.replication"]
+COMPANIONS_SINCE = 6  # the version of the rules
 POLL_S = 0.1
 
 
@@ -30,7 +30,7 @@ async def replicate(asking: Asking, job_id: str, title: str, name: str, listing:
 
     rules = (await status("cluster"))["coordinator"]["rules"]
     args = json.dumps({"name": name, "listing": listing}).encode()
-    if not RULES.at(min(rules, RULES.newest)).has_companions or len(args) > ARGS_BYTES:
+    if rules < COMPANIONS_SINCE or len(args) > ARGS_BYTES:
         return False
     companion = new_job_id()
     await submit(asking, companion, JobSpec(title, [*PROGRAM, "scheduler"], [*PROGRAM, "node"], args, 0, serves=job_id))

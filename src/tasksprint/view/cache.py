@@ -50,7 +50,7 @@ def wrong_inputs(job: JobState, action: StartTask) -> str:
 
 
 def key_of(world: World, job: JobState, task: Task) -> bytes:
-    if not world.rules.cache_by_owner:
+    if not world.rules.since_6:
         return task.identity
     return codec.digest(b"owner", job.spec.owner.encode(), task.identity)
 
@@ -78,7 +78,7 @@ def may_use_unowned(world: World, job: JobState, task: Task) -> bool:
 def keep(world: World, job: JobState, task: Task, report: Done) -> None:
     if any(key not in report.values for key in task.spec.keys):
         return  # a value was too large for the log
-    if world.rules.cache_by_owner and (report.unfit or not report.cacheable):
+    if world.rules.since_6 and (report.unfit or not report.cacheable):
         return
     key = key_of(world, job, task)
     before = world.known.pop(key, None)
@@ -87,7 +87,7 @@ def keep(world: World, job: JobState, task: Task, report: Done) -> None:
     world.known_changes += 1
     if world.known_bytes > KNOWN_BYTES:
         # A dictionary is slow to find its first key behind many deleted ones.  So it is seldom asked.
-        evict(world, KNOWN_BYTES - KNOWN_BYTES // 100 if world.rules.evicts_many else KNOWN_BYTES)
+        evict(world, KNOWN_BYTES - KNOWN_BYTES // 100 if world.rules.since_5 else KNOWN_BYTES)
 
 
 def evict(world: World, size: int) -> None:

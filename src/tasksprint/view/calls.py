@@ -46,7 +46,7 @@ def find(world: World, job_id: str, spec: JobSpec) -> JobState | None:
     if spec.caller == "detached":
         for job in world.jobs.values():
             is_named_so = job.spec.caller == "detached" and job.spec.name == spec.name
-            is_theirs = not world.rules.names_by_owner or job.spec.owner in ("", spec.owner)
+            is_theirs = not world.rules.since_5 or job.spec.owner in ("", spec.owner)
             if job.state == "running" and is_named_so and is_theirs:
                 return job
     return world.jobs.get(world.numbers.get(job_id, 0))
@@ -61,7 +61,7 @@ def adopt(world: World, operation: Adopt) -> None:
         job = world.jobs[world.numbers[operation.job_id]]
     if job.state == "running" and job.spec.caller and job.caller[0] != operation.session:
         job.caller = (operation.session, 0)
-        if world.rules.cache_by_owner and job.spec.privileged != operation.spec.privileged:
+        if world.rules.since_6 and job.spec.privileged != operation.spec.privileged:
             job.spec = replace(job.spec, privileged=operation.spec.privileged)  # the right is the present caller's
         world.note("caller", job.number, operation.session)
         world.touch(job)
@@ -79,7 +79,7 @@ def decide(world: World, operation: Calls) -> None:
         return
     if operation.number:
         job.caller = (operation.session, operation.number)
-        for action in unpack_calls(operation.actions, in_slices=bool(world.rules.in_slices)):
+        for action in unpack_calls(operation.actions, in_slices=world.rules.since_5):
             act(world, job, action)
             if job.state != "running":
                 return
@@ -106,7 +106,7 @@ def act(world: World, job: JobState, action: AnyCall) -> None:
             elif task.state is AGAIN and task.spec.name == GIVEN:  # an earlier caller had it, and its holders are gone
                 tasks.fail(world, job, task, "lost: the data is gone, and so is the caller that had it")
         elif isinstance(action, Release):
-            if world.rules.in_slices and dependencies.is_linking(world, job):
+            if world.rules.since_5 and dependencies.is_linking(world, job):
                 world.backlog.releasing.setdefault(job.number, []).append(task.number)
             else:
                 release(world, job, task)

@@ -93,7 +93,7 @@ def gone(world: World, last: Checkpoint) -> list[Client]:
 
     The one that had the last may have been killed before this was on its disk, and return without it.
     """
-    some = chain(last) if world.rules.awaits_all else [last]
+    some = chain(last) if world.rules.since_5 else [last]
     holders = dict.fromkeys(holder for each in some for holder in each.holders)
     known = [(world.clients.get(name), incarnation) for name, incarnation in holders]
     return [one for one, number in known if one is not None and not one.alive and one.incarnation == number]

@@ -206,7 +206,7 @@ def end_holding(world: World, job: JobState, name: int) -> None:
         tasks.run_again(world, job, task)
     elif task.needed:
         world.moved[job.number, name] = None
-        if world.rules.reruns_wait:
+        if world.rules.since_5:
             dependencies.settle(world, job, task)  # it may have been found since it was missed
 
 

@@ -82,14 +82,14 @@ def is_next(job: JobState, operation: Decide) -> bool:
 
 def is_founded(world: World, job: JobState, operation: Decide) -> bool:
     """An answer to an event that was told early counts only if that very event was logged."""
-    if not operation.assumed or not world.rules.early_events:
+    if not operation.assumed:
         return True
     return operation.assumed == events.event_digest(job.events[operation.seq - job.last_event - 1])
 
 
 def overlaps(world: World, job: JobState, operation: Decide) -> bool:
     """A leader that has mended its state forgets what is in flight, and may propose it again with more."""
-    return bool(world.rules.refuses_overlap and operation.answers and operation.answers[0][0] <= job.decided)
+    return world.rules.since_5 and bool(operation.answers) and operation.answers[0][0] <= job.decided
 
 
 def running(world: World, operation: Decide | Save | Restart | FailJob | HandOver) -> JobState | None:
@@ -153,7 +153,7 @@ def answer(world: World, job: JobState, last: int, seq: int, packed: bytes) -> s
     if not job.decided < seq <= last or seq < before[0]:
         return f"the scheduler answered event {seq} out of order"
     try:
-        actions = unpack_actions(packed, in_slices=bool(world.rules.in_slices))
+        actions = unpack_actions(packed, in_slices=world.rules.since_5)
     except msgspec.DecodeError as error:
         return f"the answer to event {seq} cannot be read: {error}"
     if seq != before[0]:

@@ -35,6 +35,7 @@ from tasksprint.view import retiring, supply
 from tasksprint.view.lanes import enqueue, place_again, room_of, withdraw
 from tasksprint.view.operations import cut_prerequisites, unpack_prerequisites
 from tasksprint.view.records import AGAIN, ASIDE, OPEN, READY, WAITING, Client, JobState, Sharers, Supply, Task
+from tasksprint.view.rules import UNLIMITED
 from tasksprint.view.world import World
 
 NOBODY, COMING, HERE = Supply
@@ -42,7 +43,6 @@ SHARED_INPUTS = 64  # a task with fewer counts for itself
 SHARERS_MAX = 1_000  # tasks that count together: what happens to them happens at once
 LINKED_PER_ENTRY = 4_000  # inputs: about 25 ms
 TOLD_PER_ENTRY = 2_000  # tasks that need one result: about 20 ms
-ALL = 1 << 62
 
 
 def refuse(job: JobState, task: int, prerequisites: Sequence[tuple[int, str]], before: int = 0) -> str:
@@ -102,7 +102,7 @@ def begin(world: World, job: JobState, task: Task) -> None:
         return
     before = job.tasks.get(task.number - 1)
     first = job.counting(before) if before is not None else None
-    most = SHARERS_MAX if world.rules.in_slices else ALL
+    most = world.rules.per_entry(SHARERS_MAX)
     if (
         first is not None
         and first.sharers is not None
@@ -177,7 +177,7 @@ def unlink(world: World, job: JobState, inputs: Sequence[int]) -> list[Task]:
 def link_more(world: World, job: JobState, first: Task, sharers: Sharers) -> list[Task]:
     """Go on with some of the inputs.  Returns the same as `need`."""
     # A scheduler waits until all are linked (`Machine.is_linking`).  What a caller releases meanwhile stays until then.
-    most = ALL if job.spec.caller and not world.rules.in_slices else linked_at_once(world)
+    most = UNLIMITED if job.spec.caller and not world.rules.since_5 else linked_at_once(world)
     some = first.inputs[sharers.linked : sharers.linked + most]
     sharers.linked += len(some)
     remember(world, job, first, sharers)
@@ -185,8 +185,8 @@ def link_more(world: World, job: JobState, first: Task, sharers: Sharers) -> lis
 
 
 def linked_at_once(world: World) -> int:
-    """The entry that starts such a task, or ends it, takes long without this.  So it is less since the second rules."""
-    return -(-LINKED_PER_ENTRY // 4) if world.rules.in_slices else LINKED_PER_ENTRY
+    """A quarter, because the entry that starts or ends such a task is already a long one."""
+    return -(-LINKED_PER_ENTRY // 4) if world.rules.since_5 else LINKED_PER_ENTRY
 
 
 def unlink_more(world: World, job: JobState, first: Task, sharers: Sharers) -> list[Task]:
@@ -251,9 +251,7 @@ def go_on_telling(world: World) -> None:
 
 
 def told_at_once(world: World) -> int:
-    if world.rules.skips_lanes:
-        return -(-TOLD_PER_ENTRY // 2)  # each of them leaves a lane, too
-    return TOLD_PER_ENTRY if world.rules.in_slices else ALL
+    return world.rules.per_entry(-(-TOLD_PER_ENTRY // 2))  # half, because each of them also leaves a lane
 
 
 def tell(world: World, job: JobState, task: Task, steps: list[tuple[int, Supply]]) -> None:
@@ -285,7 +283,7 @@ def move(world: World, job: JobState, task: Task, first: Task, before: Supply) -
     unsupplied = (now is NOBODY) - (before is NOBODY)
     # An input is gone.  If it is the first, the tasks wait in the wrong lane from now on.
     leaves = (missing > 0 and not first.missing) or (unsupplied > 0 and not first.unsupplied)
-    withdrawn = sharing(job, first) if leaves and world.rules.skips_lanes else ()
+    withdrawn = sharing(job, first) if leaves and world.rules.since_5 else ()
     for consumer in withdrawn:
         withdraw(world, job, consumer, room_of(consumer, first))
     first.missing += missing

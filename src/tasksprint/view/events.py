@@ -69,7 +69,7 @@ def release_ordered(world: World, job: JobState) -> None:
     """Tell the ends whose turn has come.  A killed task is passed over."""
     if job.number in world.backlog.ordering:
         return  # the backlog goes on with them at the end of this entry
-    for _ in range(ORDERED_PER_ENTRY if world.rules.orders_in_slices else job.started + 1):
+    for _ in range(ORDERED_PER_ENTRY if world.rules.since_5 else job.started + 1):
         event = job.withheld.pop(job.next_end, None)
         if event is not None:
             job.withheld_bytes -= event.size

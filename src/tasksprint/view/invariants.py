@@ -142,7 +142,7 @@ def job_records(world: World, job: JobState) -> Iterator[str]:
 
 def lineage(world: World, job: JobState) -> Iterator[str]:
     """No task is retired that may have to run again, and none is left that could be."""
-    known = dict(job.tasks.items()) if world.rules.retires and job.has_released else {}
+    known = dict(job.tasks.items()) if world.rules.since_5 and job.has_released else {}
     readers = Counter(one for task in known.values() for one in task.inputs)
     considered = set(world.backlog.retiring.get(job.number, ()))
     for number, task in known.items():

@@ -21,7 +21,7 @@ from tasksprint.limits import (
     PROGRAMS_SPARE,
 )
 from tasksprint.names import is_id
-from tasksprint.view import attempts, companions, copying, dependencies, draining, events, kept, supply, tasks
+from tasksprint.view import attempts, companions, copying, draining, events, kept, supply, tasks
 from tasksprint.view.lanes import FEW, drop_lanes, place_again, renew_lanes
 from tasksprint.view.numbers import Numbers
 from tasksprint.view.operations import (
@@ -61,7 +61,7 @@ def program_chunk(world: World, chunk: ProgramChunk) -> None:
         drop_spare_programs(world)
         program = world.programs[chunk.hash] = Program([], chunk.parts, ended=NOT_YET_USED)
     if program.complete or chunk.part < len(program.parts):
-        if world.rules.renews_programs and program.ended >= 0:
+        if world.rules.since_5 and program.ended >= 0:
             program.ended = NOT_YET_USED  # else the end of another job might drop it just before the submit
         return
     if chunk.part != len(program.parts) or chunk.parts != program.expected:
@@ -128,7 +128,7 @@ def submit(world: World, operation: Submit) -> None:
     world.touch(job)
     world.note("job", number)
     wrong = refuse_spec(world, operation.spec) if is_id(operation.job_id) else "its id is none"
-    if not wrong and operation.spec.serves and world.rules.has_companions:
+    if not wrong and operation.spec.serves and world.rules.since_6:
         wrong = companions.attach(world, job)
     if wrong:
         job.state, job.error = "failed", wrong
@@ -174,7 +174,7 @@ def finish(world: World, job: JobState, action: Finish) -> str:
     world.touch(job)
     pin_more(world, job)
     stop_others(world, job)
-    if not (job.spec.keep and world.rules.keeps_outputs):
+    if not job.spec.keep or not world.rules.since_5:
         events.set_timer(world, job, "", FINISHING_MS)
     elif job.outputs:
         kept.begin(world, job)
@@ -249,7 +249,7 @@ def stop_others(world: World, job: JobState) -> None:
         return
     kept: dict[int, None] = {}
     work = [number for number, _ in job.outputs]
-    left = STOPPED_PER_ENTRY if world.rules.stops_unwanted else dependencies.ALL
+    left = world.rules.per_entry(STOPPED_PER_ENTRY)
     while work and left:  # `stop_unwanted` decides on the tasks that this walk does not reach
         number, left = work.pop(), left - 1
         if number in kept or number not in job.open:
@@ -259,7 +259,7 @@ def stop_others(world: World, job: JobState) -> None:
     job.stopping = job.open.copy()
     for number in kept:
         job.stopping.discard(number)
-    if world.rules.in_slices and not work:
+    if world.rules.since_5 and not work:
         for name in job.clients:  # what runs ends at once; the rest is placed no more (lanes.first_of)
             stop_at(world, job, world.clients.get(name))
     stop_more(world, job)
@@ -274,8 +274,8 @@ def stop_at(world: World, job: JobState, client: Client | None) -> None:
 
 def stop_more(world: World, job: JobState) -> None:
     """Kill some of them, the highest first, so that each is killed before one that it depends on."""
-    for number in job.stopping.take_highest(STOPPED_PER_ENTRY if world.rules.in_slices else dependencies.ALL):
-        if world.rules.stops_unwanted:
+    for number in job.stopping.take_highest(world.rules.per_entry(STOPPED_PER_ENTRY)):
+        if world.rules.since_5:
             stop_unwanted(world, job, number)
         else:
             tasks.kill(world, job, job.tasks[number])
@@ -283,8 +283,7 @@ def stop_more(world: World, job: JobState) -> None:
         world.backlog.stopping[job.number] = None
     elif job.number in world.backlog.stopping:
         del world.backlog.stopping[job.number]
-        if world.rules.stops_unwanted:
-            renew_lanes(world, job)
+        renew_lanes(world, job)
 
 
 def stop_unwanted(world: World, job: JobState, number: int) -> None:
@@ -403,7 +402,7 @@ def ended(world: World, job: JobState) -> None:
     while len(world.ended) > JOBS_KEPT or world.ended_bytes > ENDED_STATE_BYTES:
         oldest = world.jobs[next(iter(world.ended))]
         forget(world, oldest.number)
-        if world.rules.keeps_ids and not oldest.spec.caller:  # a caller may use its name again
+        if world.rules.since_5 and not oldest.spec.caller:  # a caller may use its name again
             keep_id(world, oldest.job_id)
 
 

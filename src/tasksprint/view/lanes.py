@@ -51,7 +51,7 @@ def hurry(world: World, job: JobState, task: Task) -> None:
 
 def is_urgent(world: World, job: JobState, task: Task) -> bool:
     """Such a task waits in no lane.  Its record does not say so, and a restored replica enters it all the same."""
-    return bool(world.urgent and world.rules.skips_lanes) and (job.number, task.number) in world.urgent
+    return bool(world.urgent) and world.rules.since_5 and (job.number, task.number) in world.urgent
 
 
 def place_again(world: World, job: JobState, task: Task) -> None:
@@ -67,7 +67,7 @@ def place_again(world: World, job: JobState, task: Task) -> None:
 def enqueue(world: World, job: JobState, task: Task) -> None:
     """Put an active task without a live attempt where it belongs, if it may be placed now."""
     is_rerun = task.state is AGAIN
-    if task.shunned or is_urgent(world, job, task) or (is_rerun and not world.rules.reruns_wait):
+    if task.shunned or is_urgent(world, job, task) or (is_rerun and not world.rules.since_5):
         hurry(world, job, task)
         return
     kind = room_of(task, job.counting(task))
@@ -75,7 +75,7 @@ def enqueue(world: World, job: JobState, task: Task) -> None:
         return
     if is_rerun:
         # Every entry looks at each key.  So the keys are few, whatever sizes of memory the tasks name.
-        wait_again(world, job, task, 0 if world.rules.skips_lanes else task.spec.memory)
+        wait_again(world, job, task, 0)
     else:
         world.lanes.open((kind, job.number, need_of(task))).add(task.number)
 
@@ -87,7 +87,7 @@ def wait_again(world: World, job: JobState, task: Task, memory: int) -> None:
 
 def withdraw(world: World, job: JobState, task: Task, kind: int | None) -> None:
     """The task does not wait for this kind of room any more, if it did."""
-    if kind is not None and not task.attempts and world.rules.skips_lanes:
+    if kind is not None and not task.attempts and world.rules.since_5:
         take_out(world, (kind, job.number, need_of(task)), task.number)
 
 
@@ -95,7 +95,7 @@ def take_out(world: World, key: Lane, number: int) -> None:
     queue = world.lanes.get(key)
     if queue is not None:
         queue.discard(number)
-        if not queue.words and world.rules.skips_lanes:  # by earlier rules an empty lane keeps its turn
+        if not queue.words and world.rules.since_5:  # by earlier rules an empty lane keeps its turn
             world.lanes.close(key)
 
 

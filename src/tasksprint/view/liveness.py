@@ -71,16 +71,15 @@ def tick(world: World, operation: Tick) -> None:
         else:
             jobs.not_collected(world, job)
     kept.look_around(world)
-    if world.left and world.rules.forgets_ids:
+    if world.left:
         jobs.forget_ids(world, IDS_PER_TICK)
     if 2 * step >= TICK_MS:  # else it comes so soon only to place more tasks
-        if world.rules.relieves_stalls:
+        if world.rules.since_6:
             stalls.look_around(world)
         adapt(world, step)
     clients.level(world)
-    if world.rules.hurries_last:
+    if world.rules.since_5:
         second_attempts.look_around(world)
-    if world.rules.shares:
         sharing.make_room(world)
     if world.draining:
         draining.go_on(world)

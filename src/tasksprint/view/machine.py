@@ -22,13 +22,13 @@ from tasksprint.view import (
     invariants,
     jobs,
     kept,
+    legacy,
     liveness,
     messages,
     parts,
     placement,
     release_0_1,
     reports,
-    retiring,
     snapshot,
     status,
     supply,
@@ -147,7 +147,7 @@ class Machine:
         except msgspec.DecodeError as error:
             raise Corrupt(f"entry {index} of the log cannot be read: {error}") from error
         world.index, world.found_lost = index, 0
-        was_left = bool(world.backlog) or not world.rules.in_slices  # what is new has had its share in this entry
+        was_left = bool(world.backlog) or not world.rules.since_5  # what is new has had its share in this entry
         place = 0
         try:
             for place, operation in enumerate(operations):
@@ -164,9 +164,9 @@ class Machine:
                     fail_for(world, number, self.refused[index, place][-1])
             if world.backlog:
                 go_on(world, was_left=was_left)
-            if world.doomed and world.rules.in_slices:  # by the first rules, the next operation ended them
+            if world.doomed and world.rules.since_5:  # by the first rules, the next operation ended them
                 jobs.end_doomed(world)
-            placement.place(world)
+            placement.place(world, placement.fill if world.rules.since_5 else legacy.fill_each_lane)
             if world.moved:
                 dependencies.tell_moves(world)
         except (UnknownRules, MemoryError):
@@ -286,7 +286,7 @@ class Machine:
     @property
     def keeps_outputs(self) -> bool:
         """Of ended jobs; else a coordinator of an earlier release takes part."""
-        return bool(self.world.rules.keeps_outputs)
+        return self.world.rules.since_5
 
     def keepers(self, job: int) -> list[tuple[str, str]]:
         """(client, address) of those that keep the outputs of an ended job, and are there."""
@@ -466,10 +466,7 @@ def begin_rules(world: World, operation: NewRules) -> None:
         world.refuse("old rules")
         return
     before, world.rules = world.rules, world.rulebook.at(operation.version)
-    if world.rules.retires and not before.retires:
-        retiring.begin(world)
-    if world.rules.skips_lanes:
-        world.urgent_due = True  # urgent tasks that waited in a lane, too, are placed as urgent ones alone
+    legacy.convert(world, before)
     world.note("rules", operation.version)
 
 

@@ -47,7 +47,7 @@ def begin(world: World, job: JobState, client: Client, kind: str, error: str, *,
     if last is not None and world.time_ms < last.until_ms + 2 * last.length_ms:
         length_ms = min(2 * last.length_ms, PAUSE_MAX_MS)
     pause = Pause(world.time_ms + length_ms, length_ms, f"{kind}: {shortened(error)}")
-    if world.rules.fails_over:
+    if world.rules.since_6:
         pause.blocks, pause.transient = kind in BLOCKING, transient
     client.pauses[number] = pause
     job.has_paused |= number == job.number

@@ -23,7 +23,7 @@ Complications:
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from collections.abc import Callable
 from itertools import islice
 
 from tasksprint.limits import (
@@ -117,14 +117,10 @@ def place_task(world: World, key: Lane, task: Task) -> bool:
     job = world.jobs[number]
     room = room_for(world, job, kind, need)
     client = least_loaded(world, room)
-    # Without room nothing may happen to the task: at another coordinator its lane may sleep.
-    may_act = client is not None or not world.rules.skips_lanes
-    if may_act and job.checkpoints and checkpoints.is_awaited(world, job, task):
-        take_out(world, key, task.number)
-        hurry(world, job, task)
-        return True
     if client is None:
-        return False
+        return False  # without room nothing may happen to the task: at another coordinator its lane may sleep
+    if job.checkpoints and await_checkpoint(world, key, task):
+        return True
     if task.inputs:
         near = nearest(world, job, task, room)
         if near is not None and not (kind == READY and runs_sooner(client, near) and is_light(job, task)):
@@ -132,12 +128,20 @@ def place_task(world: World, key: Lane, task: Task) -> bool:
     take_out(world, key, task.number)
     attach(world, job, task, client, kind)
     world.placing -= cost_of(task)
-    world.served[kind] = key
-    if world.rules.skips_lanes:
-        job.served[kind] = need
+    world.served[kind], job.served[kind] = key, need
     if task.spec.replicas > 1 and kind != WAITING:
         world.urgent[number, task.number] = None
         world.urgent_due = True
+    return True
+
+
+def await_checkpoint(world: World, key: Lane, task: Task) -> bool:
+    """Take the task out of its lane if it has to wait for a client that holds its checkpoint."""
+    job = world.jobs[key[1]]
+    if not (job.checkpoints and checkpoints.is_awaited(world, job, task)):
+        return False
+    take_out(world, key, task.number)
+    hurry(world, job, task)
     return True
 
 
@@ -201,8 +205,6 @@ def fill(world: World, kind: int) -> bool:
     """Place tasks for one kind of room until each lane is empty or without room; whether anything was placed."""
     if not world.lanes.jobs[kind]:
         return False
-    if not world.rules.skips_lanes:
-        return fill_each_lane(world, kind)
     if world.fresh:
         refresh(world)  # it wakes lanes
     jobs = world.lanes.jobs[kind]
@@ -212,19 +214,7 @@ def fill(world: World, kind: int) -> bool:
     return sharing.fill(world, keys, place_next)
 
 
-def fill_each_lane(world: World, kind: int) -> bool:
-    """By the rules before `skips_lanes`: every entry looks at every lane."""
-    lanes = sorted(key for key in world.lanes if key[0] == kind)
-    if world.rules.shares:  # also for one lane: another coordinator may have more, with nothing in them
-        return sharing.fill(world, lanes, place_first)
-    after = bisect_right(lanes, world.served[kind])
-    lanes, placed = lanes[after:] + lanes[:after], False
-    while lanes := [key for key in lanes if place_first(world, key)]:
-        placed = True
-    return placed
-
-
-def place(world: World) -> None:
+def place(world: World, fill: Callable[[World, int], bool] = fill) -> None:
     """Place what can be placed, but for what would make this entry a long one: the next one goes on with that."""
     world.placing = PLACED_PER_ENTRY
     if world.urgent and world.urgent_due:
@@ -327,7 +317,7 @@ def anywhere(world: World, job: JobState, task: Task, kind: int) -> Client | Non
         if client is not None:
             return None if prospect is failover.Prospect.RECOVERING else client
     # Where all attempts have voted, nothing else would end the wait.
-    may_wait = any(not (world.rules.suspects_vote and attempt.voted) for attempt in task.attempts)
+    may_wait = any(not attempt.voted or not world.rules.since_5 for attempt in task.attempts)
     allowed = [unpaused(job, kind, need, windows=False)]
     if not taken and not pauses.may_return(world, job):
         allowed.append((kind, need, NOBODY, False))

@@ -18,7 +18,20 @@ from tasksprint.limits import (
     WINDOW_MAX,
     WINDOW_WORK_MS,
 )
-from tasksprint.view import attempts, checkpoints, copying, jobs, kept, pauses, placement, saving, supply, tasks, votes
+from tasksprint.view import (
+    attempts,
+    checkpoints,
+    copying,
+    jobs,
+    kept,
+    legacy,
+    pauses,
+    placement,
+    saving,
+    supply,
+    tasks,
+    votes,
+)
 from tasksprint.view.events import size_of
 from tasksprint.view.lanes import place_again
 from tasksprint.view.numbers import NO_RESULTS
@@ -106,7 +119,7 @@ def expected_event(world: World, operation: Reports) -> Event | None:
 
     It changes nothing.  It must ask whatever `apply` and `done` ask; the simulator checks that it is never wrong.
     """
-    if len(operation.reports) != 1 or not world.rules.early_events or world.backlog:
+    if len(operation.reports) != 1 or not world.rules.since_5 or world.backlog:
         return None
     report = operation.reports[0]
     client, job = session(world, operation.client, operation.incarnation), world.jobs.get(report.job)
@@ -158,7 +171,7 @@ def apply(world: World, operation: Reports) -> None:
     if finished:
         world.working[client.id] = None
         adapt_window(world, client, finished, run_us)
-        if world.rules.relieves_stalls:
+        if world.rules.since_6:
             client.run_ms, client.done_ms, client.stalled_ms = run_us // finished // 1_000, world.time_ms, 0
 
 
@@ -182,7 +195,7 @@ def done(world: World, job: JobState, task: Task, client: Client, report: Done) 
     if attempt is None or not may_end(task):
         world.refuse("stale done", job)
         return
-    if not (report.unfit and world.rules.fails_over):
+    if not report.unfit or not world.rules.since_6:
         succeeded(world, job, client)
     elif tasks.fail_over(world, job, task, attempt, client, "unfit", report.unfit):
         world.tell(client, Drop(job.number, task.number, attempt.number))
@@ -204,7 +217,7 @@ def done(world: World, job: JobState, task: Task, client: Client, report: Done) 
 
 def succeeded(world: World, job: JobState, client: Client) -> None:
     """Note that the client is able to run tasks of the job."""
-    if world.rules.fails_over:
+    if world.rules.since_6:
         job.proven[client.id] = None
     if client.pauses:
         pauses.overcome(client, job.number)
@@ -270,8 +283,13 @@ def failed(world: World, job: JobState, task: Task, client: Client, report: Fail
     if attempt is None or not may_end(task):
         world.refuse("stale failed", job)
         return
-    is_of_machine = report.kind in pauses.CLIENTS_OWN
-    if not (is_of_machine and tasks.fail_over(world, job, task, attempt, client, report.kind, report.error)):
+    if report.kind not in pauses.CLIENTS_OWN:
+        moved = False
+    elif world.rules.since_6:
+        moved = tasks.fail_over(world, job, task, attempt, client, report.kind, report.error)
+    else:
+        moved = legacy.client_failed(world, job, task, attempt, client, report)
+    if not moved:
         tasks.try_failed(world, job, task, attempt, report.kind, report.error)
 
 

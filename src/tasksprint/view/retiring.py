@@ -36,21 +36,21 @@ def begin(world: World) -> None:
 
 def count_reader(world: World, job: JobState, task: Task) -> None:
     """The task is new, and has few inputs."""
-    if world.rules.retires:
+    if world.rules.since_5:
         for number in task.inputs:
             job.tasks[number].readers += 1
 
 
 def keep(world: World, job: JobState, task: Task, inputs: Sequence[int]) -> None:
     """The task is new, and has many inputs; these are different ones of them."""
-    if world.rules.retires:
+    if world.rules.since_5:
         job.lineage.add(task.number)
         job.lineage.update(Numbers.of(inputs))
 
 
 def consider(world: World, job: JobState, task: Task) -> None:
     """It is released, and it may be over now.  The end of the entry looks at it."""
-    if world.rules.retires:
+    if world.rules.since_5:
         world.backlog.retiring.setdefault(job.number, []).append(task.number)
 
 

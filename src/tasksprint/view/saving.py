@@ -48,7 +48,7 @@ def earlier(world: World, job: JobState, task: Task, last: Checkpoint, number: i
     if checkpoints.is_safe(last):
         return last
     before, last = last.before, replace(last, before=None)
-    if not world.rules.copies_end:
+    if not world.rules.since_5:
         drop(world, job, task, last)
         return before
     if before is None or checkpoints.is_safe(before):
@@ -63,7 +63,7 @@ def earlier(world: World, job: JobState, task: Task, last: Checkpoint, number: i
 
 def choose_keeper(world: World, client: Client, task: Task) -> Client | None:
     """Another client that stays, heard from of late; different ones for different tasks."""
-    going = world.draining if world.rules.keepers_stay else ()
+    going = world.draining if world.rules.since_5 else ()
     some = [name for name in islice(reversed(world.silence), KEEPERS) if name != client.id and name not in going]
     return world.clients[some[task.number % len(some)]] if some else None
 

@@ -57,9 +57,7 @@ def may_have_second(world: World, job: JobState, task: Task) -> bool:
     counts = job.stages.get(spec.name)
     if counts is None:
         return False
-    if world.rules.hurries_few and 0 < counts[DONE] == counts[STARTED] - 1:
-        return True
-    return counts[DONE] * 4 >= counts[STARTED] * 3
+    return 0 < counts[DONE] == counts[STARTED] - 1 or counts[DONE] * 4 >= counts[STARTED] * 3
 
 
 def is_slow(world: World, job: JobState, attempt: Attempt) -> bool:

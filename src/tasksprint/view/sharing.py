@@ -40,7 +40,7 @@ def job_claim(world: World, key: Lane) -> JobClaim:
 def fill(world: World, keys: list[Lane], place_first: Place) -> bool:
     """Place tasks, fairly, until `place_first` places none for any key; whether anything was placed.
 
-    A key stands for all lanes of a job.  By the rules before `skips_lanes` it is one lane.
+    A key stands for all lanes of a job.
     """
     if len(keys) == 1:  # nobody to share with: the same as below, and quicker
         if not place_first(world, keys[0]):

@@ -120,7 +120,7 @@ def want(world: World, job: JobState, first: Task, absent: list[Task]) -> None:
     while work:
         task, absent = work.pop()
         for supplier in absent:
-            if supplier.state is DONE and world.rules.reruns_wait and world.found_lost >= FOUND_PER_ENTRY:
+            if supplier.state is DONE and world.found_lost >= world.rules.per_entry(FOUND_PER_ENTRY):
                 world.backlog.lost.setdefault(job.number, Numbers()).add(supplier.number)
             elif supplier.state is DONE:
                 world.found_lost += 1 + len(supplier.inputs) // placement.INPUTS_A_STEP
@@ -193,7 +193,7 @@ def stop(world: World, job: JobState, task: Task) -> None:
     task.state = DONE
     for attempt in task.attempts:
         attempts.detach(world, job, task, attempt, cancel=True)
-    if job.checkpoints and world.rules.retires:
+    if job.checkpoints and world.rules.since_5:
         checkpoints.forget(world, job, task)
 
 
@@ -208,7 +208,7 @@ def done(world: World, job: JobState, task: Task, attempt: Attempt, client: Clie
         changed = record_again(world, job, task, report)
     else:
         record(world, job, task, report)
-        if task.tries and world.rules.blames_clients:
+        if task.tries and world.rules.since_5:
             pauses.done_elsewhere(world, job, task, client)
     supply.hold(world, job, task, client, report.attempt)
     result_here(world, job, task, changed=changed)
@@ -296,25 +296,23 @@ def drop(world: World, job: JobState, task: Task) -> None:
 
 def fail_over(world: World, job: JobState, task: Task, attempt: Attempt, client: Client, kind: str, error: str) -> bool:
     """Move a task that failed because of its machine.  Returns False if it has nowhere to go, so the failure counts."""
-    if world.rules.fails_over:
-        failover.record(world, job, task, client, kind, error)
-        can_move = len(task.attempts) > 1 or failover.can_move(world, job, task)
-    elif kind in pauses.BLOCKING:
-        pauses.begin(world, job, client, kind, error)
-        is_first = client.id not in task.shunned
-        can_move = len(task.attempts) > 1 or (is_first and placement.may_go_elsewhere(world, job, task))
-    else:
-        return False
+    failover.record(world, job, task, client, kind, error)
+    can_move = len(task.attempts) > 1 or failover.can_move(world, job, task)
     may_have_run = kind != "start" and task.spec.side_effects
     if may_have_run or not (can_move or pauses.may_return(world, job)):
         return False
     if kind == "unfit":
         pauses.begin(world, job, client, kind, error)
+    move_away(world, job, task, attempt, client)
+    return True
+
+
+def move_away(world: World, job: JobState, task: Task, attempt: Attempt, client: Client) -> None:
+    """Place the task again without counting a try, and take back the other work of the paused client."""
     attempts.detach(world, job, task, attempt, cancel=False)
     placement.shun(world, task, client.id)
     pauses.ask_back(world, client, job)
     place_again(world, job, task)
-    return True
 
 
 def try_failed(world: World, job: JobState, task: Task, attempt: Attempt, kind: str, error: str) -> None:
@@ -391,7 +389,7 @@ def fail_dependents(world: World, job: JobState, task: Task) -> None:
 def go_on_failing(world: World) -> None:
     """Unfinished tasks fail that need one that has failed, and so does what depends on them: some in each entry."""
     failing = world.backlog.failing
-    left = FAILED_PER_ENTRY if world.rules.in_slices else dependencies.ALL
+    left = world.rules.per_entry(FAILED_PER_ENTRY)
     while failing and left > 0:
         (number, name), after = next(iter(failing.items()))
         job = world.jobs[number]
