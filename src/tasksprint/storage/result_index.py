@@ -1,10 +1,15 @@
 """The index in which a client of release 0.1 listed its results, and its conversion to one result log per job.
 
 The index is a sequence of MessagePack entries, each preceded by its length and its CRC-32.
+
+That release's digest of a piece is its plain SHA-256, which differs from today's above one leaf.  The coordinators know
+each result by a digest of those digests, so that one must stay.  For a transfer to be verified, a value gets today's
+digest, and a file keeps its old one and gets a checksum.
 """
 
 from __future__ import annotations
 
+import hashlib
 import struct
 import zlib
 from collections.abc import Iterator
@@ -12,12 +17,14 @@ from pathlib import Path
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
+from tasksprint.codec import DIGEST_BYTES
 from tasksprint.names import is_id
 from tasksprint.storage import result_log
 from tasksprint.storage.result_log import Large, LoggedPiece
 from tasksprint.storage.unreadable import set_aside
-from tasksprint.wire.results import name_of
+from tasksprint.wire.results import Piece, name_of, piece_digest, result_digest
 
 NAME = "index"
 
@@ -63,11 +70,25 @@ def convert(folder: Path) -> None:
             return
     logs: dict[str, list[bytes]] = {}
     for put in held.values():
-        frame = result_log.framed((result_log.LARGE, name_of(put.task, put.attempt), Large(put.digest, put.pieces)))
+        pieces = [one if one.is_file else replace(one, digest=piece_digest(one.value)) for one in put.pieces]
+        frame = result_log.framed((result_log.LARGE, name_of(put.task, put.attempt), Large(put.digest, pieces)))
         logs.setdefault(put.job_id, []).append(frame)
     for job_id in filter(is_id, logs):
         (folder / (job_id + result_log.SUFFIX)).write_bytes(b"".join(logs[job_id]))
     path.unlink()
+
+
+def old_result_digest(pieces: dict[str, Piece]) -> bytes:
+    """Return the digest that release 0.1 gave a result with these converted pieces."""
+    values = {key: piece for key, piece in pieces.items() if not piece.is_file}
+    old = {key: replace(one, digest=hashlib.sha256(one.read()).digest()[:DIGEST_BYTES]) for key, one in values.items()}
+    return result_digest(pieces | old)
+
+
+def has_old_digest(path: Path, digest: bytes) -> bool:
+    """Return whether release 0.1 gave this file that digest.  Raises OSError."""
+    with open(path, "rb") as file:
+        return hashlib.file_digest(file, "sha256").digest()[:DIGEST_BYTES] == digest
 
 
 def _entries(data: bytes) -> Iterator[Put | Drop | Boot]:

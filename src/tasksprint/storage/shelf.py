@@ -17,7 +17,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import hashlib
 import logging
 import os
 import stat
@@ -391,7 +390,7 @@ def _found_again(logged: result_log.Large, root: Path, job_id: str, *, same_boot
             pieces[each.key] = piece
         else:
             return None
-    if result_digest(pieces) != logged.digest:
+    if result_digest(pieces) != logged.digest and result_index.old_result_digest(pieces) != logged.digest:
         return None
     return Result(logged.digest, pieces, sum(piece.size for piece in pieces.values()))
 
@@ -408,20 +407,11 @@ def _file_again(logged: result_log.LoggedPiece, root: Path, job_id: str, *, same
             return None
         if not stat.S_ISREG(status.st_mode) or status.st_size != logged.size:
             return None
-        piece = Piece(logged.size, logged.digest, True, path=path, changed_ns=status.st_mtime_ns)
-        piece.checksum = logged.checksum or _checksum_of_release_0_1(piece)
+        checksum = logged.checksum
+        if not checksum and result_index.has_old_digest(path, logged.digest):
+            checksum = digest_file(path).checksum
     except (OSError, ValueError):
         return None
+    piece = Piece(logged.size, logged.digest, True, path=path, changed_ns=status.st_mtime_ns, checksum=checksum)
     is_unchanged = same_boot and status.st_mtime_ns == logged.changed_ns
     return piece if is_unchanged or is_whole(piece) else None
-
-
-def _checksum_of_release_0_1(piece: Piece) -> bytes:
-    """Return the checksum of a file whose digest is its plain SHA-256, as in that release; else nothing.
-
-    Today's digest of a large file differs, so the file can be verified only by a checksum.
-    """
-    assert piece.path is not None
-    with open(piece.path, "rb") as file:
-        is_intact = hashlib.file_digest(file, "sha256").digest().startswith(piece.digest)
-    return digest_file(piece.path).checksum if is_intact else b""

@@ -1,0 +1,103 @@
+"""The releases, and running one of them or the working tree as real processes."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import os
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+import pytest
+from tests.cluster.harness import PATIENCE_S, awaited
+
+from tasksprint.local.cluster import free_ports
+
+RELEASES = {"0.1": "ebbcb8d", "0.2": "364c847"}  # version → commit, the oldest first
+HERE = Path(__file__).parent
+GOLDEN, PROGRAMS = HERE / "golden", HERE / "programs"
+
+
+def unpack(data: bytes, folder: Path) -> None:
+    with tarfile.open(fileobj=io.BytesIO(data)) as archive:
+        archive.extractall(folder, filter="tar")
+
+
+def checkout(version: str, folder: Path) -> Path:
+    """Extract a release from git's history, or skip the test.  Its native modules run as their Python twins."""
+    command = [
+        "git",
+        "-C",
+        HERE.parents[1],
+        "archive",
+        RELEASES[version],
+        "src/tasksprint",
+        "examples",
+        "pyproject.toml",
+    ]
+    try:
+        unpack(subprocess.run(command, capture_output=True, check=True).stdout, folder)
+    except (OSError, subprocess.CalledProcessError):
+        pytest.skip(f"needs git and the commit of release {version}")
+    return folder
+
+
+class Installation(contextlib.ExitStack):
+    """Commands and daemons that work in `folder`.  `release`: a checkout; without it, the code under test."""
+
+    def __init__(self, folder: Path, release: Path | None = None, **variables: str) -> None:
+        super().__init__()
+        self.folder = folder
+        self.environment = {
+            "PATH": os.environ["PATH"], "USER": "user", "HOME": str(folder), "TASKSPRINT_HOME": str(folder / "data"),
+            "TASKSPRINT_SANDBOX": "none", **({"PYTHONPATH": str(release / "src")} if release else {}), **variables,
+        }  # fmt: skip
+        self.printed: dict[str, Path] = {}  # the standard output of each daemon, by name
+
+    def python(self, *words: object, check: bool = True) -> subprocess.CompletedProcess[str]:
+        done = subprocess.run(
+            [sys.executable, *map(str, words)], cwd=self.folder, env=self.environment, stdin=subprocess.DEVNULL,
+            capture_output=True, text=True, timeout=PATIENCE_S, check=False,
+        )  # fmt: skip
+        assert not (check and done.returncode), (words, done.stderr, *map(self.log, self.printed))
+        return done
+
+    def run(self, *words: object, check: bool = True) -> subprocess.CompletedProcess[str]:
+        return self.python("-m", "tasksprint", *words, check=check)
+
+    def json(self, *words: object):
+        return json.loads(self.run(*words, "--json").stdout)
+
+    def launch(self, name: str, *words: object) -> subprocess.Popen[bytes]:
+        """Start a command that is killed on the way out."""
+        path = self.printed[name] = self.folder / f"{name}.out"
+        with path.open("wb") as out, path.with_suffix(".err").open("wb") as err:
+            process = subprocess.Popen(
+                [sys.executable, "-m", "tasksprint", *map(str, words)], cwd=self.folder, env=self.environment,
+                stdin=subprocess.DEVNULL, stdout=out, stderr=err,
+            )  # fmt: skip
+        self.callback(kill, process)
+        return process
+
+    def start(self, name: str, *words: object) -> subprocess.Popen[bytes]:
+        """Start a daemon, and wait until it is ready."""
+        process = self.launch(name, *words)
+        awaited(lambda: self.printed[name].read_text() or process.poll() is not None, f"{name} is ready")
+        assert process.poll() is None, self.log(name)
+        return process
+
+    def start_coordinator(self) -> subprocess.Popen[bytes]:
+        """Start the only coordinator of a cluster, with the options that every release has."""
+        address = self.environment["TASKSPRINT_COORDINATORS"] = f"127.0.0.1:{free_ports(1)[0]}"
+        return self.start("coordinator", "coordinator", "--id", "1", "--peers", f"1={address}")
+
+    def log(self, name: str) -> str:
+        return self.printed[name].with_suffix(".err").read_text()
+
+
+def kill(process: subprocess.Popen[bytes]) -> None:
+    process.kill()
+    process.wait()

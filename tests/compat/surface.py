@@ -1,0 +1,133 @@
+"""The commands, options and Python names of the installed TaskSprint.  As a script, this prints them.
+
+The surface is a set of facts, each a line of text.  A fact that starts with "requires" may go but not come; all others
+may come but not go.
+"""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import re
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+
+import tasksprint
+
+MODULES = {  # public names beside `tasksprint.__all__`
+    "tasksprint.apps.mapreduce.general": ["Job", "MapReduce"],
+    "tasksprint.dask": ["get", "scheduler"],
+    "tasksprint.executor.collection": ["Collection"],
+    "tasksprint.joblib": ["register"],
+    "tasksprint.programs.check": ["check_scheduler", "passed"],
+}
+SPECIAL = {
+    "__init__",
+    "__init_subclass__",
+    "__call__",
+    "__enter__",
+    "__exit__",
+    "__getitem__",
+    "__iter__",
+    "__fspath__",
+}
+PLAIN = (bool, int, float, str)
+PACKAGE = Path(tasksprint.__file__).parent
+
+
+def breaks(old: set[str], new: set[str]) -> list[str]:
+    """Return the changes that could break a program written against the old surface."""
+    gone = [f"gone: {fact}" for fact in old - new if not fact.startswith("requires ")]
+    owners = {fact: fact.removeprefix("requires ").rpartition(": ")[0] for fact in new - old}
+    return sorted(gone + [f"new: {fact}" for fact in owners if fact.startswith("requires ") and owners[fact] in old])
+
+
+def command_facts(name: str, command: click.Command) -> Iterator[str]:
+    yield name
+    for place, argument in enumerate(each for each in command.params if isinstance(each, click.Argument)):
+        yield f"{name}: argument {place + 1}"
+        if argument.required:
+            yield f"requires {name}: argument {place + 1}"
+    for option in (each for each in command.params if isinstance(each, click.Option)):
+        if option.required:
+            yield f"requires {name}: {option.opts[0]}"
+        for word in (*option.opts, *option.secondary_opts):
+            yield f"{name}: {word}" + ("" if option.is_flag else " VALUE" * option.nargs)
+            yield from (f"{name}: {word} {choice}" for choice in getattr(option.type, "choices", ()))
+            if option.multiple:
+                yield f"{name}: {word} may be repeated"
+            if option.envvar:
+                yield f"{name}: {word} or ${option.envvar}"
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for sub in command.list_commands(context):
+            yield from command_facts(f"{name} {sub}", command.get_command(context, sub))
+
+
+def function_facts(name: str, function) -> Iterator[str]:
+    try:
+        parameters = list(inspect.signature(function).parameters.values())
+    except (TypeError, ValueError):
+        return
+    for place, each in enumerate(parameters, 1):
+        if each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD):
+            yield f"{name}: {each.kind.description} parameters"
+            continue
+        by_name = each.kind is not each.POSITIONAL_ONLY and each.name not in ("self", "cls")
+        label = each.name if by_name else f"parameter {place}"
+        yield f"{name}: {label}"
+        if by_name and each.kind is each.POSITIONAL_OR_KEYWORD:
+            yield f"{name}: {label} is parameter {place}"
+        if each.default is each.empty:
+            yield f"requires {name}: {label}"
+        elif isinstance(each.default, PLAIN):
+            yield f"{name}: {label}={each.default!r}"
+
+
+def python_facts(name: str, thing) -> Iterator[str]:
+    yield name
+    if inspect.isroutine(thing):
+        yield from function_facts(name, thing)
+    elif inspect.isclass(thing):
+        for base in thing.__mro__[:-1]:
+            if not base.__module__.startswith("tasksprint"):
+                yield f"{name}: extends {base.__qualname__}"
+                continue
+            for member in {*vars(base), *inspect.get_annotations(base)}:
+                if not member.startswith("_") or member in SPECIAL:
+                    yield from python_facts(f"{name}.{member}", getattr(thing, member, None))
+
+
+def facts() -> Iterator[str]:
+    from tasksprint.apps import APPS
+    from tasksprint.cli.commands import program
+    from tasksprint.sim.plants import PLANTS
+
+    yield from command_facts("tasksprint", program)
+    for verb, app in ((verb, app) for verb in ("run", "submit") for app in APPS):
+        yield f"tasksprint {verb} {app}"
+        name, command, _ = program.resolve_command(click.Context(program), [verb, app])
+        if name != verb:  # the app has options of its own
+            yield from command_facts(f"tasksprint {verb} {app}", command)
+    yield from (f"tasksprint sim: --plant {name}" for name in PLANTS)
+    for module, names in {"tasksprint": tasksprint.__all__, **MODULES}.items():
+        path = PACKAGE.parent.joinpath(*module.split("."))
+        if path.is_dir() or path.with_suffix(".py").exists():
+            loaded = importlib.import_module(module)
+            for name in filter(lambda name: hasattr(loaded, name), names):
+                yield from python_facts(f"{module}.{name}", getattr(loaded, name))
+    for path in PACKAGE.rglob("*.py"):
+        yield from (f"variable {name}" for name in re.findall(r'"(TASKSPRINT_[A-Z_]+)"', path.read_text("utf-8")))
+
+
+def project_facts(path: Path) -> Iterator[str]:
+    project = tomllib.loads(path.read_text())["project"]
+    yield from (f"extra {name}" for name in project["optional-dependencies"])
+    yield from (f"script {name}" for name in project["scripts"])
+
+
+if __name__ == "__main__":
+    print("\n".join(set(facts())))

@@ -1,0 +1,67 @@
+"""`apps.mapreduce.general` gives the same files as in release 0.1, whose code is the oracle."""
+
+from __future__ import annotations
+
+import json
+from random import Random
+
+import pytest
+from tests.compat.releases import Installation, checkout
+
+pytestmark = pytest.mark.cluster
+
+PROGRAM = """
+from tasksprint.apps.mapreduce import general
+from tasksprint.apps.mapreduce.general import Job, MapReduce
+
+general.VALUES_HELD = 50
+KEYS = [None, True, 1, 1.0, -5, 300, 2**63, "", "é", "b" * 40, b"\\xff", [], [1, "a"], (1, "a"), {"b": 1, "a": 2}]
+
+
+class Plain(MapReduce):
+    def map(self, path, line):
+        yield line, (len(line), {1: b"x"})
+        yield KEYS[len(line) % len(KEYS)], line
+
+    def reduce(self, key, values):
+        yield repr(key), list(values)
+
+
+class Combined(Plain):
+    def combine(self, key, values):
+        yield key, sum(value if isinstance(value, int) else 1 for value in values)
+
+    def line(self, key, value):
+        return f"{key}={sum(value)}"
+"""
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory):
+    return checkout("0.1", tmp_path_factory.mktemp("release"))
+
+
+def test_the_example_of_that_release_runs(release, tmp_path):
+    example = release / "examples" / "index"
+    assert Installation(tmp_path).run("run", example).stdout == (example / "expected.txt").read_text()
+
+
+@pytest.mark.parametrize("node", ["Plain", "Combined"])
+def test_keys_of_all_kinds_come_in_the_same_files_and_order(release, tmp_path, node):
+    random = Random(1)
+    for name in ("texts/a", "texts/.hidden", "texts/more/b"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_bytes(bytes(random.choices(b"abcdefg \t\xff\r\n\n", k=4_000)))
+    (tmp_path / "program").mkdir()
+    (tmp_path / "program" / "keys.py").write_text(PROGRAM)
+    sdk = "@python -m tasksprint.sdk keys.py"
+    words = ["--scheduler", f"{sdk} scheduler", "--node", f"{sdk}:{node} node", "--files", "program"]
+    words += ["--args", json.dumps({"paths": [str(tmp_path / "texts")], "maps": 5, "parts": 3})]
+
+    def outputs(at, name):
+        answer = at.run("run", *words, "--output", name).stdout
+        return answer, {path.name: path.read_bytes() for path in (tmp_path / name).glob("[!.]*")}
+
+    expected = outputs(Installation(tmp_path, release), "old")
+    assert len(expected[1]) == 3
+    assert outputs(Installation(tmp_path), "new") == expected

@@ -1,0 +1,57 @@
+"""Nothing that a release offered is removed: commands, options, Python names, JSON fields, exit codes."""
+
+from __future__ import annotations
+
+import tomllib
+
+import pytest
+from tests.compat import behaviour, surface
+from tests.compat.releases import GOLDEN, HERE, RELEASES, Installation
+
+import tasksprint
+
+PROJECT = HERE.parents[1]
+# For an unknown job, release 0.1 exits with 2 and release 0.2 with 1.  Only the later promise can be kept.
+CHANGED_BY_0_2 = {f"gone: tasksprint {verb} nosuchjob: exit code 2" for verb in ("cancel", "status", "submit --job")}
+
+
+def recorded(version: str, name: str) -> set[str]:
+    return set((GOLDEN / version / f"{name}.txt").read_text().splitlines())
+
+
+def test_commands_options_and_python_names_of_every_release_remain():
+    now = {*surface.facts(), *surface.project_facts(PROJECT / "pyproject.toml")}
+    assert [(version, each) for version in RELEASES for each in surface.breaks(recorded(version, "surface"), now)] == []
+
+
+@pytest.mark.cluster
+def test_json_fields_and_exit_codes_of_every_release_remain(tmp_path):
+    with Installation(tmp_path, TASKSPRINT_TEST_WAITING=str(tmp_path / "waiting")) as at:
+        now = set(behaviour.facts(at, recorded(list(RELEASES)[-1], "surface")))
+    breaks = {each for version in RELEASES for each in surface.breaks(recorded(version, "behaviour"), now)}
+    assert breaks - CHANGED_BY_0_2 == set()
+
+
+@pytest.mark.parametrize(
+    ("changed", "is_break"),
+    [
+        (lambda a, b=1, c=2: None, False),
+        (lambda a=0, b=1: None, False),
+        (lambda a: None, True),
+        (lambda a, b: None, True),
+        (lambda a, b=2: None, True),
+        (lambda a, c=0, b=1: None, True),
+        (lambda a, *, b=1: None, True),
+        (lambda a, b=1, *, c: None, True),
+    ],
+)
+def test_which_changes_of_a_signature_are_breaks(changed, is_break):
+    old, new = (set(surface.python_facts("f", function)) for function in (lambda a, b=1: None, changed))
+    assert bool(surface.breaks(old, new)) == is_break
+
+
+def test_the_version_is_that_of_no_earlier_release_and_has_a_changelog_entry():
+    version = tomllib.loads((PROJECT / "pyproject.toml").read_text())["project"]["version"]
+    assert tasksprint.__version__ == version
+    assert version.rpartition(".")[0] not in RELEASES
+    assert f"\n## {version}" in (PROJECT / "CHANGELOG.md").read_text()
