@@ -5,7 +5,7 @@ cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t, uint64_t
 from libc.stdlib cimport free, realloc
-from libc.string cimport memcpy
+from libc.string cimport memchr, memcpy
 
 from tasksprint.native.lines_plain import refuse_pair
 
@@ -23,10 +23,10 @@ cdef size_t WRITE_BYTES = 1 << 18
 cdef class Lines:
     cdef char *bytes
     cdef size_t size, room
-    cdef object write
+    cdef object write, refuse
 
-    def __init__(self, write):
-        self.write = write
+    def __init__(self, write, refuse=None):
+        self.write, self.refuse = write, refuse
 
     def __dealloc__(self):
         free(self.bytes)
@@ -43,6 +43,7 @@ cdef class Lines:
         return self.bytes + self.size
 
     cdef int put(self, object value, char end) except -1:
+        """Write a value and its end.  Returns 1 if the value has that end or a line feed in it, and otherwise 0."""
         cdef Py_ssize_t size
         cdef const char *text
         cdef int overflow = 0
@@ -62,7 +63,7 @@ cdef class Lines:
         memcpy(out, text, size)
         out[size] = end
         self.size += size + 1
-        return 0
+        return memchr(out, 10, size) is not NULL or (end != 10 and memchr(out, end, size) is not NULL)
 
     cdef int put_number(self, long long number, char end) except -1:
         cdef char digits[20]
@@ -87,6 +88,7 @@ cdef class Lines:
     def add(self, pairs, bint whole=False):
         cdef Py_ssize_t count = 0
         cdef size_t before = self.size
+        cdef int is_split
         if pairs is None:
             return 0
         try:
@@ -94,9 +96,11 @@ cdef class Lines:
                 if type(pair) not in (tuple, list) or len(pair) != 2:
                     refuse_pair(pair)
                 key, value = pair
-                self.put(key, 10 if value is None else 9)
+                is_split = self.put(key, 10 if value is None else 9)
                 if value is not None:
-                    self.put(value, 10)
+                    is_split |= self.put(value, 10)
+                if is_split and self.refuse is not None:
+                    self.refuse(key, value)
                 count += 1
                 if self.size >= WRITE_BYTES and not whole:
                     self.flush()

@@ -1,8 +1,9 @@
 /* Records of MapReduce: MessagePack arrays [key, value], in the order of their keys.
 
    The order of values: nil, false, true, numbers by size (an integer before the float that equals it), texts and then
-   byte strings by their bytes, arrays by their entries, maps by theirs, everything else by its bytes.  Every byte that
-   is read is checked against the end first. */
+   byte strings by their bytes, arrays by their entries, maps by theirs, everything else by its bytes.  The arrays
+   [ALIAS, sort form, key] and [ABOVE, floor, digits] take the place of their second entry (see native/sort_keys.py).
+   Every byte that is read is checked against the end first. */
 #ifndef TASKSPRINT_RECORDS_H
 #define TASKSPRINT_RECORDS_H
 
@@ -16,6 +17,7 @@
 #define DEPTH_MAX 100 /* of arrays and maps in each other */
 
 enum { RANK_NIL, RANK_FALSE, RANK_TRUE, RANK_NUMBER, RANK_TEXT, RANK_BYTES, RANK_ARRAY, RANK_MAP, RANK_OTHER };
+enum { RANK_ALIAS = 126, RANK_ABOVE = 127 }; /* also the extension types that mark these arrays */
 enum { NATURAL, NEGATIVE, REAL };
 
 typedef struct {
@@ -91,6 +93,12 @@ static const uint8_t *take_other(const uint8_t *at, const uint8_t *end, uint64_t
 static const uint8_t *take_rare(const uint8_t *at, const uint8_t *end, Head *head) {
     uint8_t first = *at++;
     if (first <= 0x7F || first >= 0xE0) return take_integer(at - 1, end, 1, head);
+    if (first == 0x93 && end - at >= 3 && at[0] == 0xD4 && (at[1] == RANK_ALIAS || at[1] == RANK_ABOVE)) {
+        head->rank = at[1];
+        head->count = 2;
+        head->body = at + 3;
+        return head->body;
+    }
     if (first <= 0x9F) {
         head->rank = first >= 0x90 ? RANK_ARRAY : RANK_MAP;
         head->count = first & 0x0F;
@@ -136,7 +144,7 @@ static const uint8_t *skip_any(const uint8_t *at, const uint8_t *end) {
         at = take_head(at, end, &head);
         if (at == NULL) return NULL;
         open--;
-        if (head.rank == RANK_ARRAY) open += head.count;
+        if (head.rank == RANK_ARRAY || head.rank >= RANK_ALIAS) open += head.count;
         if (head.rank == RANK_MAP) open += 2 * head.count;
         if (open > (uint64_t)(end - at)) return NULL; /* each takes a byte at least */
     }
@@ -179,9 +187,22 @@ static int compare_numbers(const Head *a, const Head *b) {
 /* Compares two values that `skip_value` found whole, and moves both places behind them where they are equal. */
 static int compare_values(const uint8_t **a, const uint8_t *a_end, const uint8_t **b, const uint8_t *b_end, int depth) {
     Head left, right;
+    const uint8_t *a_begin = *a, *b_begin = *b;
     *a = take_head(*a, a_end, &left);
     *b = take_head(*b, b_end, &right);
-    if (*a == NULL || *b == NULL || depth > DEPTH_MAX) return 0; /* `skip_value` and the depth of what is packed forbid it */
+    if (*a == NULL || *b == NULL || depth > DEPTH_MAX + 3) return 0; /* `skip_value` and packing forbid it */
+    if (left.rank >= RANK_ALIAS || right.rank >= RANK_ALIAS) {
+        int marked = left.rank == RANK_ALIAS || right.rank == RANK_ALIAS ? RANK_ALIAS : RANK_ABOVE;
+        if (left.rank != marked) *a = a_begin;
+        if (right.rank != marked) *b = b_begin;
+        int order = compare_values(a, a_end, b, b_end, depth + 1);
+        if (order) return order;
+        if (marked == RANK_ABOVE && left.rank != right.rank) return left.rank == RANK_ABOVE ? 1 : -1;
+        if (marked == RANK_ABOVE) return compare_values(a, a_end, b, b_end, depth + 1);
+        *a = skip_value(a_begin, a_end);
+        *b = skip_value(b_begin, b_end);
+        return 0;
+    }
     if (left.rank != right.rank) return left.rank > right.rank ? 1 : -1;
     switch (left.rank) {
     case RANK_NUMBER: return compare_numbers(&left, &right);
@@ -197,6 +218,14 @@ static int compare_values(const uint8_t **a, const uint8_t *a_end, const uint8_t
     }
     default: return 0;
     }
+}
+
+/* Whether two whole records have equal keys and equal values. */
+static inline int same_record(const uint8_t *a, size_t a_bytes, const uint8_t *b, size_t b_bytes) {
+    if (a_bytes == b_bytes && memcmp(a, b, a_bytes) == 0) return 1;
+    const uint8_t *left = a + 1, *right = b + 1;
+    return compare_values(&left, a + a_bytes, &right, b + b_bytes, 0) == 0 &&
+           compare_values(&left, a + a_bytes, &right, b + b_bytes, 0) == 0;
 }
 
 static inline int is_text(const Head *head) { return head->rank == RANK_TEXT || head->rank == RANK_BYTES; }
@@ -225,6 +254,7 @@ static uint64_t prefix_of(const uint8_t *at, const uint8_t *end) {
     const uint8_t *next = take_head(at, end, &head);
     uint64_t rank = (uint64_t)head.rank << 56, prefix = 0;
     if (next == NULL) return 0;
+    if (head.rank >= RANK_ALIAS) return prefix_of(next, end);
     if (is_text(&head)) {
         prefix = seven_bytes(&head, 0);
     } else if (head.rank == RANK_NUMBER) {
@@ -379,7 +409,7 @@ static int merger_step(Merger *merger) {
     do {
         if (merger_advance(merger)) return -1;
         first = merger->unique ? merger_first(merger) : NULL;
-    } while (first && (size_t)(first->next - first->at) == bytes && memcmp(first->at, record, bytes) == 0);
+    } while (first && same_record(first->at, (size_t)(first->next - first->at), record, bytes));
     return 0;
 }
 
@@ -392,8 +422,9 @@ static int merger_same_key(const Merger *merger, const uint8_t *key, size_t byte
     return compare_values(&other, cursor->end, &key, end, 0) == 0;
 }
 
-/* The first record as a line into `out`, which has room for `next - at` bytes.  Returns its length; 0: no two texts. */
-static size_t line_of(const Cursor *cursor, uint8_t *out) {
+/* The first record as a line into `out`, which has room for `next - at` bytes.  Returns its length, or 0
+   if the record is not two texts, or if `strict` is set and the line would not read back as this record. */
+static size_t line_of(const Cursor *cursor, uint8_t *out, int strict) {
     Head key = {0}, value = {0};
     take_head(cursor->at + 1, cursor->end, &key);
     take_head(cursor->value, cursor->end, &value);
@@ -406,6 +437,8 @@ static size_t line_of(const Cursor *cursor, uint8_t *out) {
         memcpy(at, value.body, value.count);
         at += value.count;
     }
+    if (strict && memchr(out, '\n', (size_t)(at - out))) return 0;
+    if (strict && value.rank == RANK_TEXT && memchr(out, '\t', key.count)) return 0;
     *at++ = '\n';
     return (size_t)(at - out);
 }

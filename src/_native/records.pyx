@@ -10,14 +10,19 @@ from cpython.object cimport PyObject
 from cpython.ref cimport Py_DECREF, Py_INCREF
 from cpython.tuple cimport PyTuple_GET_ITEM, PyTuple_GET_SIZE
 from cpython.unicode cimport PyUnicode_DecodeUTF8
+from libc.math cimport floor
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free
-from libc.string cimport memchr, memcpy, memset
+from libc.string cimport memchr, memcmp, memcpy, memmove, memset
 
 from operator import index
 
+from msgpack import ExtType, packb
+
+from tasksprint.native.extensions import decode, hashable, substitute
 from tasksprint.native.lines_plain import refuse_pair
 from tasksprint.native.many_values import LIST_BYTES, STRETCH_BYTES, ManyValues
+from tasksprint.native.sort_keys import ALIAS, sort_form
 
 
 cdef extern from "Python.h":
@@ -37,6 +42,7 @@ cdef extern from "<string.h>" nogil:
 cdef extern from "records.h" nogil:
     const int DEPTH_MAX
     const int RANK_NIL, RANK_FALSE, RANK_TRUE, RANK_NUMBER, RANK_TEXT, RANK_BYTES, RANK_ARRAY, RANK_MAP
+    const int RANK_OTHER, RANK_ALIAS
     const int NATURAL, NEGATIVE
 
     ctypedef struct Head:
@@ -68,7 +74,7 @@ cdef extern from "records.h" nogil:
     uint64_t prefix_of(const uint8_t *at, const uint8_t *end)
     int compare_values(const uint8_t **a, const uint8_t *a_end, const uint8_t **b, const uint8_t *b_end, int depth)
     uint8_t *put_text_head(uint8_t *out, size_t length)
-    size_t line_of(const Cursor *cursor, uint8_t *out)
+    size_t line_of(const Cursor *cursor, uint8_t *out, int strict)
     int merger_start(Merger_ *merger)
     int merger_step(Merger_ *merger)
     Cursor *merger_first(const Merger_ *merger)
@@ -131,6 +137,8 @@ cdef extern from "groups.h" nogil:
 
 
 parts_prepare()
+
+cdef bytes ALIAS_HEAD = b"\x93" + packb(ALIAS)
 
 
 # ---- a value as MessagePack, and back ----------------------------------------------------------------
@@ -196,7 +204,18 @@ cdef int put_integer(Store *store, object value) except -1:
         return put_natural(store, <uint64_t> number) if number >= 0 else put_negative(store, number)
     if overflow > 0 and value < 1 << 64:
         return put_natural(store, PyLong_AsUnsignedLongLong(value))
-    raise OverflowError("an integer of more than 64 bits cannot be sent: make it a string")
+    return put_extension(store, substitute(value))
+
+
+cdef int put_extension(Store *store, object extension) except -1:
+    cdef size_t size = len(extension.data)
+    if size in (1, 2, 4, 8, 16):
+        put_head(store, 0xD3 + (<object> size).bit_length(), 0, 0)
+    else:
+        put_head(store, 0xC7 if size <= 0xFF else 0xC8 if size <= 0xFFFF else 0xC9, size,
+                 1 if size <= 0xFF else 2 if size <= 0xFFFF else 4)
+    put_head(store, extension.code, 0, 0)
+    return put(store, <const uint8_t *> PyBytes_AS_STRING(extension.data), size)
 
 
 cdef int put_string(Store *store, const uint8_t *data, size_t size, const uint8_t *more=NULL,
@@ -244,7 +263,9 @@ cdef int put_value(Store *store, object value, int depth) except -1:
         put_head(store, 0xC4 if size <= 0xFF else 0xC5 if size <= 0xFFFF else 0xC6, size,
                  1 if size <= 0xFF else 2 if size <= 0xFFFF else 4)
         return put(store, <const uint8_t *> PyBytes_AS_STRING(value), size)
-    if depth == DEPTH_MAX:
+    if kind is ExtType:
+        return put_extension(store, value)
+    if depth >= DEPTH_MAX and isinstance(value, (tuple, list, dict)):
         raise ValueError(f"lists and dicts in each other more than {DEPTH_MAX} deep cannot be sent")
     if isinstance(value, (tuple, list)):
         put_count(store, len(value), 0x90, 15, 0xDC)
@@ -259,10 +280,46 @@ cdef int put_value(Store *store, object value, int depth) except -1:
         return 0
     if isinstance(value, str):
         return put_value(store, str.__str__(value), depth)
-    if hasattr(value, "__index__"):  # integers of NumPy, for instance
+    if hasattr(value, "__index__") and not hasattr(value, "dtype"):
         return put_integer(store, index(value))
-    raise TypeError(f"a {kind.__name__} cannot be sent: keys and values are None, bool, int, float, str, bytes, "
-                    "lists, tuples and dicts of these")
+    return put_value(store, substitute(value), depth)
+
+
+cdef bint is_sort_form(object key, int depth) except -1:
+    """Return whether `key` is of a common kind that needs no alias."""
+    cdef int overflow = 0
+    cdef double real
+    kind = type(key)
+    if kind is str or key is None or kind is bytes or kind is bool:
+        return True
+    if kind is int:
+        PyLong_AsLongLongAndOverflow(key, &overflow)
+        return overflow == 0
+    if kind is float:
+        real = key
+        return real == real and real != floor(real)
+    if (kind is not tuple and kind is not list) or depth == DEPTH_MAX:
+        return False
+    for each in key:
+        if not is_sort_form(each, depth + 1):
+            return False
+    return True
+
+
+cdef int put_key(Store *store, object key) except -1:
+    """Write a key, with its sort form in front of it if the two differ (see `sort_keys`)."""
+    if is_sort_form(key, 0):
+        return put_value(store, key, 0)
+    cdef size_t begin = store.used, form, size
+    put(store, <const uint8_t *> PyBytes_AS_STRING(ALIAS_HEAD), len(ALIAS_HEAD))
+    form = store.used
+    put_value(store, sort_form(key, compare), -1)  # an ABOVE array adds one level
+    size = store.used - form
+    put_value(store, key, 0)
+    if store.used == form + 2 * size and memcmp(store.bytes + form, store.bytes + form + size, size) == 0:
+        memmove(store.bytes + begin, store.bytes + form, size)
+        store.used = begin + size
+    return 0
 
 
 cdef const char *utf8(object text, Py_ssize_t *size):
@@ -293,12 +350,14 @@ cdef object taken(const uint8_t **at, const uint8_t *end, int depth):
         return [taken(at, end, depth + 1) for _ in range(head.count)]
     if head.rank == RANK_MAP:
         return {hashable(taken(at, end, depth + 1)): taken(at, end, depth + 1) for _ in range(head.count)}
-    raise ValueError("a value of an extension type of MessagePack is not a record's")
-
-
-cdef object hashable(object key):
-    """A tuple was a key before it was sent."""
-    return tuple([hashable(each) for each in key]) if type(key) is list else key
+    if head.rank == RANK_ALIAS:
+        at[0] = skip_value(at[0], end)
+        if at[0] is not NULL:
+            return taken(at, end, depth)
+    if head.rank != RANK_OTHER:
+        raise ValueError("this is no record: it has a sort form in place of a value")
+    cdef size_t code = 1 if head.body[0] >= 0xD4 else 1 + (1 << (head.body[0] - 0xC7))  # follows the length
+    return decode(head.body[code], head.body[code + 1:head.count])
 
 
 # ---- collecting --------------------------------------------------------------------------------------
@@ -374,21 +433,22 @@ cdef int refer(Store *store, uint64_t prefix, size_t place, uint32_t part) excep
 cdef class Records(Collector):
     cdef Store store, bounds
     cdef readonly uint32_t parts
-    cdef bint by_value, unique, sorted
+    cdef bint by_value, unique, sorted, equal_keys
     cdef object partition
 
-    def __init__(self, uint32_t parts=1, partition=None, bounds=None, bint by_value=False, bint unique=False):
+    def __init__(self, uint32_t parts=1, partition=None, bounds=None, bint by_value=False, bint unique=False,
+                 bint equal_keys=True):
         cdef size_t place
         if not 1 <= parts <= 65536:
             raise ValueError(f"parts must be 1 to 65,536, not {parts}")
         self.parts = parts
-        self.partition = partition
+        self.partition, self.equal_keys = partition, equal_keys
         self.by_value, self.unique = by_value or unique, unique
         if bounds is not None and len(bounds) >= parts:
             raise ValueError(f"{len(bounds)} bounds make more than {parts} parts")
         for bound in bounds or ():
             place = self.bounds.used
-            put_value(&self.bounds, bound, 0)
+            put_key(&self.bounds, bound) if equal_keys else put_value(&self.bounds, bound, 0)
             refer(&self.bounds, prefix_of(self.bounds.bytes + place, self.bounds.bytes + self.bounds.used), place, 0)
 
     def __dealloc__(self):
@@ -415,9 +475,9 @@ cdef class Records(Collector):
         cdef size_t place = self.store.used, behind
         try:
             put_head(&self.store, 0x92, 0, 0)
-            put_value(&self.store, key, 0)
+            put_key(&self.store, key) if self.equal_keys else put_value(&self.store, key, 0)
             behind = self.store.used
-            put_value(&self.store, value, 0)
+            put_key(&self.store, value) if self.equal_keys and self.by_value else put_value(&self.store, value, 0)
             self.taken(key, place, behind)
         except BaseException:
             self.store.used = place
@@ -430,11 +490,14 @@ cdef class Records(Collector):
         cdef const uint8_t *end = self.store.bytes + behind
         cdef uint64_t prefix = prefix_of(begin, end)
         cdef uint32_t part = 0
+        cdef Head head
         if self.partition is not None:
             part = self.chosen(key)
         elif self.bounds.count:
             part = part_by_bounds(&self.bounds, begin, end, prefix)
         elif self.parts > 1:
+            if begin[0] == 0x93 and take_head(begin, end, &head) and head.rank == RANK_ALIAS:
+                begin, end = head.body, skip_value(head.body, end)
             part = part_of(begin, end - begin, self.parts)
         refer(&self.store, prefix, place, part)
         self.sorted = False
@@ -782,7 +845,7 @@ cdef class Merger:
         finally:
             store_free(&store)
 
-    def lines(self, size_t limit=1 << 20):
+    def lines(self, size_t limit=1 << 20, bint strict=False):
         cdef Store store
         cdef Cursor *first
         cdef size_t size
@@ -794,7 +857,7 @@ cdef class Merger:
                     break
                 if store_room(&store, first.next - first.at + 1):
                     raise MemoryError()
-                size = line_of(first, store.bytes + store.used)
+                size = line_of(first, store.bytes + store.used, strict)
                 if size == 0 and store.used:
                     break
                 if size == 0:

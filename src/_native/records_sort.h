@@ -171,7 +171,7 @@ static void store_unique(Store *store) {
     for (size_t i = 0; i < store->count; i++) {
         const uint8_t *record = record_of(store, &store->refs[i]);
         size_t bytes = record_bytes(store, record);
-        if (bytes == before_bytes && memcmp(record, before, bytes) == 0) continue;
+        if (before && same_record(record, bytes, before, before_bytes)) continue;
         store->refs[kept++] = store->refs[i];
         before = record;
         before_bytes = bytes;

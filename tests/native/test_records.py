@@ -14,6 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tasksprint.native import _records, records, records_plain
+from tasksprint.native.sort_keys import sort_form
 
 TWINS = (_records, records_plain)
 whole = st.integers(-(1 << 63), (1 << 64) - 1) | st.sampled_from([0, 1, -1, 1 << 53, (1 << 53) + 1, (1 << 64) - 1])
@@ -79,7 +80,8 @@ def test_records_come_sorted_in_their_parts(pairs, parts, by_value):
         outcomes.append([read(collected, part) for part in range(parts)])
     assert outcomes[0] == outcomes[1]
     for part, piece in enumerate(outcomes[0]):
-        assert all(zlib.crc32(records.pack(key)) * parts >> 32 == part for key, _ in unpacked(piece))
+        forms = [sort_form(key, records.compare) for key, _ in records.Merger([piece], by_value)]
+        assert all(zlib.crc32(records.pack(form)) * parts >> 32 == part for form in forms)
     assert sum(len(unpacked(piece)) for piece in outcomes[0]) == len(pairs)
 
 
@@ -135,9 +137,10 @@ def test_merging_is_sorting_all(runs, by_value):
         merger = each.Merger(pieces, by_value)
         assert b"".join(iter(lambda: merger.read(50), b"")) == wanted  # noqa: B023
         groups = [(key, list(found)) for key, found in each.Merger(pieces, by_value)]
-        assert [records.pack([key, value]) for key, found in groups for value in found] == [
-            records.pack(record) for record in unpacked(wanted)
-        ]
+        again = records.Records(by_value=by_value)
+        again.add((key, value) for key, found in groups for value in found)
+        assert repr([(key, list(found)) for key, found in records.Merger([read(again)], by_value)]) == repr(groups)
+        assert len(again) == len(everything)
 
 
 def test_values_that_nobody_reads_are_passed_over(twin):
@@ -325,7 +328,6 @@ def test_feeding_asks_for_relief_at_the_limit_and_names_what_failed(twin, kind):
     [
         ("ab", TypeError, "pairs"),
         (("a", 1, 2), TypeError, "pairs"),
-        ((1 << 64, 1), OverflowError, "64 bits"),
         ((object(), 1), TypeError, "a object cannot be sent"),
         (("a", {1, 2}), TypeError, "a set cannot be sent"),
     ],

@@ -19,9 +19,14 @@ def refuse_pair(pair: object) -> NoReturn:
     raise TypeError(f"pairs (key, value) are expected, not {pair!r:.100}: yield each, or return a list of them")
 
 
+def reads_back(key: str, value: str | None) -> bool:
+    """Return whether these texts make one line whose first tab, if there is a value, ends the key."""
+    return "\n" not in key and (value is None or ("\t" not in key and "\n" not in value))
+
+
 class Lines:
-    def __init__(self, write: Callable[[bytes], object]) -> None:
-        self._write = write
+    def __init__(self, write: Callable[[bytes], object], refuse: Callable[[Any, Any], object] | None = None) -> None:
+        self._write, self._refuse = write, refuse
         self._lines: list[bytes] = []
         self._size = 0
 
@@ -29,6 +34,8 @@ class Lines:
         before, count = len(self._lines), 0
         try:
             for key, value in pairs_of(pairs):
+                if self._refuse is not None and not reads_back(f"{key}", None if value is None else f"{value}"):
+                    self._refuse(key, value)
                 line = f"{key}\n" if value is None else f"{key}\t{value}\n"
                 self._lines.append(line.encode("utf-8", "surrogateescape"))
                 self._size += len(self._lines[-1])

@@ -13,14 +13,25 @@ from operator import index, itemgetter
 from typing import TYPE_CHECKING, Any
 
 import msgpack
+from msgpack import ExtType
 
-from tasksprint.native.lines_plain import pairs_of
+from tasksprint.native.extensions import decode, hashable, substitute
+from tasksprint.native.lines_plain import pairs_of, reads_back
 from tasksprint.native.many_values import LIST_BYTES, STRETCH_BYTES, ManyValues
+from tasksprint.native.sort_keys import (
+    ABOVE,
+    ALIAS,
+    DEPTH_MAX,
+    INTEGER_MAX,
+    INTEGER_MIN,
+    Entries,
+    is_sort_form,
+    sort_form,
+)
 
 if TYPE_CHECKING:
     from typing_extensions import Buffer
 
-DEPTH_MAX = 100
 VALUE_BYTES = 48  # about what a small value takes that waits in `Groups`
 KEY_WEIGHT = 2  # a key and its place in the table take as much as so many of these
 REF_BYTES = 32  # of memory that each record takes beside its own bytes
@@ -32,41 +43,46 @@ def pack(value: object) -> bytes:
 
 
 def _plain(value: Any, depth: int) -> Any:
-    """The value as msgpack takes it; what cannot be sent is refused."""
-    if value is None or isinstance(value, bool | float | str | bytes):
+    """Return the value as msgpack takes it, and refuse what cannot be sent."""
+    if value is None or isinstance(value, bool | float | str | bytes | ExtType):
         return value
     if isinstance(value, bytearray | memoryview):
         return bytes(value)
     if isinstance(value, int):
-        if not -(1 << 63) <= value < 1 << 64:
-            raise OverflowError("an integer of more than 64 bits cannot be sent: make it a string")
-        return int(value)
+        return int(value) if INTEGER_MIN <= value <= INTEGER_MAX else substitute(value)
     if isinstance(value, list | tuple | dict) and depth == DEPTH_MAX:
         raise ValueError(f"lists and dicts in each other more than {DEPTH_MAX} deep cannot be sent")
     if isinstance(value, list | tuple):
         return [_plain(each, depth + 1) for each in value]
     if isinstance(value, dict):
-        return _Pairs((_plain(key, depth + 1), _plain(each, depth + 1)) for key, each in value.items())
-    if hasattr(value, "__index__"):
+        return Entries([(_plain(key, depth + 1), _plain(each, depth + 1)) for key, each in value.items()])
+    if hasattr(value, "__index__") and not hasattr(value, "dtype"):
         return _plain(index(value), depth)
-    raise TypeError(
-        f"a {type(value).__name__} cannot be sent: keys and values are None, bool, int, float, str, bytes, "
-        "lists, tuples and dicts of these"
-    )
+    return _plain(substitute(value), depth)
 
 
-class _Pairs(dict[Any, Any]):
-    """A dict for msgpack alone: it only asks for the number of items, and for the items; keys may be lists."""
+def _packed_key(key: Any, equal_keys: bool) -> tuple[bytes, bytes]:
+    """Return the bytes of a key in its record, and those of its sort form (see `sort_keys`)."""
+    packed = pack(key)
+    if not equal_keys or is_sort_form(key):
+        return packed, packed
+    form = bytes(msgpack.packb(_plain(sort_form(key, compare), -1), unicode_errors="surrogateescape"))
+    return packed if form == packed else b"\x93" + pack(ALIAS) + form + packed, form
 
-    def __init__(self, pairs: Iterable[tuple[Any, Any]]) -> None:
-        super().__init__()
-        self._pairs = list(pairs)
 
-    def __len__(self) -> int:
-        return len(self._pairs)
+def _is_marked(value: Any, marker: ExtType) -> bool:
+    return type(value) is list and len(value) == 3 and value[0] == marker
 
-    def items(self) -> Any:
-        return self._pairs
+
+def _restored(value: Any) -> Any:
+    """Return what the user gave for a value that `_unpacked` has read."""
+    if isinstance(value, ExtType):
+        return decode(*value)
+    if isinstance(value, dict):
+        return {hashable(_restored(key)): _restored(each) for key, each in value.items()}
+    if _is_marked(value, ALIAS):
+        return _restored(value[2])
+    return list(map(_restored, value)) if isinstance(value, list) else value
 
 
 @total_ordering
@@ -78,7 +94,13 @@ class _Order:
     def __init__(self, value: Any) -> None:
         self.entries: list[_Order] = []
         self.value: Any = None
-        if value is None or isinstance(value, bool):
+        if _is_marked(value, ALIAS):
+            value = value[1]
+        if _is_marked(value, ABOVE):
+            self.rank, self.value = 3, (*_Order(value[1]).value, value[2])
+        elif isinstance(value, ExtType):
+            self.rank, self.value = 8, pack(value)
+        elif value is None or isinstance(value, bool):
             self.rank = 0 if value is None else 1 + value
         elif isinstance(value, int | float):
             nothing = value != value
@@ -114,15 +136,11 @@ def compare(a: object, b: object) -> int:
 
 
 def _unpacked(data: Buffer) -> Any:
-    return msgpack.unpackb(data, strict_map_key=False, unicode_errors="surrogateescape", object_pairs_hook=_dict)
+    return msgpack.unpackb(data, strict_map_key=False, unicode_errors="surrogateescape", object_pairs_hook=_entries)
 
 
-def _dict(pairs: Iterable[tuple[Any, Any]]) -> dict[Any, Any]:
-    return {_hashable(key): value for key, value in pairs}
-
-
-def _hashable(key: Any) -> Any:
-    return tuple(_hashable(each) for each in key) if isinstance(key, list) else key
+def _entries(pairs: Iterable[tuple[Any, Any]]) -> Entries:
+    return Entries(list(pairs))
 
 
 class _Collector:
@@ -182,13 +200,15 @@ class Records(_Collector):
         bounds: Sequence[Any] | None = None,
         by_value: bool = False,
         unique: bool = False,
+        equal_keys: bool = True,
     ) -> None:
         if not 1 <= parts <= 65_536:
             raise ValueError(f"parts must be 1 to 65,536, not {parts}")
         if bounds is not None and len(bounds) >= parts:
             raise ValueError(f"{len(bounds)} bounds make more than {parts} parts")
         self.parts, self._partition, self._by_value, self._unique = parts, partition, by_value or unique, unique
-        self._bounds = [_Order(_unpacked(pack(bound))) for bound in bounds or ()]
+        self._equal_keys = equal_keys
+        self._bounds = [_Order(_unpacked(_packed_key(bound, equal_keys)[1])) for bound in bounds or ()]
         self.clear()
 
     def clear(self) -> None:
@@ -207,8 +227,9 @@ class Records(_Collector):
         return self.size >= limit
 
     def _made(self, key: Any, value: Any) -> tuple[int, _Order, _Order | None, bytes]:
-        packed, packed_value = pack(key), pack(value)
-        order = _Order(_unpacked(packed))
+        packed, form = _packed_key(key, self._equal_keys)
+        packed_value, _ = _packed_key(value, self._equal_keys and self._by_value)
+        order = _Order(_unpacked(form))
         if self._partition is not None:
             part = self._partition(key, self.parts)
             if type(part) is not int or not 0 <= part < self.parts:
@@ -218,7 +239,7 @@ class Records(_Collector):
         elif self._bounds:
             part = bisect_right(self._bounds, order)
         else:
-            part = zlib.crc32(packed) * self.parts >> 32
+            part = zlib.crc32(form) * self.parts >> 32
         by_value = _Order(_unpacked(packed_value)) if self._by_value else None
         return part, order, by_value, b"\x92" + packed + packed_value
 
@@ -238,7 +259,7 @@ class Records(_Collector):
         if not self._sorted:
             self._records.sort(key=lambda record: record[:3] if self._by_value else record[:2])
             if self._unique:
-                self._records = [next(equal) for _, equal in groupby(self._records, key=itemgetter(0, 3))]
+                self._records = [next(equal) for _, equal in groupby(self._records, key=itemgetter(0, 1, 2))]
             self._sorted, self._read = True, 0
         data = b""
         while self._read < len(self._records) and self._records[self._read][0] == part:
@@ -314,7 +335,7 @@ class _Side:
     def _read(self, stretch: int) -> list[Any]:
         piece, begin, end, count = self._stretches[stretch]
         array = b"\xdd" + count.to_bytes(4, "big") + self._pieces[piece][begin:end]
-        return [value for _, value in _unpacked(array)]
+        return [_restored(value) for _, value in _unpacked(array)]
 
 
 class Merger:
@@ -325,7 +346,7 @@ class Merger:
             *(self._records(number, piece) for number, piece in enumerate(self._pieces)), key=self._place
         )
         if unique:
-            self._merged = (next(equal) for _, equal in groupby(self._merged, key=itemgetter(3)))
+            self._merged = (next(equal) for _, equal in groupby(self._merged, key=itemgetter(0, 1)))
         first = next(self._merged, None)  # a piece that is none is refused now
         self._merged = iter(()) if first is None else _with(first, self._merged)
         self._groups = groupby(self._merged, key=lambda record: record[0])
@@ -335,7 +356,7 @@ class Merger:
 
     def _records(self, number: int, piece: bytes) -> Iterator[Any]:
         unpacker = msgpack.Unpacker(
-            strict_map_key=False, unicode_errors="surrogateescape", object_pairs_hook=_dict, max_buffer_size=0
+            strict_map_key=False, unicode_errors="surrogateescape", object_pairs_hook=_entries, max_buffer_size=0
         )
         unpacker.feed(piece)
         offset, before = 0, None
@@ -347,7 +368,7 @@ class Merger:
             if piece[offset] != 0x92:
                 _refuse(number, "not an array of two", offset)
             end = unpacker.tell()
-            found = (_Order(record[0]), _Order(record[1]), record, piece[offset:end], number, offset)
+            found = (_Order(record[0]), _Order(record[1]), _restored(record), piece[offset:end], number, offset)
             if before is not None and self._place(found) < self._place(before):
                 _refuse(number, "not in ascending order", offset)
             yield found
@@ -392,8 +413,8 @@ class Merger:
     def read(self, limit: int = 1 << 20) -> bytes:
         return self._next(limit, lambda record: bytes(record[3]))
 
-    def lines(self, limit: int = 1 << 20) -> bytes:
-        return self._next(limit, _line)
+    def lines(self, limit: int = 1 << 20, strict: bool = False) -> bytes:
+        return self._next(limit, lambda record: _line(record, strict))
 
 
 def _with(first: Any, rest: Iterable[Any]) -> Iterator[Any]:
@@ -401,10 +422,12 @@ def _with(first: Any, rest: Iterable[Any]) -> Iterator[Any]:
     yield from rest
 
 
-def _line(record: Any) -> bytes | None:
+def _line(record: Any, strict: bool) -> bytes | None:
     """None: the record is no line."""
     key, value = record[2]
     if not isinstance(key, str) or not isinstance(value, str | None):
+        return None
+    if strict and not reads_back(key, value):
         return None
     return f"{key}\n".encode("utf-8", "surrogateescape") if value is None else _joined(key, value)
 

@@ -1,0 +1,113 @@
+"""Sort forms, which make keys that are equal in Python one key of MapReduce.
+
+Records are partitioned by the bytes of their keys, but equal keys may have different bytes: 1, 1.0 and Decimal("1.00"),
+dicts in different orders, or one instant in two time zones.  The *sort form* of a key has the same bytes for all of
+them.  A key that is not its own sort form is packed as `[ALIAS, sort form, key]`.  It is hashed and compared by the
+sort form, and the user gets the key itself back.
+
+A number that neither an integer of 64 bits nor a float can hold has the sort form `[ABOVE, floor, digits]`.  It comes
+after `floor`, the largest such number below it, and `digits` orders it among the others that have this floor.
+
+records.h compares both arrays.  Booleans are their own sort forms, so they stay apart from 0 and 1.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from datetime import datetime, time, timedelta
+from decimal import Decimal
+from functools import cmp_to_key
+from operator import index
+from typing import Any
+
+from msgpack import ExtType
+
+from tasksprint.native.extensions import DATETIME, MICROSECOND, TIME, ordered_bytes, substitute
+
+ALIAS = ExtType(126, b"\0")
+ABOVE = ExtType(127, b"\0")
+DEPTH_MAX = 100  # of lists and dicts in each other
+INTEGER_MIN, INTEGER_MAX = -(1 << 63), (1 << 64) - 1
+_INVERTED = bytes(range(255, -1, -1))
+
+
+class Entries(dict[Any, Any]):
+    """A dict for packing only: its keys need not be hashable."""
+
+    def __init__(self, pairs: list[tuple[Any, Any]]) -> None:
+        super().__init__()
+        self._pairs = pairs
+
+    def __len__(self) -> int:
+        return len(self._pairs)
+
+    def items(self) -> Any:
+        return self._pairs
+
+
+def is_sort_form(key: Any, depth: int = 0) -> bool:
+    """Return whether `key` is of a common kind that needs no alias."""
+    kind = type(key)
+    if kind is int:
+        return bool(INTEGER_MIN <= key <= INTEGER_MAX)
+    if kind is float:
+        return bool(key == key and not key.is_integer())
+    if kind is tuple or kind is list:
+        return depth == DEPTH_MAX or all(is_sort_form(each, depth + 1) for each in key)
+    return key is None or kind is str or kind is bytes or kind is bool
+
+
+def sort_form(key: Any, compare: Callable[[Any, Any], int], depth: int = 0) -> Any:
+    """Return the sort form of `key`.  `compare` orders two sort forms."""
+    if key is None or isinstance(key, str | bool | bytes | bytearray | memoryview) or depth >= DEPTH_MAX:
+        return key  # what is too deep is refused when it is packed
+    if isinstance(key, int | float | Decimal):
+        return _number(key)
+    if isinstance(key, list | tuple):
+        return [sort_form(each, compare, depth + 1) for each in key]
+    if isinstance(key, dict):
+        pairs = [(sort_form(name, compare, depth + 1), sort_form(key[name], compare, depth + 1)) for name in key]
+        if all(type(name) is str and name.isascii() for name in key):
+            return Entries(sorted(pairs))  # the names differ, so the values are never compared
+        return Entries(sorted(pairs, key=cmp_to_key(compare)))
+    if isinstance(key, datetime | time) and key == key:
+        return _instant(key)
+    if hasattr(key, "__index__") and not hasattr(key, "dtype"):
+        return _number(index(key))
+    other = substitute(key)
+    return other if isinstance(other, ExtType) else sort_form(other, compare, depth)
+
+
+def _number(number: int | float | Decimal) -> Any:
+    if number.is_nan() if isinstance(number, Decimal) else number != number:
+        return math.nan
+    if INTEGER_MIN <= number <= INTEGER_MAX and number == int(number):
+        return int(number)
+    if isinstance(number, float):
+        return number
+    exact = Decimal(number)
+    nearest = float(exact)
+    if Decimal.from_float(nearest) == exact:
+        return nearest
+    floor: float = nearest if Decimal.from_float(nearest) < exact else math.nextafter(nearest, -math.inf)
+    if exact > INTEGER_MIN and floor <= INTEGER_MAX:  # beyond 2**53 integers lie closer together than floats
+        floor = max(floor, math.floor(min(exact, INTEGER_MAX)))
+    return [ABOVE, _number(floor), _digits(exact)]
+
+
+def _digits(number: Decimal) -> bytes:
+    """Return bytes that sort as the numbers of one sign do."""
+    digits = "".join(map(str, number.as_tuple().digits)).rstrip("0")
+    magnitude = ordered_bytes(number.adjusted()) + digits.encode() + b"\0"
+    return magnitude if number > 0 else magnitude.translate(_INVERTED)
+
+
+def _instant(moment: datetime | time) -> ExtType:
+    """Order naive times first, then aware ones by their instant."""
+    offset = moment.utcoffset()
+    days = moment.toordinal() if isinstance(moment, datetime) else 0
+    seconds = moment.hour * 3600 + moment.minute * 60 + moment.second
+    since = timedelta(days, seconds, moment.microsecond) - (offset or timedelta())
+    payload = bytes([offset is not None]) + ordered_bytes(since // MICROSECOND)
+    return ExtType(DATETIME if isinstance(moment, datetime) else TIME, payload)
