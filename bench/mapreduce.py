@@ -6,13 +6,18 @@
     python bench/mapreduce.py --mib 200 count --ray ray/bin/python --spark spark/bin/python
     python bench/mapreduce.py --mib 200 sort programs --parallel parallel
     python bench/mapreduce.py --mib 200 index join --duckdb duckdb/bin/python
+    python bench/mapreduce.py --mib 500 csv --duckdb duckdb/bin/python
     python bench/mapreduce.py --pieces 1000 shuffle --ray ray/bin/python
 
 `count`: word count with map, combine and reduce in Python, beside a multiprocessing.Pool that calls the same functions
 and groups with dicts, also with Ray in its place, and beside Spark.  `sort`: lines, beside GNU sort with two threads
 and 512 MiB.  `programs`: tr and awk, beside GNU parallel with `sort -m`.  `index`: which of 20 files have a word, and
 `join`: two tables of lines, beside DuckDB.  `shuffle`: from each of `--pieces` tasks a piece of 1 KiB to each of as
-many others, beside Ray.  A peer that is not named is left out.  The text is of random words of a fixed vocabulary, a
+many others, beside Ray.  `csv`: a sum for each city over a table with some quoted cells, beside DuckDB and two pools:
+one with `csv.DictReader`, which gives the rows that our map gets, and one with `csv.reader`.  The pools cut the file at
+line ends, so no cell has a line break.
+
+A peer that is not named is left out.  The text is of random words of a fixed vocabulary, a
 few of them frequent.  Each pair's results are compared.  Processor time is that of all processes that were waited for:
 Ray leaves some out.  Memory is the most that one of them had of its own: pages of files that it maps are the system's.
 """
@@ -174,6 +179,52 @@ given = [give.remote(number) for number in range(count)]
 with open("peer", "w") as file:
     file.writelines(ray.get([gather.remote(part, *(row[part] for row in given)) for part in range(count)]))
 """
+SALES = """
+def map(row):
+    yield row["city"], int(row["cents"])
+
+def reduce(city, amounts):
+    yield city, sum(amounts)
+
+combine = reduce
+"""
+SALES_POOL = """
+import csv, io, os, sys
+from collections import Counter
+from multiprocessing import Pool
+
+def work(share):
+    begin, end = share
+    with open("sales.csv", "rb") as file:
+        names = next(csv.reader([file.readline().decode()]))
+        if begin:
+            file.seek(begin - 1)
+            file.readline()
+        data = file.read(max(0, end - file.tell()))
+        data += file.readline() if data and not data.endswith(b"\\n") else b""
+    lines, totals = io.StringIO(data.decode(), newline=""), Counter()
+    if sys.argv[1] == "dicts":
+        for row in csv.DictReader(lines, names):
+            totals[row["city"]] += int(row["cents"])
+    else:
+        city, cents = names.index("city"), names.index("cents")
+        for row in csv.reader(lines):
+            totals[row[city]] += int(row[cents])
+    return totals
+
+if __name__ == "__main__":
+    size, shares, totals = os.path.getsize("sales.csv"), 32, Counter()
+    with Pool(2) as pool:
+        for part in pool.imap(work, [(size * n // shares, size * (n + 1) // shares) for n in range(shares)]):
+            totals.update(part)
+    with open("peer", "w") as out:
+        out.writelines(f"{city}\\t{total}\\n" for city, total in sorted(totals.items()))
+"""
+SALES_DUCKDB = """
+import duckdb
+duckdb.sql("SET threads=2")
+duckdb.sql("SELECT city, sum(cents) FROM 'sales.csv' GROUP BY city").write_csv("peer", sep="\\t", header=False)
+"""
 COUNT = r"""tr -s ' ' '\n' | awk '{n[$1]++} END {for (w in n) print w "\t" n[w]}'"""
 # `$1 ""` is a text: as numbers, the words 0e1 and 0e2 would be equal.
 SUM = r"""awk -F'\t' '$1 "" != w {if (NR > 1) print w "\t" n; w = $1; n = 0} {n += $2} END {if (NR) print w "\t" n}'"""
@@ -182,6 +233,7 @@ SUM = r"""awk -F'\t' '$1 "" != w {if (NR > 1) print w "\t" n; w = $1; n = 0} {n 
 PROGRAMS = {
     "job.py": JOB, "pool.py": POOL, "join.py": JOIN, "files.py": FILES, "index.py": INDEX, "shuffle.py": SHUFFLE,
     "over_ray.py": RAY, "count_over_ray.py": COUNT_OVER_RAY, "count_over_spark.py": COUNT_OVER_SPARK,
+    "sales.py": SALES, "sales_pool.py": SALES_POOL, "sales_duckdb.py": SALES_DUCKDB,
 }  # fmt: skip
 ALONE = ["unshare", "-n", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]  # Ray looks for its address outside
 
@@ -201,6 +253,22 @@ def make_table(path: Path, mib: int, seed: int) -> None:
     with path.open("w") as file:
         while file.tell() < mib << 20:
             file.writelines(f"{source.getrandbits(27)}\tvalue-{source.getrandbits(60):015x}\n" for _ in range(100_000))
+
+
+def make_sales(path: Path, mib: int) -> None:
+    source = random.Random(1)
+    notes = ["", "gift", "paid by card", '"late, but complete"', '"the 24"" model"']
+    rows = [
+        f"{source.getrandbits(30)},2024-{source.randint(1, 12):02}-{source.randint(1, 28):02},"
+        f"city {source.randrange(1_000)},product-{source.getrandbits(20):05x},{source.randint(1, 9)},"
+        f"{source.randrange(100_000)},{source.choice(notes)}\n"
+        for _ in range(100_000)
+    ]
+    with path.open("w") as file:
+        file.write("order,day,city,product,quantity,cents,note\n")
+        while file.tell() < mib << 20:
+            source.shuffle(rows)
+            file.writelines(rows)
 
 
 def ours(*words: str) -> list[str]:
@@ -232,6 +300,11 @@ def commands(work: str, folder: Path, options: argparse.Namespace) -> tuple[list
         (folder / "texts").mkdir()
         subprocess.run(["split", "-d", "-n", "l/20", text, f"{folder}/texts/"], check=True)
         return ours("files.py", "texts"), {"DuckDB": [options.duckdb, "index.py"]} if options.duckdb else {}
+    if work == "csv":
+        make_sales(folder / "sales.csv", mib)
+        peers = {f"a pool with {rows}": [sys.executable, "sales_pool.py", rows] for rows in ("dicts", "lists")}
+        peers |= {"DuckDB": [options.duckdb, "sales_duckdb.py"]} if options.duckdb else {}
+        return ours("sales.py", "sales.csv"), peers
     if work == "join":
         make_table(folder / "a", mib // 2, 1)
         make_table(folder / "b", mib // 2, 2)

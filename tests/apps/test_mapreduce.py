@@ -9,9 +9,12 @@ from collections import Counter, defaultdict
 import msgpack
 import pytest
 
+from tasksprint.apps.inputs import segments
+from tasksprint.apps.inputs.items import item_blocks
+from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.apps.inputs.plan import Range
 from tasksprint.apps.inputs.ranges import InputChanged
-from tasksprint.apps.mapreduce import collecting, command, functions, reading, scheduler
+from tasksprint.apps.mapreduce import collecting, command, functions, scheduler
 from tasksprint.apps.mapreduce.node import MapReduceNode, loaded
 from tasksprint.apps.mapreduce.scheduler import MapReduce
 from tasksprint.sim.campaign import run_seeds
@@ -214,7 +217,7 @@ def reduce(word, counts):
 
 
 def test_who_fails_in_a_block_is_told_where(run, tmp_path, monkeypatch):
-    monkeypatch.setattr(reading, "BLOCK_BYTES", 4)
+    monkeypatch.setattr(segments, "BLOCK_BYTES", 4)
     (tmp_path / "numbers").write_text("1\n2\nthree\n4\n")
     (tmp_path / "x.msgpack").write_bytes(msgpack.packb(1))
     job = "def map_blocks(blocks):\n    for block in blocks:\n        yield sum(map(int, block.split())), None\n"
@@ -306,14 +309,11 @@ def reduce(key, values):
     [
         ("x.gz", gzip.compress(b"a b c\n" * 9_999)[:-30], "x.gz is damaged"),
         ("x.jsonl", b'{"a": 1}\nnonsense\n', "x.jsonl, the line at byte 9, is no JSON"),
-        ("x.csv", b'a,b\n1,"x\ny"\n', "x.csv, the line at byte 4: a quoted field runs over"),
-        ("x.csv", b"a,b\n1,2\n3\n", "x.csv, the line at byte 8, has 1 fields, and the first line has 2"),
-        ("x.csv", b"a,b,a\n1,2,3\n", "x.csv: the first line must name the columns, and 'a' stands there more"),
-        ("x.csv", b"a,b\n1,2\r3,4\n", "x.csv, the line at byte 4, is no CSV"),
-        ("x.txt", "a b\n".encode("utf-16"), "x.txt is in UTF-16, not in UTF-8"),
+        ("x.csv", b'a,b\n1,"x\n2,y\n', "x.csv, the line at byte 4, is not valid CSV"),
+        ("x.csv", b"a,b\n1,2\n3,4,5\n", "x.csv, the line at byte 8, has 3 fields, and the header has 2"),
         ("x.msgpack", msgpack.packb("whole") + b"\xa9cut", "x.msgpack ends inside object 1"),
     ],
-    ids=["gzip", "json", "quoted", "fields", "columns", "old line ends", "utf-16", "msgpack"],
+    ids=["gzip", "json", "quoted", "fields", "msgpack"],
 )
 def test_damaged_input_is_named(run, tmp_path, name, content, said):
     (tmp_path / name).write_bytes(content)
@@ -322,7 +322,10 @@ def test_damaged_input_is_named(run, tmp_path, name, content, said):
 
 @pytest.mark.parametrize(
     ("name", "content"),
-    [("x.jsonl", '{"id": 1, "name": "a"}\n{"id": 2,\n{"id": 3, "name": "c"}\n'), ("x.csv", "id,name\n1,a\n2\n3,c\n")],
+    [
+        ("x.jsonl", '{"id": 1, "name": "a"}\n{"id": 2,\n{"id": 3, "name": "c"}\n'),
+        ("x.csv", "id,name\n1,a\n2,b,b\n3,c\n"),
+    ],
     ids=["json", "csv"],
 )
 def test_a_line_that_cannot_be_read_may_be_skipped(run, tmp_path, name, content):
@@ -342,7 +345,7 @@ def test_a_line_that_cannot_be_read_may_be_skipped(run, tmp_path, name, content)
 )
 def test_a_line_that_memory_does_not_hold_is_named(run, tmp_path, monkeypatch, name, content, place):
     monkeypatch.setattr(command, "MIB", 1)
-    monkeypatch.setattr(reading, "BLOCK_BYTES", 100)
+    monkeypatch.setattr(segments, "BLOCK_BYTES", 100)
     (tmp_path / name).write_bytes(content)
     job = "def map(item):\n    yield str(item), None\n"
     for split in (7, 1 << 20):
@@ -352,13 +355,13 @@ def test_a_line_that_memory_does_not_hold_is_named(run, tmp_path, monkeypatch, n
 
 
 def test_a_file_that_changes_while_it_is_read_is_refused(tmp_path, monkeypatch):
-    monkeypatch.setattr(reading, "BLOCK_BYTES", 8)
+    monkeypatch.setattr(segments, "BLOCK_BYTES", 8)
     path = tmp_path / "x"
     path.write_bytes(b"one\ntwo\nthree\nfour\n")
     found = path.stat()
     listed = Range(str(path), 0, found.st_size, found.st_size, str(found.st_mtime_ns))
-    assert sum(len(block.items) for block in reading.blocks(listed, "lines", 100)) == 4
-    blocks = reading.blocks(listed, "lines", 100)
+    assert sum(len(block.items) for block in item_blocks(listed, ReadOptions(), 100, print)) == 4
+    blocks = item_blocks(listed, ReadOptions(), 100, print)
     assert next(blocks).items == ["one", "two"]
     os.utime(path, ns=(0, found.st_mtime_ns + 1))
     with pytest.raises(InputChanged, match="was written to after the job was submitted"):

@@ -64,7 +64,7 @@ def test_a_byte_order_mark_belongs_to_no_line(run, tmp_path):  # noqa: F811
     ("form", "read"),
     [
         ("jsonl", lambda data: [json.loads(line) for line in data.splitlines()]),
-        ("csv", lambda data: [[line.split(",")[0], int(line.split(",")[1])] for line in data.decode().splitlines()]),
+        ("csv", lambda data: [[line.split(",")[0], int(line.split(",")[1])] for line in data.decode().split()[1:]]),
         ("msgpack", lambda data: list(msgpack.Unpacker(io.BytesIO(data)))),
     ],
 )
@@ -80,7 +80,7 @@ def test_an_object_is_a_row_of_csv(run, tmp_path):  # noqa: F811
     _, (output,) = run(job, tmp_path / "x.csv", output_format="csv")
     assert output == b"name,id\r\na,1\r\nb,2\r\n"
     job = "def map(row):\n    yield {row['name']: 1}, None\n"
-    assert "other columns than the first row, which has a" in failure(run, job, tmp_path / "x.csv", output_format="csv")
+    assert run(job, tmp_path / "x.csv", output_format="csv")[1] == [b"a,b\r\n1,\r\n,1\r\n"]
 
 
 def test_a_key_without_a_value_stands_alone_in_json(run, tmp_path):  # noqa: F811
@@ -136,21 +136,22 @@ def test_a_url_keeps_its_server(run):  # noqa: F811
         store.rm("/rows", recursive=True)
 
 
-def test_a_server_that_gives_whole_files_only_needs_one_task(run, monkeypatch):  # noqa: F811
+def test_a_store_that_gives_whole_files_only_is_read_by_one_task(run, monkeypatch):  # noqa: F811
     fsspec = pytest.importorskip("fsspec")
     store = fsspec.filesystem("memory")
     store.pipe("/rows/0.jsonl", "\n".join(map(json.dumps, ROWS)).encode())
 
     class Stream(io.BytesIO):
+        def seekable(self):
+            return False
+
         def seek(self, place, whence=0):
             raise ValueError("cannot seek streaming HTTP file")
 
     monkeypatch.setattr(type(store), "_open", lambda self, path, *how, **options: Stream(self.cat_file(path)))
     try:
-        _, outputs = run(BY_SIZE, "memory://rows/0.jsonl")
+        _, outputs = run(BY_SIZE, "memory://rows/0.jsonl", split_bytes=1_000)
         assert sorted(lines_of(outputs)) == COUNTS
-        said = failure(run, BY_SIZE, "memory://rows/0.jsonl", split_bytes=1_000)
-        assert "memory:///rows/0.jsonl: its server gives only whole files" in said
     finally:
         store.rm("/rows", recursive=True)
 
@@ -170,7 +171,7 @@ def test_parquet(run, tmp_path):  # noqa: F811
 )
 def test_parquet_names_the_key_that_has_no_utf8(run, tmp_path, monkeypatch, rows, pair, key):  # noqa: F811
     pytest.importorskip("pyarrow")
-    monkeypatch.setattr("tasksprint.apps.mapreduce.writing.ROWS", rows)
+    monkeypatch.setattr("tasksprint.apps.mapreduce.tables.BATCH_ROWS", rows)
     (tmp_path / "x").write_bytes(b"x\ny\na\xff\nb\n")
     said = failure(run, f"def map(line):\n    yield {pair}\n", tmp_path / "x", output_format="parquet", skip=1)
     assert f"the pair with the key {key} has bytes that are no UTF-8" in said
@@ -181,7 +182,7 @@ def test_very_many_values_of_a_join_are_columns_like_few(run, tmp_path):  # noqa
     (tmp_path / "x").write_text(f"k\t{'v' * 999}\n" * 1_100)
     (tmp_path / "y").write_text("k\n")
     job = "key_column = 1\ndef join_inputs(key, first, second):\n    yield key, first\n"
-    (line,) = lines_of(run(job, tmp_path / "x", tmp_path / "y", output_format="csv")[1])
+    _, line = lines_of(run(job, tmp_path / "x", tmp_path / "y", output_format="csv")[1])
     assert set(line.split(",")) == {"k", "v" * 999}
 
 

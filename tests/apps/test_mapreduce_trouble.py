@@ -8,7 +8,8 @@ import psutil
 import pytest
 from tests.apps.test_mapreduce import WORDS, failure, lines_of, run  # noqa: F401
 
-from tasksprint.apps.mapreduce import collecting, command, programs, reading
+from tasksprint.apps.inputs import segments
+from tasksprint.apps.mapreduce import collecting, command, programs
 from tasksprint.apps.mapreduce.collecting import Collected
 from tasksprint.storage.publish import publish
 
@@ -19,7 +20,7 @@ def test_zstd_is_read_to_the_end_of_its_last_frame(run, tmp_path):
     compress = pytest.importorskip("zstandard").compress
     whole = compress(b"n\n") + compress(b"".join(b"%d\n" % number for number in range(9_999)))
     path = tmp_path / "x.zst"
-    for content in (whole[:-9], b"no zstd"):
+    for content in (whole[:-9], whole + b"no zstd"):
         path.write_bytes(content)
         assert "x.zst is damaged behind byte" in failure(run, ITEMS, path)
     path.write_bytes(whole)
@@ -28,7 +29,7 @@ def test_zstd_is_read_to_the_end_of_its_last_frame(run, tmp_path):
 
 
 def test_the_first_line_of_csv_is_checked_like_the_others(run, tmp_path):
-    (tmp_path / "x.csv.gz").write_text("no gzip")
+    (tmp_path / "x.csv.gz").write_bytes(gzip.compress(b"a,b\n")[:12])
     assert "x.csv.gz is damaged behind byte 0" in failure(run, ITEMS, tmp_path / "x.csv.gz")
     (tmp_path / "x.csv").write_text("a," * (1 << 20))
     assert "x.csv: the line at byte 0 has more than" in failure(run, ITEMS, tmp_path / "x.csv", memory_mib=1)
@@ -45,7 +46,7 @@ def test_no_record_is_skipped_for_what_the_machine_lacks(run, tmp_path, trouble,
 @pytest.mark.parametrize(("name", "skip"), [("map", 9), ("map_batch", 0)])
 def test_a_combine_that_fails_once_loses_nothing(run, tmp_path, monkeypatch, name, skip):
     monkeypatch.setattr(command, "MIB", 1)
-    monkeypatch.setattr(reading, "BLOCK_BYTES", 20)
+    monkeypatch.setattr(segments, "BLOCK_BYTES", 20)
     (tmp_path / "x").write_text("a\n" * 100)
     job = f"""
 once = [ValueError()]

@@ -1,5 +1,6 @@
 """The word count's parts on real files, beside what tr, sort and uniq make of them."""
 
+import gzip
 import json
 import os
 import random
@@ -10,9 +11,11 @@ import pytest
 
 from tasksprint import apps
 from tasksprint.apps.inputs import plan
+from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.apps.inputs.plan import Range
 from tasksprint.apps.inputs.ranges import InputChanged, shown
 from tasksprint.apps.wordcount import command, words
+from tasksprint.sdk import TaskFailed
 from tasksprint.sdk.faults import described
 
 
@@ -24,6 +27,10 @@ def shell_counts(paths):
     return subprocess.run(command_line, capture_output=True, env={**os.environ, "LC_ALL": "C"}, check=True).stdout
 
 
+def count(ranges, parts, folder, progress, **options):
+    return words.count_ranges(ranges, parts, folder, progress, ReadOptions(**options), print)
+
+
 def run_job(args, folder):
     """The whole job in this process, by the scheduler's plan. Returns (values, output lines, bytes read)."""
     read, pieces = [], []
@@ -31,13 +38,13 @@ def run_job(args, folder):
         ranges = [Range(*each) for each in json.loads(json.dumps(ranges))]
         task = folder / f"map-{number}"
         task.mkdir()
-        pieces.append([task / name for name in words.count_ranges(ranges, args["parts"], task, read.append)])
+        pieces.append([task / name for name in count(ranges, args["parts"], task, read.append, **args["io"]["read"])])
     outputs, tops, totals = [], [], []
     for part in range(args["parts"]):
         outputs.append(folder / plan.output_name(part))
         tops.append(folder / f"top-{part}")
         totals.append(words.merge([each[part] for each in pieces], outputs[-1], tops[-1], args["top"]))
-    table = [[shown(word), count] for word, count in words.rank(tops, args["top"])]
+    table = [[shown(word), times] for word, times in words.rank(tops, args["top"])]
     values = {"table": table, "words": sum(t[0] for t in totals), "distinct": sum(t[1] for t in totals)}
     lines = sorted(b"".join(each.read_bytes() for each in outputs).splitlines(keepends=True))
     return values, b"".join(lines), sum(read)
@@ -90,7 +97,9 @@ def test_bytes_that_are_no_text(tmp_path):
     path = tmp_path / "binary"
     path.write_bytes(bytes(range(256)) * 50)
     (tmp_path / "work").mkdir()
-    values, lines, _ = run_job(command.arguments([path], split_bytes=999, parts=1), tmp_path / "work")
+    with pytest.raises(TaskFailed, match="binary is not text, but binary or damaged: .* --encoding"):
+        run_job(command.arguments([path]), tmp_path)
+    values, lines, _ = run_job(command.arguments([path, "encoding=utf-8"], split_bytes=999, parts=1), tmp_path / "work")
     assert lines.splitlines()[0] == bytes([*range(9)]) + b"\t1" or values["words"] == 151
     assert all(text.isprintable() for text, _ in values["table"])
 
@@ -111,7 +120,7 @@ def test_the_pieces_depend_on_the_words_alone(tmp_path):
         (tmp_path / f"{name}-work").mkdir()
         args = command.arguments([tmp_path / name])
         (ranges,) = plan.tasks(args["files"], args["split_bytes"])
-        names = words.count_ranges(ranges, 2, tmp_path / f"{name}-work", lambda _: None)
+        names = count(ranges, 2, tmp_path / f"{name}-work", lambda _: None)
         pieces.append([(tmp_path / f"{name}-work" / each).read_bytes() for each in names])
     assert pieces[0] == pieces[1]
 
@@ -211,12 +220,33 @@ def test_options_among_the_paths(tmp_path, monkeypatch):
         command.arguments(["text", "parts=many"])
 
 
-def test_a_list_of_files_that_is_too_long(tmp_path, monkeypatch):
-    for number in range(50):
-        (tmp_path / f"file-{number}").write_text("words")
-    monkeypatch.setattr(command, "LISTING_BYTES", 1_000)
-    with pytest.raises(command.InputError, match="the list of 50 files takes"):
-        command.arguments([tmp_path])
+@pytest.mark.parametrize("split", [7, 1 << 20])
+@pytest.mark.parametrize(
+    "saved",
+    [
+        lambda text: text.encode("utf-8-sig"),
+        lambda text: text.encode("utf-16"),
+        lambda text: gzip.compress(text.encode()),
+    ],
+    ids=["bom", "utf-16", "gzip"],
+)
+def test_the_words_do_not_depend_on_how_a_file_was_saved(tmp_path, saved, split):
+    (tmp_path / "text").write_bytes(saved("the señor\r\nthe sun"))
+    args = command.arguments([tmp_path / "text"], split_bytes=split)
+    _, lines, read = run_job(args, tmp_path)
+    assert (lines.decode(), read) == ("señor\t1\nsun\t1\nthe\t2\n", command.input_bytes(args))
+
+
+@pytest.mark.parametrize("split", [300, 1 << 20])
+def test_a_word_beyond_the_limit_is_refused(tmp_path, monkeypatch, split):
+    monkeypatch.setattr(words, "WORD", words.WORD._replace(limit=1_000))
+    monkeypatch.setattr(words, "READ_BYTES", 100)
+    for name, size in (("fits", 1_000), ("too long", 1_001)):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "text").write_bytes(b"a " + b"x" * size + b" b")
+    assert run_job(command.arguments([tmp_path / "fits"], split_bytes=split), tmp_path / "fits")[0]["words"] == 3
+    with pytest.raises(TaskFailed, match="text: the word at byte 2 has more than 1,000 bytes"):
+        run_job(command.arguments([tmp_path / "too long"], split_bytes=split), tmp_path)
 
 
 def test_a_file_that_changes_after_it_was_listed(tmp_path):
@@ -226,7 +256,7 @@ def test_a_file_that_changes_after_it_was_listed(tmp_path):
 
     def fails():
         with pytest.raises(InputChanged) as raised:
-            words.count_ranges(ranges, 1, tmp_path, lambda _: None)
+            count(ranges, 1, tmp_path, lambda _: None)
         return str(raised.value)
 
     path.write_text("some words more")
@@ -240,15 +270,15 @@ def test_a_file_that_is_cut_short_while_it_is_read(tmp_path):
     path = tmp_path / "text"
     path.write_bytes(b"word " * 200_000)
     (ranges,) = plan.tasks(command.arguments([path])["files"], 10 << 20)
-    with pytest.raises(InputChanged, match="was cut short"):
-        words.count_ranges(ranges, 1, tmp_path, lambda read: os.truncate(path, 10))
+    with pytest.raises(InputChanged, match="has 10 bytes; it had 1,000,000"):
+        count(ranges, 1, tmp_path, lambda read: os.truncate(path, 10))
 
 
 def test_a_file_that_is_gone_is_said_without_a_traceback(tmp_path):
     path = tmp_path / "text"
     gone = Range(str(path), 0, 5, 5, "")
     with pytest.raises(InputChanged, match="which was there when the job was submitted: no such file") as raised:
-        words.count_ranges([gone], 1, tmp_path, lambda read: None)
+        count([gone], 1, tmp_path, lambda read: None)
     assert described(raised.value) == (str(raised.value), "")
 
 

@@ -36,3 +36,11 @@ def test_the_files_that_a_job_needs(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     (tmp_path / "folder").mkdir()
     (tmp_path / "job.py").rename(tmp_path / "folder" / "job.py")
     assert packed("job.py", "text", files=tmp_path / "folder") == ["job.py"]
+
+
+@pytest.mark.parametrize("text", ["1.10", "true", '"a"'])
+def test_greps_pattern_is_text_and_a_users_setting_is_json(tmp_path: Path, text: str) -> None:
+    (tmp_path / "job.py").write_text("def setup(pattern): ...\ndef map(line): ...\n")
+    for job, wanted in (("grep", text), (str(tmp_path / "job.py"), json.loads(text))):
+        spec = described((job, __file__), (f"pattern={text}",), Path(), DEFAULTS).spec
+        assert json.loads(json.loads(spec.args)["job"]["options"]) == {"pattern": wanted}

@@ -73,6 +73,15 @@ def test_join(read, tmp_path):
         joined.join(first)
 
 
+def test_each_side_of_a_join_is_read_with_its_own_options(read, tmp_path):
+    (tmp_path / "names").write_text("1 Zoë\n", "cp1252")
+    (tmp_path / "orders").write_text("id:item\n1:pen\n")
+    names = read(tmp_path / "names", encoding="cp1252").map(str.split).map(tuple)
+    orders = read(tmp_path / "orders", separator=":").map(lambda row: (row["id"], row["item"]))
+    assert list(names.join(orders)) == [("1", ("Zoë", "pen"))]
+    assert list(orders.join(orders)) == [("1", ("pen", "pen"))]
+
+
 def test_what_is_written(read, texts):  # noqa: F811
     folder, lines = texts
     assert lines_of(read(folder).write("out")) == lines
@@ -84,7 +93,7 @@ def test_an_item_that_is_wrong_is_named(run, tmp_path):  # noqa: F811
     (tmp_path / "numbers").write_text("1\n2\nthree\n4\n")
     said = []
 
-    def mapreduce(paths, stages):
+    def mapreduce(paths, stages, sides):
         said.append(failure(run, job_text({"stages": stages}), *paths))
         return []
 

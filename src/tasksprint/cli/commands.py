@@ -62,6 +62,8 @@ COMMANDS = {
 WITH_OPTIONS = {
     ("run", "mapreduce"): "run",
     ("submit", "mapreduce"): "submit",
+    ("run", "wordcount"): "run",
+    ("submit", "wordcount"): "submit",
     ("run", "miner"): "miner",
     ("run", "roots"): "roots",
 }

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import shlex
-import tomllib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
@@ -16,6 +15,7 @@ import click
 import msgspec
 
 from tasksprint.cli.commands import Failure
+from tasksprint.cli.input_options import with_warnings
 from tasksprint.cli.named_files import absolute
 from tasksprint.cli.settings import variable
 from tasksprint.storage.programs import content_hash
@@ -29,6 +29,7 @@ LAUNCHER = [  # runs a command; a file that is not where its name says is the co
     "tasksprint",
 ]
 SDK = ["@python", "-m", "tasksprint.sdk"]
+FILE_APPS = ("mapreduce", "wordcount")  # they list their input files, and may warn about them
 
 
 @dataclass(slots=True)
@@ -182,8 +183,35 @@ def app_command(app: Any) -> Any:
 def app_job(app: Any, arguments: Any, seed: int) -> Job:
     """A job of a shipped app."""
     command = app_command(app)
-    spec = JobSpec(app.name, app.scheduler, app.node, encoded(arguments), seed)
-    return Job(spec, b"", lambda place, key: command.output_name(place), command.summary, True)
+    spec = JobSpec(app.name, app.scheduler, app.node, b"", seed)
+    job = Job(spec, b"", lambda place, key: command.output_name(place), _summary_of(app), True)
+    set_arguments(job, arguments)
+    return job
+
+
+def _summary_of(app: Any) -> Callable[[Any], list[str]]:
+    summary: Callable[[Any], list[str]] = app_command(app).summary
+    return with_warnings(summary) if app.name in FILE_APPS else summary
+
+
+def set_arguments(job: Job, arguments: Any) -> None:
+    """Give the job its arguments.  Those of an app that lists its input files may exceed the usual limit."""
+    from tasksprint.apps import APPS
+    from tasksprint.apps.inputs.listing import InputError
+    from tasksprint.submitter.arguments import with_arguments
+
+    if not any(_runs(APPS[name], job.spec.scheduler) for name in FILE_APPS):
+        job.spec = msgspec.structs.replace(job.spec, args=encoded(arguments))
+        return
+    try:
+        job.spec, job.program = with_arguments(job.spec, job.program, arguments)
+    except InputError as error:
+        raise Failure(str(error), 2) from None
+
+
+def _runs(app: Any, scheduler: Sequence[str]) -> bool:
+    """Return whether this command, which may start with `env`, is the app's scheduler."""
+    return bool(app.scheduler == list(scheduler[-len(app.scheduler) :]))
 
 
 def named(name: str, scheduler: Sequence[str]) -> Job:
@@ -191,14 +219,14 @@ def named(name: str, scheduler: Sequence[str]) -> Job:
     from tasksprint.apps import APPS
 
     spec = JobSpec(name, [], [], b"", 0)
-    app = next((app for app in APPS.values() if app.scheduler == list(scheduler[-len(app.scheduler) :])), None)
+    app = next((app for app in APPS.values() if _runs(app, scheduler)), None)
     if app is None:
         return Job(spec, b"", _plain, _shown, False)
     command = app_command(app)
 
     def summary(values: Any) -> list[str]:
         try:
-            return list(command.summary(values))
+            return list(_summary_of(app)(values))
         except (KeyError, TypeError, ValueError):  # somebody's own job has the app's name
             return _shown(values)
 
@@ -227,14 +255,15 @@ def _file(path: Path, name: str, arguments: Any, seed: int) -> Job:
 
 
 def _folder(path: Path, arguments: Any, seed: int) -> Job:
+    from tasksprint.apps.inputs.settings_file import read_toml
     from tasksprint.storage.programs import pack_program
 
     description = path / "tasksprint.toml"
     try:
-        table = tomllib.loads(description.read_text())
+        table = read_toml(description)
     except FileNotFoundError:
         raise Failure(f"{path} has no tasksprint.toml: write one with scheduler and node commands", 2) from None
-    except ValueError as error:  # no TOML, or no UTF-8
+    except ValueError as error:
         raise Failure(f"{description}: {error}", 2) from None
     known = {"name", "scheduler", "node", "args", "files"}
     if set(table) - known:

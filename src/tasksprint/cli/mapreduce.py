@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 import tempfile
 from collections.abc import Callable, Collection, Iterator
@@ -12,14 +11,25 @@ from typing import Any
 import click
 
 from tasksprint.cli.commands import Failure
+from tasksprint.cli.input_options import (
+    encoding_option,
+    include_hidden_option,
+    kept_input,
+    refuse_standard_input,
+    with_warnings,
+)
 from tasksprint.cli.own_dashboard import dashboard_option
 from tasksprint.cli.run import cluster_options, finish, output_folder, run_job, trace_option
 from tasksprint.cli.settings import Place
 from tasksprint.cli.standing import StandingCluster, on_cluster
 from tasksprint.cli.submit import shared, shared_options, submit_and_follow
 
-FORMATS = ("lines", "jsonl", "csv", "msgpack", "parquet")
+FORMATS = ("lines", "jsonl", "csv", "tsv", "msgpack", "parquet")
 OUTPUTS = ("text", "jsonl", "csv", "msgpack", "parquet")
+PASSED_ON = (  # options that `command.arguments` takes as they are
+    "mapper", "reducer", "input_format", "encoding", "delimiter", "quoting", "header", "include_hidden",
+    "output_format", "output_header", "escape_formulas", "parts", "skip",
+)  # fmt: skip
 
 
 def job_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -41,6 +51,28 @@ def job_options(command: Callable[..., Any]) -> Callable[..., Any]:
         ),
         click.option("--output", type=Place(), help="Folder for the output files.  [default: ./JOB-out]"),
         click.option("--input-format", type=click.Choice(FORMATS), help="[default: what each file's name says]"),
+        encoding_option,
+        include_hidden_option,
+        click.option(
+            "--delimiter",
+            "--separator",
+            metavar="CHAR",
+            help="What separates the columns of CSV input, such as ';' or tab.  [default: detected]",
+        ),
+        click.option(
+            "--quoting",
+            type=click.Choice(["double", "backslash", "none"]),
+            help="How CSV input escapes a quote inside quotes; none: quotes are text.  [default: detected]",
+        ),
+        click.option(
+            "--header", metavar="LINE|none", help="The line of CSV input that names the columns.  [default: detected]"
+        ),
+        click.option(
+            "--no-output-header", "output_header", flag_value=False, default=True, help="Write CSV without a header."
+        ),
+        click.option(
+            "--escape-formulas", is_flag=True, help="Write CSV so that spreadsheets show cells like =1+2 as text."
+        ),
         click.option("--output-format", type=click.Choice(OUTPUTS), default="text", show_default=True),
         click.option("--compress", type=click.Choice(["gz", "bz2", "xz", "zst"]), help="Compress the output files."),
         click.option(
@@ -70,8 +102,8 @@ def job_options(command: Callable[..., Any]) -> Callable[..., Any]:
 def described(words: tuple[str, ...], settings: tuple[str, ...], folder: Path, given: dict[str, Any]) -> Any:
     """The job.  `folder`: where standard input is kept while the job runs."""
     from tasksprint.apps import APPS
-    from tasksprint.apps.mapreduce import command, functions
-    from tasksprint.cli.job import Job, encoded, hash_of, named_values, with_variables
+    from tasksprint.apps.mapreduce import command, functions, shipped_jobs
+    from tasksprint.cli.job import Job, named_values, set_arguments, with_variables
     from tasksprint.cli.mapping.travel import named
     from tasksprint.storage.programs import pack_program
     from tasksprint.view.operations import JobSpec
@@ -81,6 +113,9 @@ def described(words: tuple[str, ...], settings: tuple[str, ...], folder: Path, g
     if not words:
         raise click.UsageError("name a job and its input; jobs that are there: " + ", ".join(command.shipped()))
     options, before = named_values(settings, "--set {}: write NAME=VALUE"), set(sys.modules)
+    for name, _, text in (setting.partition("=") for setting in settings):
+        if shipped_jobs.is_text_setting(words[0], name, options[name]):
+            options[name] = text
     try:
         file = str(given["files"] / words[0]) if given["files"] and words[0].endswith(".py") else words[0]
         job = "" if given["mapper"] else command.find_job(file)
@@ -89,15 +124,10 @@ def described(words: tuple[str, ...], settings: tuple[str, ...], folder: Path, g
             paths,
             job=job,
             options=options,
-            mapper=given["mapper"],
-            reducer=given["reducer"],
-            input_format=given["input_format"] or "",
-            output_format=given["output_format"],
             compression=given["compress"] or "",
             split_bytes=given["split"] and given["split"] << 20,
-            parts=given["parts"],
             memory_mib=given["memory"],
-            skip=given["skip"],
+            **{name: given[name] for name in PASSED_ON if name in given},
         )
     except (command.InputError, functions.Unusable) as error:
         raise Failure(str(error), 2) from None
@@ -113,9 +143,11 @@ def described(words: tuple[str, ...], settings: tuple[str, ...], folder: Path, g
         program = pack_program(Path(), names)
     app = APPS["mapreduce"]
     name = "mapreduce" if given["mapper"] else Path(words[0]).stem
-    spec = JobSpec(name, app.scheduler, app.node, encoded(arguments), 0, hash_of(program))
+    spec = JobSpec(name, app.scheduler, app.node, b"", 0)
     spec = with_variables(spec, given["variables"])
-    return Job(spec, program, lambda place, key: key, command.summary, True, inputs="inputs")
+    ready = Job(spec, program, lambda place, key: key, with_warnings(command.summary), True, inputs="inputs")
+    set_arguments(ready, arguments)
+    return ready
 
 
 def imported(folder: Path, before: Collection[str]) -> Iterator[str]:
@@ -127,15 +159,6 @@ def imported(folder: Path, before: Collection[str]) -> Iterator[str]:
             yield str(path.relative_to(folder.resolve()))
 
 
-def kept_input(folder: Path) -> Path:
-    """Standard input as a file: several tasks read it, some of them twice."""
-    path = folder / "standard-input"
-    if not path.exists():
-        with path.open("wb") as file:
-            shutil.copyfileobj(sys.stdin.buffer, file, 1 << 20)
-    return path
-
-
 HELP = """Run a user's map and reduce over files.
 
     \b
@@ -143,7 +166,7 @@ HELP = """Run a user's map and reduce over files.
     tasksprint {0} mapreduce sort|grep|index|distinct|join|count INPUT...
     tasksprint {0} mapreduce --mapper './map.sh' --reducer './reduce.py' INPUT...
 
-    An INPUT is a file, a folder, a URL, or - for standard input.
+    An INPUT is a file, a folder, a pattern, a URL, or - for standard input.
     """
 
 
@@ -185,8 +208,7 @@ def submit(
     detach: bool,
     **given: Any,
 ) -> None:
-    if "-" in words:
-        raise click.UsageError("the machines of a cluster do not see this standard input: write it to a file")
+    refuse_standard_input(words)
     job = shared(described(words, settings, Path(), given), name, priority)
     output_folder(job, output)
     cluster.run(lambda asking: submit_and_follow(asking, job, output, detach))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import json
 import tempfile
 import time
@@ -98,8 +99,8 @@ async def submit_and_follow(asking: Any, job: Any, output: Path | None, detach: 
     from tasksprint.submitter.following import new_job_id, submit
 
     job_id = new_job_id()
-    async with _files_there(asking, job) as spec:
-        await submit(asking, job_id, spec, job.program)
+    async with _files_there(asking, job) as sent:
+        await submit(asking, job_id, sent.spec, sent.program)
         if detach:
             click.echo(job_id)
             return
@@ -112,31 +113,32 @@ async def _files_there(asking: Any, job: Any) -> AsyncIterator[Any]:
     """The job as it is submitted, when all clients see the files that its arguments name, or have copies of them."""
     from tasksprint.apps.inputs.ranges import COPIES
     from tasksprint.cli import named_files
-    from tasksprint.cli.job import encoded
+    from tasksprint.cli.job import set_arguments
+    from tasksprint.submitter.arguments import arguments_of
     from tasksprint.submitter.files import SubmittedFiles
 
-    arguments = json.loads(job.spec.args)
+    arguments = arguments_of(job.spec, job.program)
     named = arguments[job.inputs] if job.inputs else arguments
     listing = named_files.listing(named)
 
     def below(folder: str) -> Any:
-        moved = named_files.below(folder, named)
-        return msgspec.structs.replace(
-            job.spec, args=encoded({**arguments, job.inputs: moved} if job.inputs else moved)
-        )
+        moved, changed = named_files.below(folder, named), copy.copy(job)
+        set_arguments(changed, {**arguments, job.inputs: moved} if job.inputs else moved)
+        return changed
 
     if not listing:
-        yield job.spec
+        yield job
         return
     files = SubmittedFiles(asking, listing, job.spec.name, lambda text: click.echo(text, err=True))
     try:
         await files.settle()
-        spec = job.spec
+        sent = job
         if files.copies:
-            spec = msgspec.structs.replace(below(COPIES), node=files.guarded(spec.node))
+            sent = below(COPIES)
+            sent.spec = msgspec.structs.replace(sent.spec, node=files.guarded(sent.spec.node))
         elif not files.same_times:
-            spec = below("")
-        yield spec
+            sent = below("")
+        yield sent
     finally:
         await files.close()
 

@@ -18,6 +18,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Protocol
 
+from tasksprint.apps.mapreduce.command import READ_OPTIONS
+
 Items = Iterable[Any]
 Records = Iterable[tuple[Any, Any]]
 Verb = Callable[[Items], Items]
@@ -132,10 +134,13 @@ class Collection:
     _paths: tuple[str, ...]
     _sides: tuple[tuple[int, tuple[Verb, ...]], ...]  # of each path, see `mapped`
     _stages: tuple[tuple[Gathering, tuple[Verb, ...]], ...] = ()  # and what is done with the items of each
+    _reading: tuple[dict[str, Any], ...] = ()  # the read options of each path, which it keeps in a join
 
     @classmethod
     def of(cls, paths: Sequence[str], mapreduce: Callable[..., list[Any]], options: dict[str, Any]) -> Collection:
-        return cls(mapreduce, options, tuple(paths), ((0, ()),) * len(paths))
+        options = {"delimiter" if name == "separator" else name: value for name, value in options.items()}
+        reading = {name: options.pop(name) for name in READ_OPTIONS if name in options}
+        return cls(mapreduce, options, tuple(paths), ((0, ()),) * len(paths), (), (reading,) * len(paths))
 
     def map(self, function: Callable[[Any], Any]) -> Collection:
         """`function(item)` for each item."""
@@ -159,7 +164,7 @@ class Collection:
             raise ValueError("join comes before group, sort, top and other joins: write one side, and read it again")
         sides = self._sides + tuple((1, verbs) for _, verbs in other._sides)
         both = replace(self, _options=other._options | self._options, _paths=self._paths + other._paths, _sides=sides)
-        return both._gathered(Join())
+        return replace(both, _reading=self._reading + other._reading)._gathered(Join())
 
     def sort(self, key: Callable[[Any], Any] | None = None) -> Collection:
         """In ascending order, as `sorted` has it."""
@@ -193,4 +198,5 @@ class Collection:
             more = {name: getattr(gathering, name) for name in ("combine", "sort_outputs") if hasattr(gathering, name)}
             stages.append(SimpleNamespace(reduce=partial(reduced, gathering, verbs, records), **more))
         stages[0].map = partial(mapped, self._sides, following[0])
-        return self._mapreduce(self._paths, stages=stages, **self._options | options)
+        sides = [(side, reading) for (side, _), reading in zip(self._sides, self._reading, strict=False)]
+        return self._mapreduce(self._paths, stages=stages, sides=sides, **self._options | options)

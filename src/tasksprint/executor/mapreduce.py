@@ -5,19 +5,22 @@ from __future__ import annotations
 import asyncio
 import json
 import tempfile
+import warnings
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-import msgpack
-
 from tasksprint.apps import APPS
+from tasksprint.apps.inputs.options import check_choice
 from tasksprint.apps.mapreduce import command
+from tasksprint.apps.mapreduce.writing import OUTPUT_FORMATS
 from tasksprint.executor.context import standalone_source
 from tasksprint.executor.pickling import pickled
 from tasksprint.executor.places import Opened
-from tasksprint.storage.programs import content_hash, pack_program
+from tasksprint.native.extensions import unpacker
+from tasksprint.storage.programs import pack_program
 from tasksprint.storage.publish import check_target, publish
+from tasksprint.submitter.arguments import with_arguments
 from tasksprint.submitter.errors import SubmitterError
 from tasksprint.submitter.following import Outcome, follow, new_job_id, submit
 from tasksprint.transfer.fetch import Fetcher
@@ -35,6 +38,10 @@ class MapReduceFailed(Exception):
     """The text says where and why."""
 
 
+class InputWarning(UserWarning):
+    """A job has skipped or guessed something in its files.  The message names the option that changes this."""
+
+
 class MapReduce:
     """One job: what it does, and what comes back."""
 
@@ -44,14 +51,18 @@ class MapReduce:
         if output is not None:
             check_target(output)
         else:
-            how["output_format"] = "msgpack"
+            check_choice("output format", how.get("output_format"), OUTPUT_FORMATS)
+            how |= {"output_format": "msgpack", "compression": "", "output_header": True, "escape_formulas": False}
+        if "separator" in functions and "key_column" not in functions:  # the command line takes both names too
+            how.setdefault("delimiter", functions["separator"])
         with tempfile.TemporaryDirectory(prefix="tasksprint-") as folder:
             file = Path(folder) / FILE
             file.write_text(job_text({name: value for name, value in functions.items() if value is not None}))
             arguments = command.arguments(paths, job=str(file), **how)
-            self._program = pack_program(file.parent, [FILE])
-        app, packed = APPS["mapreduce"], json.dumps(arguments).encode()
-        self._spec = JobSpec("mapreduce", app.scheduler, app.node, packed, 0, content_hash(self._program))
+            program = pack_program(file.parent, [FILE])
+        app = APPS["mapreduce"]
+        spec = JobSpec("mapreduce", app.scheduler, app.node, b"", 0)
+        self._spec, self._program = with_arguments(spec, program, arguments)
 
     async def run(self, opened: Opened) -> list[Any]:
         """The output files' paths, or the pairs where no folder is named."""
@@ -62,6 +73,8 @@ class MapReduce:
                 outcome = await follow(opened.asking, job_id, Path(folder), fetcher)
                 if outcome.state != "done":
                     raise MapReduceFailed(outcome.error or f"the job was {outcome.state}")
+                for message in json.loads(outcome.values).get("warnings", ()):
+                    warnings.warn(message, InputWarning, stacklevel=1)
                 return self._pairs(outcome) if self._output is None else self._published(outcome, self._output)
         except asyncio.CancelledError:  # the caller waits no longer
             await opened.asking.answer(lambda request: wire.CancelRequest(request, job_id))
@@ -75,8 +88,7 @@ class MapReduce:
         found: list[Any] = []
         for _, path in outcome.files:
             with path.open("rb") as file:
-                unpacker = msgpack.Unpacker(file, strict_map_key=False, unicode_errors="surrogateescape")
-                found += map(tuple, unpacker)
+                found += map(tuple, unpacker(file))
         return found
 
     def _published(self, outcome: Outcome, target: Path) -> list[Path]:

@@ -21,7 +21,7 @@ from typing import Any
 from tasksprint.apps.files.node import COPY_BYTES, KEPT, content_hash
 from tasksprint.apps.inputs.plan import files
 from tasksprint.apps.inputs.ranges import COPIES, decoded
-from tasksprint.limits import MIB, NAME_CHARS
+from tasksprint.limits import ARGS_BYTES, MIB, NAME_CHARS
 from tasksprint.submitter.asking import Asking
 from tasksprint.submitter.calls import Calls, End
 from tasksprint.submitter.errors import SubmitterError
@@ -41,9 +41,7 @@ ANSWER_S = 30.0  # a client that does not say for so long what it has is left ou
 class SubmittedFiles:
     """`close` it when the job is over."""
 
-    def __init__(
-        self, asking: Asking, listing: Any, job: str, note: Callable[[str], None] = lambda text: None
-    ) -> None:
+    def __init__(self, asking: Asking, listing: Any, job: str, note: Callable[[str], None] = lambda text: None) -> None:
         """`listing`: as `apps.inputs.listing.grouped` makes it.  `job`: its name.  `note` is told what takes long."""
         self.copies = False  # the clients have copies below COPIES, and do not see the files themselves
         self.same_times = False  # what they see has the same times, too
@@ -55,6 +53,7 @@ class SubmittedFiles:
         self._tasks: list[asyncio.Task[None]] = []
         self._name = ""  # of the copies
         self._pieces: list[tuple[int, str]] = []
+        self._listed: list[tuple[int, str]] = []  # the piece with the listing, if it is too large for an argument
         self._counts: list[int] = []
         self._served: set[str] = set()  # clients that have the copies
         self._errors: dict[str, str] = {}  # client → why it could not do its part
@@ -64,7 +63,9 @@ class SubmittedFiles:
         self._calls = await Calls.open(self._asking, self._spec)
         self._tasks.append(asyncio.create_task(self._hear()))
         clients = await self._clients()
-        seen = await self._at_each(clients, "look", {"listing": self._listing}, limit_s=ANSWER_S)
+        await self._put_large_listing()
+        args = {} if self._listed else {"listing": self._listing}
+        seen = await self._at_each(clients, "look", args, self._listed, limit_s=ANSWER_S)
         if all([await asyncio.to_thread(self._matches, each) for each in seen.values()]):
             self.same_times = all(state == "same" for each in seen.values() for state in each)
             return
@@ -99,6 +100,13 @@ class SubmittedFiles:
         rows = [[os.fsencode(path).hex(), content_hash(path)] for path, _ in self._files]
         return hashlib.sha256(json.dumps(rows).encode()).hexdigest()[:32]
 
+    async def _put_large_listing(self) -> None:
+        text = json.dumps(self._listing).encode()
+        if len(text) > ARGS_BYTES // 2:
+            with tempfile.NamedTemporaryFile(prefix="tasksprint-") as file:
+                await asyncio.to_thread(Path(file.name).write_bytes, text)
+                self._listed, self._listing = [await self._calls.put(Path(file.name))], None
+
     async def _put(self) -> None:
         """Large files as they are, small ones in a row."""
         group: list[tuple[str | bytes, int]] = []
@@ -132,7 +140,7 @@ class SubmittedFiles:
         if lacking and not self._pieces:
             await self._put()
         args = {"name": self._name, "listing": self._listing, "counts": self._counts}
-        made = await self._at_each(lacking, "keep", args, self._pieces)
+        made = await self._at_each(lacking, "keep", args, [*self._listed, *self._pieces])
         self._served.update(client for client in clients if known.get(client) or made.get(client))
 
     async def _serve_newcomers(self) -> None:

@@ -1,6 +1,7 @@
 """The node that looks for a submitter's files on its machine, and keeps copies of them.
 
-Files come as a listing (`apps.inputs.listing.grouped`).  The nodes of every job run in a folder of the job, and this
+Files come as a listing (`apps.inputs.listing.grouped`); one that is too large for an argument is the task's first
+prerequisite.  The nodes of every job run in a folder of the job, and this
 one too: KEPT is the same place, seen from each of them.
 """
 
@@ -8,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import json
 import os
 import shutil
 import time
@@ -26,6 +28,7 @@ class Files(Node):
     @task
     def look(self, listing: Any) -> dict[str, Any]:
         """For each file "same", or the hash of its content where only the time is another; "" where it is not here."""
+        listing = json.loads(listing.read_bytes()) if isinstance(listing, File) else listing
         return {"answer": [_seen(decoded(path), size, mtime) for path, size, mtime in files(listing)]}
 
     @task
@@ -36,6 +39,8 @@ class Files(Node):
     @task
     def keep(self, *pieces: File, name: str, listing: Any, counts: list[int]) -> dict[str, Any]:
         """Makes copies.  `pieces`: the contents of the first `counts[0]` files in a row, and so on."""
+        if listing is None:
+            listing, pieces = json.loads(pieces[0].read_bytes()), pieces[1:]
         os.makedirs(KEPT, mode=0o700, exist_ok=True)
         self._tidy()
         new = f"{KEPT}/{name}.{os.getpid()}"

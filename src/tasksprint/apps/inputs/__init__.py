@@ -1,7 +1,9 @@
-"""Files as the input of an app's job: listed once, cut into ranges, read where a task runs.
+"""The input layer of all apps: files are listed once, cut into ranges, and read where a task runs.
 
-Promises: a job's plan depends on the listing alone, so that every copy of a scheduler makes the same one; a file that
-changed after it was listed fails the task that reads it.
+Promises: a job's plan depends on the listing alone, so every copy of a scheduler makes the same one.  The items of a
+file do not depend on where it is cut.  A file that changed after it was listed fails the task that reads it.
 
-`listing` looks at folders (at the submitter), `plan` is pure (it runs in schedulers), `ranges` reads (in nodes).
+At the submitter, `selection` turns paths, patterns and URLs into a `listing`.  In schedulers, `plan` cuts the listing
+into ranges.  In nodes, `content` removes compression and encoding, `segments` finds the whole lines or words of a
+range, and `items` parses them.
 """

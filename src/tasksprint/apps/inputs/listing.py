@@ -7,17 +7,19 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from tasksprint.names import MARKER
 
+Entry = tuple[Any, Any, int, str]  # folder, name, size, and the modification time in nanoseconds
+
 
 class InputError(ValueError):
-    """The input cannot be counted; the text says which, why, and what to do."""
+    """The input cannot be read.  The message says which one, why, and what to do."""
 
 
-def grouped(entries: Iterable[tuple[Any, Any, int, str]]) -> list[Any]:
+def grouped(entries: Iterable[Entry]) -> list[Any]:
     """`[[folder, [[name, size, mtime], ...]], ...]`: each folder is written once, not with each file."""
     listing: list[Any] = []
     for folder, name, size, mtime in entries:
@@ -27,24 +29,24 @@ def grouped(entries: Iterable[tuple[Any, Any, int, str]]) -> list[Any]:
     return listing
 
 
-def listed(path: str) -> Iterator[tuple[Any, Any, int, str]]:
-    """(folder, name, size, mtime) of each file that `path` stands for."""
+def listed(path: str, skip: Callable[[str], bool] = lambda path: False) -> Iterator[Entry]:
+    """Yield each file that `path` stands for.  `skip` chooses the files and folders to leave out inside a folder."""
     if not path:
-        raise InputError("cannot count '', an empty name: write . for the folder where you are")
+        raise InputError("cannot read '', an empty name: write . for the folder where you are")
     absolute = os.path.abspath(path)
     try:
         found = os.stat(absolute)
     except OSError as error:
         raise InputError(f"cannot read {path}: {reason(error)}") from None
     if stat.S_ISDIR(found.st_mode):
-        yield from walked(absolute)
+        yield from walked(absolute, skip)
     elif stat.S_ISREG(found.st_mode):
         yield entry(absolute, found)
     else:
-        raise InputError(f"cannot count {path}: it is neither a file nor a folder")
+        raise InputError(f"cannot read {path}: it is neither a file nor a folder")
 
 
-def walked(folder: str) -> Iterator[tuple[Any, Any, int, str]]:
+def walked(folder: str, skip: Callable[[str], bool]) -> Iterator[Entry]:
     """The regular files below a folder, in the order of names; links to files count, links to folders do not."""
     try:
         with os.scandir(folder) as entries:
@@ -52,16 +54,18 @@ def walked(folder: str) -> Iterator[tuple[Any, Any, int, str]]:
     except OSError as error:
         raise InputError(f"cannot read {folder}: {reason(error)}") from None
     for each in found:
+        if each.name == MARKER or skip(each.path):
+            continue
         try:
             if each.is_dir(follow_symlinks=False):
-                yield from walked(each.path)
-            elif each.is_file() and each.name != MARKER:
+                yield from walked(each.path, skip)
+            elif each.is_file():
                 yield entry(each.path, each.stat())
         except OSError as error:
             raise InputError(f"cannot read {each.path}: {reason(error)}") from None
 
 
-def entry(path: str, found: os.stat_result) -> tuple[Any, Any, int, str]:
+def entry(path: str, found: os.stat_result) -> Entry:
     if not os.access(path, os.R_OK):
         raise InputError(f"cannot read {path}: permission denied")
     folder, name = os.path.split(path)

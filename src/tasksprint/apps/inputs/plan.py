@@ -1,7 +1,7 @@
 """From files to map tasks, pure: every copy of the scheduler must come to the same plan.
 
-A file is cut into ranges of at most `split_bytes`, nearly equal; small files are gathered into one task.  A word
-belongs to the range in which it starts, so cuts may fall anywhere (`wordcount.words` has the rule).
+A file is cut into ranges of at most `split_bytes`, nearly equal; small files are gathered into one task.  A record
+belongs to the range in which it starts, so cuts may fall anywhere (see `segments`).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class Range(NamedTuple):
     begin: int
     end: int
     size: int
-    mtime: str  # nanoseconds; "" for any
+    mtime: str  # nanoseconds, or the version of a remote file; "" for any
 
 
 def files(listing: Sequence[Any]) -> Iterator[tuple[Any, int, str]]:

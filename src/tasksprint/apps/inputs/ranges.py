@@ -38,12 +38,17 @@ def opened(listed: Range) -> FileIO:
 def check_unchanged(file: int, listed: Range) -> None:
     """InputChanged when the file has another size or time than it was listed with."""
     found = os.fstat(file)
-    if found.st_size != listed.size:
+    check_same(listed, found.st_size, str(found.st_mtime_ns))
+
+
+def check_same(listed: Range, size: int, version: str) -> None:
+    """Raise InputChanged if a file that has this size and version now is not the one that was listed."""
+    if size != listed.size:
         raise InputChanged(
-            f"{shown_path(listed.path)} has {found.st_size:,} bytes; it had {listed.size:,} when the job was "
+            f"{shown_path(listed.path)} has {size:,} bytes; it had {listed.size:,} when the job was "
             "submitted. Submit again when nobody writes to it"
         )
-    if listed.mtime and str(found.st_mtime_ns) != listed.mtime:
+    if listed.mtime and version != listed.mtime:
         raise InputChanged(f"{shown_path(listed.path)} was written to after the job was submitted. Submit again")
 
 
@@ -51,17 +56,6 @@ def shown_path(path: Any) -> str:
     """As the submitter knows it."""
     text = path if isinstance(path, str) else shown(bytes.fromhex(path["hex"]), 1_000)
     return text.removeprefix(COPIES) if text.startswith(f"{COPIES}/") else text
-
-
-def read_into(file: int, block: memoryview, position: int, listed: Range) -> int:
-    """Fill the block from this position of the file."""
-    filled = 0
-    while filled < len(block):
-        count = os.preadv(file, [block[filled:]], position + filled)
-        if count == 0:
-            raise InputChanged(f"{shown_path(listed.path)} was cut short while it was read. Submit again")
-        filled += count
-    return filled
 
 
 def shown(word: bytes, chars: int = SHOWN_CHARS) -> str:

@@ -31,10 +31,12 @@ class Collected:
     cuts depends on the pairs alone, so every attempt of a task gives the same.
     """
 
-    def __init__(self, folder: Path, stage: Stage, parts: int, bounds: Sequence[Any] | None, memory: int) -> None:
+    def __init__(
+        self, folder: Path, stage: Stage, parts: int, bounds: Sequence[Any] | None, memory: int, equal_keys: bool = True
+    ) -> None:
         self._folder, self._combine, self._memory = folder, stage.combine, memory
         self._order = stage.sort_values, stage.unique_values
-        self._records = Records(parts, stage.partition, bounds, *self._order)
+        self._records = Records(parts, stage.partition, bounds, *self._order, equal_keys)
         self._groups = Groups()
         self._runs: list[list[int]] = []  # for each run, where its parts begin and end
         self._spilled = memoryview(b"")

@@ -8,17 +8,23 @@ from __future__ import annotations
 
 import json
 import os
-import pkgutil
-from collections.abc import Sequence
-from glob import glob
-from itertools import chain
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import count
 from typing import Any
 
-from tasksprint.apps.inputs.listing import InputError, encoded, grouped, listed
-from tasksprint.apps.mapreduce import functions, jobs
-from tasksprint.apps.mapreduce.functions import Stage
+from tasksprint.apps.inputs import plan
+from tasksprint.apps.inputs.listing import InputError
+from tasksprint.apps.inputs.naming import plain_name
+from tasksprint.apps.inputs.options import ReadOptions, check_choice, checked_options
+from tasksprint.apps.inputs.ranges import shown_path
+from tasksprint.apps.inputs.selection import Selection
+from tasksprint.apps.mapreduce import functions, shipped_jobs
+from tasksprint.apps.mapreduce.functions import Columns, Stage
+from tasksprint.apps.mapreduce.shipped_jobs import shipped
+from tasksprint.apps.mapreduce.writing import COMPRESSIONS, OUTPUT_FORMATS
 
-__all__ = ["InputError", "arguments", "find_job", "input_bytes", "summary"]
+__all__ = ["InputError", "arguments", "find_job", "input_bytes", "shipped", "summary"]
 
 MIB = 1 << 20
 SPLIT_MIN_BYTES = 1 * MIB
@@ -27,22 +33,18 @@ SPLITS = 32  # map tasks, about, between those limits
 PART_BYTES = 64 * MIB  # of input for each reduce task, about
 PARTS_MAX = 64
 MEMORY_MIB = 64  # of records that a task holds
-LISTING_BYTES = 900 << 10  # the arguments of a job go through the log
-
-
-def shipped() -> list[str]:
-    """The names of the jobs that come with TaskSprint."""
-    return sorted(module.name for module in pkgutil.iter_modules(jobs.__path__))
+READ_OPTIONS = ("input_format", "encoding", "delimiter", "quoting", "header")
+COMPRESSION_NAMES = {"gzip": "gz", "bzip2": "bz2", "zstd": "zst"}
 
 
 def find_job(name: str) -> str:
-    """The user's file, or the module of a shipped job; InputError when it is neither."""
+    """Return the user's file, or the module of a shipped job.  Raises InputError if the name is neither."""
     if name.endswith(".py"):
         if not os.path.isfile(name):
             raise InputError(f"there is no file {name}")
         return name
     if name in shipped():
-        return f"{jobs.__name__}.{name}"
+        return shipped_jobs.module_of(name)
     raise InputError(f"{name!r} is neither a Python file nor one of the jobs {', '.join(shipped())}")
 
 
@@ -53,106 +55,141 @@ def arguments(
     options: dict[str, Any] | None = None,
     mapper: str = "",
     reducer: str = "",
-    input_format: str = "",
+    include_hidden: bool = False,
+    sides: Sequence[tuple[int, Mapping[str, Any]]] = (),
     output_format: str = "text",
     compression: str = "",
+    output_header: bool = True,
+    escape_formulas: bool = False,
     split_bytes: int | None = None,
     parts: int | None = None,
     memory_mib: int = MEMORY_MIB,
     skip: int = 0,
+    **reading: Any,
 ) -> dict[str, Any]:
-    """The job's arguments; `job`: what `find_job` found, or else `mapper` and `reducer` are commands.
+    """Return the job's arguments.
 
-    InputError and `functions.Unusable` say what is wrong.
+    `job` is what `find_job` returned; without it, `mapper` and `reducer` are shell commands.  `reading` takes the
+    `READ_OPTIONS`.  `sides` may give each path the number of the side of a join that it belongs to, and read options of
+    its own.  Raises InputError or `functions.Unusable`.
     """
     if not paths:
         raise InputError("nothing to read: name a file, a folder or a pattern")
+    if unknown := sorted(reading.keys() - set(READ_OPTIONS)):
+        raise TypeError(f"MapReduce has no option {unknown[0]!r}")
+    compression = COMPRESSION_NAMES.get(compression, compression or "")
+    reads = [checked_options(**reading | dict(own)) for _, own in sides] or [checked_options(**reading)] * len(paths)
     _check_output(output_format, compression, by_programs=not job)
-    text = json.dumps(options or {})
-    if job:
-        found = functions.load(job, json.loads(text))
-        if found[0].join and not functions.takes(found[0].join, 1 + len(paths)):
-            raise InputError(f"{job}: join_inputs does not take a key and {len(paths)} inputs: name one for each")
-        if skip and found[0].blocks:
-            raise InputError(f"{job}: no record can be skipped in map_blocks: use map or map_batch")
-        stages = [_described(stage) for stage in found]
-    else:
-        stages = [{"reduce": bool(reducer), "joins": False, "sort_outputs": False}]
-    inputs = [grouped(_listed(path)) for path in paths]
+    options, name = dict(options or {}), shipped_jobs.name_of(job)
+    named_column = name == "join" and isinstance(options.get("column"), str)  # only rows have those
+    stages = _stages(shipped_jobs.module_of("rows.join") if named_column else job, options, len(paths), skip)
+
+    selection = Selection(include_hidden)
+    groups = [side for side, _ in sides] or _groups(paths, stages, is_shipped=bool(name))
+    inputs = [selection.listing(path, group) for path, group in zip(paths, groups, strict=True)]
+    files = list(_files(inputs, reads))
+    warnings = selection.warnings() + ([] if name else _tsv_warnings(files, stages))
+    found: dict[str, Any] = {"partitions": selection.partitions(), "skip_binary": selection.is_expanded}
+
+    forms = {read.format_of(path) or "lines" for path, read in files}
+    if name in shipped_jobs.FOR_ROWS and (form := shipped_jobs.row_format(forms)):
+        job, found["json_text"] = shipped_jobs.module_of(f"rows.{name}"), True
+        output_format = form if output_format == "text" else output_format
+        if name == "join" and form != "csv" and forms & {"csv", "tsv"}:
+            options["as_text"] = True
+        stages = _stages(job, options, len(paths), skip)
+    elif named_column:
+        raise InputError("lines have no named columns: give --set column=NUMBER, or --input-format csv, tsv or jsonl")
+    elif name in shipped_jobs.FOR_ROWS and len(forms) > 1:
+        found["format"] = "lines"  # rows among other files count as lines of text
+    if output_format != "csv" and (escape_formulas or not output_header):
+        raise InputError("--no-output-header and --escape-formulas go with --output-format csv")
+
     total = _total(inputs)
     described = {
         "file": os.path.basename(job),
-        "options": text,
+        "options": json.dumps(options),
         "mapper": mapper,
         "reducer": reducer,
-        "format": input_format,
+        "format": reading.get("input_format") or "",
         "output": output_format,
         "compression": compression,
         "memory": memory_mib * MIB,
         "skip": skip,
     }
-    default_split = min(SPLIT_MAX_BYTES, max(SPLIT_MIN_BYTES, -(-total // SPLITS)))
-    args = {
+    is_uniform = all(read == reads[0] for read in reads)
+    return {
         "job": described,
-        "stages": stages,
+        "stages": list(map(_described, stages)) or [{"reduce": bool(reducer), "joins": False, "sort_outputs": False}],
         "inputs": inputs,
-        "split_bytes": split_bytes or default_split,  # it depends on the input alone, and so does the answer's order
+        "split_bytes": split_bytes or _default_split(total, files),
         "parts": parts or min(PARTS_MAX, max(1, -(-total // PART_BYTES))),
+        "io": {
+            "read": [read._replace(**found).as_json() for read in (reads[:1] if is_uniform else reads)],
+            "write": {"header": output_header, "escape_formulas": escape_formulas},
+            "warnings": warnings,
+        },
     }
-    size = len(json.dumps(args, ensure_ascii=False).encode("utf-8", "surrogatepass"))
-    if size > LISTING_BYTES:
-        count = sum(len(entries) for listing in inputs for _, entries in listing)
-        raise InputError(f"the list of {count:,} files takes {size >> 10:,} KiB: join small files into larger ones")
-    return args
 
 
 def _check_output(form: str, compression: str, *, by_programs: bool) -> None:
+    check_choice("output format", form or repr(form), OUTPUT_FORMATS)
+    check_choice("compression", compression, COMPRESSIONS)
     if compression and form == "parquet":
         raise InputError("Parquet is compressed already: leave out --compress")
     if by_programs and form in ("msgpack", "parquet"):
         raise InputError(f"programs write lines, not {form}: leave out --output-format")
 
 
+def _stages(job: str, options: dict[str, Any], inputs: int, skip: int) -> list[Stage]:
+    if not job:
+        return []
+    stages = functions.load(job, json.loads(json.dumps(options)))
+    if stages[0].join and not functions.takes(stages[0].join, 1 + inputs):
+        raise InputError(f"{job}: join_inputs does not take a key and {inputs} inputs: name one for each")
+    if skip and stages[0].blocks:
+        raise InputError(f"{job}: no record can be skipped in map_blocks: use map or map_batch")
+    return stages
+
+
 def _described(stage: Stage) -> dict[str, bool]:
     return {"reduce": stage.reduces, "joins": stage.join is not None, "sort_outputs": stage.sort_outputs}
 
 
-def _listed(path: str) -> Any:
-    """(folder, name, size, mtime) of each file that `path`, which may be a pattern, stands for."""
-    if "://" in path:
-        return _of_url(path)
-    matching = [] if os.path.exists(path) else sorted(glob(path, recursive=True))
-    return chain.from_iterable(map(listed, matching or [path]))
+def _groups(paths: Sequence[str], stages: list[Stage], *, is_shipped: bool) -> list[int]:
+    """Return a number for each path.  Among the paths that have the same number, a file is read once.
+
+    A table may be joined with itself: by `join_inputs`, or by naming it twice for a map that looks at `source.input`.
+    """
+    if stages and stages[0].join:
+        return list(range(len(paths)))
+    if is_shipped or not stages or not functions.takes(stages[0].map, 2):
+        return [0] * len(paths)
+    repetitions: dict[str, Iterator[int]] = defaultdict(count)
+    return [next(repetitions[path]) for path in paths]
 
 
-def _of_url(url: str) -> list[tuple[Any, Any, int, str]]:
-    try:
-        import fsspec
-    except ModuleNotFoundError:
-        raise InputError(f"{url} needs the package fsspec: pip install 'tasksprint[urls]'") from None
-    try:
-        system, path = fsspec.url_to_fs(url)
-        names = system.glob(path) if "*" in path else system.find(path) if system.isdir(path) else [path]
-        server = _server(url, path)
-        found = [
-            (server + name if server else system.unstrip_protocol(name), system.info(name)["size"])
-            for name in sorted(names)
-        ]
-    except Exception as error:  # each kind of store has its own
-        raise InputError(f"cannot read {url}: {error.__cause__ or error!r}") from None
-    if not found:
-        raise InputError(f"there is nothing at {url}")
-    for name, size in found:
-        if size is None:
-            raise InputError(f"{name}: its server does not say how large it is: copy the file first")
-    return [(encoded(os.path.dirname(name)), encoded(os.path.basename(name)), size, "") for name, size in found]
+def _files(inputs: list[Any], reads: list[ReadOptions]) -> Iterator[tuple[str, ReadOptions]]:
+    for listing, read in zip(inputs, reads, strict=True):
+        for path, size, _ in plan.files(listing):
+            if size:
+                yield shown_path(path), read
 
 
-def _server(url: str, path: str) -> str:
-    """`hdfs://name:8020` where fsspec's path of the URL leaves that out, and its URL of the path would, too."""
-    url, path = url.rstrip("/"), path.rstrip("/")
-    server = url.removesuffix(path) if path.startswith("/") else ""
-    return server if "://" in server and not server.endswith("/") else ""
+def _tsv_warnings(files: list[tuple[str, ReadOptions]], stages: list[Stage]) -> list[str]:
+    """Existing jobs split the lines of .tsv files themselves, so the name alone does not make such a file a table."""
+    if not stages or stages[0].blocks or isinstance(stages[0].map, Columns):
+        return []
+    paths = [path for path, read in files if plain_name(path).endswith(".tsv") and not read.format_of(path)]
+    advice = "--input-format tsv reads it as rows, and --input-format lines turns this warning off"
+    return [f"{path} is read as lines: {advice}" for path in paths[:1]]
+
+
+def _default_split(total: int, files: list[tuple[str, ReadOptions]]) -> int:
+    """Return the bytes of a map task.  They depend on the input alone, and so does the order of the answer."""
+    if any("://" in path and read.format_of(path) in ("csv", "tsv") for path, read in files):
+        return SPLIT_MAX_BYTES  # a task may have to download as much again to find its first row (see `csv_split`)
+    return min(SPLIT_MAX_BYTES, max(SPLIT_MIN_BYTES, -(-total // SPLITS)))
 
 
 def _total(inputs: list[Any]) -> int:
@@ -171,5 +208,5 @@ def summary(values: dict[str, Any]) -> list[str]:
     return [*lines, *([skipped] if values["skipped"] else [])]
 
 
-def _counted(count: int, thing: str) -> str:
-    return f"{count:,} {thing}{'' if count == 1 else 's'}"
+def _counted(number: int, thing: str) -> str:
+    return f"{number:,} {thing}{'' if number == 1 else 's'}"

@@ -87,7 +87,10 @@ class Columns:
     def __call__(self, item: Any) -> Pairs:
         if not self.key:
             return (item if type(item) is tuple else (item, None),)
-        fields = item.split(self.separator)
+        if type(item) is dict:  # a row of CSV, for instance
+            fields = ["" if cell is None else str(cell) for cell in item.values()]
+        else:
+            fields = item.split(self.separator)
         if len(fields) < self.key:
             return None
         return ((fields.pop(self.key - 1), self.separator.join(fields) if fields else None),)

@@ -1,30 +1,21 @@
-"""What a file's name says of its content, pure: schedulers ask it too."""
+"""What the scheduler derives from the names of files.  This module is pure.
+
+Stored jobs are replayed with these functions, so their answers must not change.
+"""
 
 from __future__ import annotations
 
 from typing import Any
 
-COMPRESSIONS = {".gz": "gz", ".bz2": "bz2", ".xz": "xz", ".zst": "zst"}
-FORMATS = {".jsonl": "jsonl", ".ndjson": "jsonl", ".csv": "csv", ".msgpack": "msgpack", ".parquet": "parquet"}
-CUT = ("lines", "jsonl", "csv")  # formats of lines: several tasks can read one file
+from tasksprint.apps.inputs.naming import COMPRESSIONS, TEXT_FORMATS, format_of
 
-
-def compression_of(name: str) -> str:
-    return next((kind for suffix, kind in COMPRESSIONS.items() if name.lower().endswith(suffix)), "")
-
-
-def format_of(name: str) -> str:
-    """By the suffix before that of the compression; lines where it says nothing."""
-    name = name.lower()
-    for suffix in COMPRESSIONS:
-        name = name.removesuffix(suffix)
-    return next((form for suffix, form in FORMATS.items() if name.endswith(suffix)), "lines")
+TABLE_FORMATS = ("csv", "parquet")  # of output, see `tables`
 
 
 def cannot_be_cut(path: Any, form: str) -> bool:
-    """`path`: as a listing has it; `form`: a format, or empty for what the name says."""
+    """Return whether one task must read the whole file.  `form` is its format, or empty for what its name says."""
     name = path if isinstance(path, str) else bytes.fromhex(path["hex"]).decode("latin-1")
-    return compression_of(name) != "" or (form or format_of(name)) not in CUT
+    return name.lower().endswith(COMPRESSIONS) or (form or format_of(name)) not in TEXT_FORMATS
 
 
 def output_name(place: int, form: str, compression: str) -> str:

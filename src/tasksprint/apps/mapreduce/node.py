@@ -10,19 +10,24 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from itertools import groupby
 from operator import itemgetter
+from pathlib import Path
 from typing import Any
 
-import msgpack
-
+from tasksprint.apps.inputs.blocks import Block
+from tasksprint.apps.inputs.items import item_blocks, line_blocks, stored_blocks
+from tasksprint.apps.inputs.naming import TEXT_FORMATS
+from tasksprint.apps.inputs.notices import Warnings
+from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.apps.inputs.plan import Range
 from tasksprint.apps.inputs.ranges import shown_path
-from tasksprint.apps.mapreduce import functions, programs, reading
+from tasksprint.apps.mapreduce import functions, programs, tables
 from tasksprint.apps.mapreduce.collecting import Collected, Written, parts_of
 from tasksprint.apps.mapreduce.functions import Columns, Pairs, Source, Stage
-from tasksprint.apps.mapreduce.naming import CUT, format_of, output_name
-from tasksprint.apps.mapreduce.reading import Block
+from tasksprint.apps.mapreduce.naming import output_name
+from tasksprint.apps.mapreduce.output_parts import OutputParts
 from tasksprint.apps.mapreduce.sampling import Sampled, some_of
-from tasksprint.apps.mapreduce.writing import Output, Unwritable, opened_output
+from tasksprint.apps.mapreduce.writing import Output, Unwritable, WriteOptions, opened_output
+from tasksprint.native.extensions import unpacker
 from tasksprint.native.records import Merger, pack
 from tasksprint.sdk import File, Node, TaskFailed, task
 
@@ -46,6 +51,10 @@ def loaded(file: str, options: str) -> list[Stage]:
     return functions.load(file, json.loads(options))
 
 
+def read_options(job: dict[str, Any], share: dict[str, Any]) -> ReadOptions:
+    return ReadOptions(**share["read"]) if "read" in share else ReadOptions(job["format"], legacy=True)
+
+
 def one_by_one(function: Callable[[Any], Pairs]) -> Callable[[Any], Pairs]:
     """A function of many items for one of them."""
     return lambda item: function([item])
@@ -59,7 +68,13 @@ def may_be_skipped(error: Exception) -> bool:
 
 
 class MapReduceNode(Node):
-    """`job`: see `command.arguments`.  `share`: what a map task reads, see `scheduler`."""
+    """Runs the tasks of `scheduler`.
+
+    `job` is described in `command.arguments`, and `share` is what a map task reads.  `write` has the `WriteOptions`.
+    A job that was submitted before version 0.3 has no `write`: it keeps its keys, its formats and its results' pieces.
+    """
+
+    _warnings: Warnings  # of the task at hand
 
     @task
     def map(
@@ -71,44 +86,50 @@ class MapReduceNode(Node):
         parts: int,
         together: int,
         bounded: bool,
+        write: dict[str, Any] | None = None,
     ) -> dict[str, Any]:
-        """Sorted records in `parts` parts, of which so many are together in a file."""
-        bounds = None
+        """Make sorted records in `parts` parts, of which `together` share a file."""
+        self._warnings, bounds, skipped = Warnings(), None, 0
         if bounded:
-            bounds, inputs = msgpack.unpackb(inputs[0].read_bytes(), unicode_errors="surrogateescape"), inputs[1:]
+            with inputs[0].open("rb") as file:
+                bounds, inputs = next(unpacker(file)), inputs[1:]
+        code = programs.STAGE if job["mapper"] else self._code(job, stage)
+        collected = Collected(self.folder, code, parts, bounds, job["memory"], equal_keys=write is not None)
         if job["mapper"]:
-            collected = Collected(self.folder, programs.STAGE, parts, None, job["memory"])
             text = self._raw(job, share)
             programs.run(job["mapper"], text, lambda lines: collected.add_lines(lines, programs.COLUMNS), job["memory"])
-            skipped = 0
+        elif isinstance(code.map, Columns) and code.combine is None and self._only_lines(job, share):
+            for lines in self._raw(job, share):
+                collected.add_lines(lines.replace(b"\r\n", b"\n") if b"\r" in lines else lines, code.map)
         else:
-            code = self._code(job, stage)
-            collected = Collected(self.folder, code, parts, bounds, job["memory"])
-            if isinstance(code.map, Columns) and code.combine is None and self._only_lines(job, share):
-                for lines in self._raw(job, share):
-                    collected.add_lines(lines.replace(b"\r\n", b"\n") if b"\r" in lines else lines, code.map)
-                skipped = 0
-            else:
-                skipped = self._map(collected, code, job, self._blocks(code, job, share, inputs))
+            skipped = self._map(collected, code, job, self._blocks(code, job, share, inputs))
         names = collected.finish(together)
         pieces = {f"parts-{number}": name and File(name) for number, name in enumerate(names)}
-        return {**pieces, "skipped": skipped}
+        return {**pieces, **self._report(write, skipped)}
 
     @task
     def map_only(
-        self, *inputs: File, job: dict[str, Any], stage: int, share: dict[str, Any], place: int, last: bool
+        self,
+        *inputs: File,
+        job: dict[str, Any],
+        stage: int,
+        share: dict[str, Any],
+        place: int,
+        last: bool,
+        write: dict[str, Any] | None = None,
     ) -> dict[str, Any]:
-        """Without a reduce: what map gives is the output."""
-        name = self._output_name(job, place, last)
+        """Write what map gives as the output of a stage that has no reduce."""
+        self._warnings = Warnings()
+        outputs = OutputParts(self.folder, job, write, last, self._warnings.add)
         if job["mapper"]:
-            with opened_output(self.folder / name, job["compression"]) as file:
+            with outputs.open_file(place) as file:
                 programs.run(job["mapper"], self._raw(job, share), file.write)
-            return {f"output-{place}": File(name), "records": None, "skipped": 0}
+            return {**outputs.pieces, "records": None, **self._report(write, 0)}
         code = self._code(job, stage)
-        with self._output(job, name, last) as output:
+        with outputs.open(place) as output:
             written = Written(output)
             skipped = self._map(written, code, job, self._blocks(code, job, share, inputs))
-        return {f"output-{place}": File(name), "records": written.records, "skipped": skipped}
+        return {**outputs.pieces, "records": written.records, **self._report(write, skipped)}
 
     @task
     def reduce(
@@ -120,39 +141,42 @@ class MapReduceNode(Node):
         together: int,
         last: bool,
         maps: Sequence[int] = (),
+        write: dict[str, Any] | None = None,
     ) -> dict[str, Any]:
-        """Merge some parts of every map task, which are in the same files: an output for each.
+        """Merge some parts of every map task, which are in the same files, and write an output for each.
 
-        `places`: the first part's number, and the one behind the last.  `maps`: for a join, how many map tasks each
-        input has.
+        `places` has the first part's number and the one after the last.  For a join, `maps` says how many map tasks
+        each input has.
         """
+        self._warnings, records = Warnings(), []
+        outputs = OutputParts(self.folder, job, write, last, self._warnings.add)
         inputs = [number for number, count in enumerate(maps) for _ in range(count)]
         found = [number for number, piece in zip(inputs, pieces, strict=False) if piece is not None]
-        outputs, records = {}, []
         parts = parts_of([piece for piece in pieces if piece is not None], range(*places), together, self.folder)
         for place, part in enumerate(parts, places[0]):
-            name = self._output_name(job, place, last)
-            outputs[f"output-{place}"] = File(name)
             if job["reducer"]:
-                merger = Merger(part)
-                with opened_output(self.folder / name, job["compression"]) as file:
-                    programs.run(job["reducer"], iter(merger.lines, b""), file.write)
+                with outputs.open_file(place) as file:
+                    programs.run(job["reducer"], iter(Merger(part).lines, b""), file.write)
                 continue
             code = self._code(job, stage)
             merger = Merger(part, code.sort_values, code.unique_values)
             groups = merger if code.join is None else merger.joined(found, len(maps))
-            with self._output(job, name, last) as output:
+            with outputs.open(place) as output:
                 function = code.reduce or code.join
                 records.append(output.add_all(merger) if function is None else self._reduce(function, groups, output))
-        return {**outputs, "records": None if job["reducer"] else sum(records)}
+        report = {} if write is None else self._report(write, 0)
+        return {**outputs.pieces, "records": None if job["reducer"] else sum(records), **report}
 
     @task
-    def sample(self, *inputs: File, job: dict[str, Any], stage: int, share: dict[str, Any]) -> dict[str, Any]:
-        """Some of the keys that this share has, always the same ones."""
+    def sample(
+        self, *inputs: File, job: dict[str, Any], stage: int, share: dict[str, Any], write: dict[str, Any] | None = None
+    ) -> dict[str, Any]:
+        """Return some of the keys that this share has, always the same ones."""
+        self._warnings = Warnings()  # the map task of this share reports them
         code = self._code(job, stage)
         sampled = Sampled()
-        self._map(sampled, code, job, some_of(self._blocks(code, job, share, inputs)))
-        (self.folder / "keys").write_bytes(sampled.finish())
+        self._map(sampled, code, job, some_of(self._blocks(code, job, share, inputs, large=True)))
+        (self.folder / "keys").write_bytes(sampled.finish(equal_keys=write is not None))
         return {"keys": File("keys")}
 
     @task
@@ -164,12 +188,44 @@ class MapReduceNode(Node):
         return {"bounds": File("bounds")}
 
     @task
-    def total(self, *counts: Any, outputs: int) -> dict[str, Any]:
-        """How many pairs the outputs have (None: programs wrote them), and how many items all stages skipped."""
-        records, skipped = counts[:outputs], counts[outputs:]
-        return {"records": None if None in records else sum(records), "skipped": sum(skipped)}
+    def merge_columns(self, *columns: File, job: dict[str, Any]) -> dict[str, Any]:
+        """Find the columns that hold the rows of all parts."""
+        merged = tables.table_format(job["output"]).merged_columns(each.read_bytes() for each in columns)
+        (self.folder / "columns").write_bytes(merged)
+        return {"columns": File("columns")}
+
+    @task
+    def write_table(
+        self, spool: File, columns: File, *, job: dict[str, Any], write: dict[str, Any], place: int
+    ) -> dict[str, Any]:
+        """Convert a spool into a part of CSV or Parquet."""
+        name = output_name(place, job["output"], job["compression"])
+
+        def batches() -> Iterator[list[list[Any]]]:
+            for batch in tables.spooled(Path(spool)):
+                yield batch
+                self._went_on(0)
+
+        with opened_output(self.folder / name, job["compression"]) as file:
+            tables.table_format(job["output"]).write(batches(), columns.read_bytes(), file, WriteOptions(**write))
+        return {"output": File(name), "report": {"skipped": 0, "warnings": []}}
+
+    @task
+    def total(self, *counts: Any, outputs: int, warnings: list[str] | None = None) -> dict[str, Any]:
+        """Add up the pairs of the outputs (None if programs wrote them), the skipped items, and the warnings."""
+        records, reports = counts[:outputs], counts[outputs:]
+        total = None if None in records else sum(records)
+        if warnings is None:
+            return {"records": total, "skipped": sum(reports)}
+        messages = Warnings([*warnings, *(each for report in reports for each in report["warnings"])]).messages()
+        return {"records": total, "skipped": sum(report["skipped"] for report in reports), "warnings": messages}
 
     # --- what they share ----------------------------------------------------------------------------
+
+    def _report(self, write: dict[str, Any] | None, skipped: int) -> dict[str, Any]:
+        if write is None:
+            return {"skipped": skipped}
+        return {"report": {"skipped": skipped, "warnings": self._warnings.messages()}}
 
     def _code(self, job: dict[str, Any], stage: int) -> Stage:
         return loaded(job["file"], job["options"])[stage]
@@ -180,14 +236,14 @@ class MapReduceNode(Node):
             for source, found in groupby(blocks, itemgetter(0)):
                 self._map_file(into, code.mapping(source), source, (block for _, block in found))
             return 0
-        skipped = 0
+        skipped, mapping = 0, cache(code.mapping)
         for source, block in blocks:
             for said in block.bad:
                 if skipped >= job["skip"]:
                     raise TaskFailed(said)
                 skipped += 1
                 self.log(f"skipped {said}")
-            function, start, items = code.mapping(source), 0, block.items
+            function, start, items = mapping(source), 0, block.items
             if code.batch and items:
                 items = [items]
             while start < len(items):
@@ -202,6 +258,8 @@ class MapReduceNode(Node):
                         continue
                     where = f"{source.path}, {block.place(into.at)}"
                     if skipped >= job["skip"] or not may_be_skipped(error):
+                        if type(error) is TaskFailed:  # its notes would not be shown
+                            raise TaskFailed(f"{where}: {error}") from None
                         error.add_note(f"(in {where})")
                         raise
                     skipped += 1
@@ -217,7 +275,7 @@ class MapReduceNode(Node):
         def lines() -> Iterator[bytes]:
             nonlocal place
             for block in blocks:
-                place = block.place(0)
+                place = block.place(0) if block.items else place
                 yield from block.items
                 self._went_on(block.read)
 
@@ -231,8 +289,8 @@ class MapReduceNode(Node):
 
     def _only_lines(self, job: dict[str, Any], share: dict[str, Any]) -> bool:
         """Lines that are only cut and sorted need not become objects."""
-        names = [shown_path(listed[0]) for listed in share["ranges"]]
-        return bool(names) and all((job["format"] or format_of(name)) == "lines" for name in names)
+        options = read_options(job, share)
+        return {options.format_of(shown_path(listed[0])) or "lines" for listed in share["ranges"]} == {"lines"}
 
     def _reduce(self, function: Callable[..., Pairs], groups: Iterable[tuple[Any, ...]], output: Output) -> int:
         """`groups`: what the function is called with, the key first."""
@@ -253,28 +311,27 @@ class MapReduceNode(Node):
             raise Cancelled
 
     def _raw(self, job: dict[str, Any], share: dict[str, Any]) -> Iterator[bytes]:
+        """Yield the share's lines in blocks."""
+        options = read_options(job, share)
         for listed in share["ranges"]:
-            for block in reading.blocks(Range(*listed), "whole lines", job["memory"]):
+            for block in line_blocks(Range(*listed), options, job["memory"], self._warnings.add):
                 yield from block.items
                 self.progress(read=block.read)
 
-    def _blocks(self, code: Stage, job: dict[str, Any], share: dict[str, Any], inputs: Iterable[File]) -> Share:
-        """The items of the share's ranges of files, or the pairs of the stage before."""
-        for listed in share["ranges"]:
-            path = shown_path(listed[0])
-            form = job["format"] or format_of(path)
-            if code.blocks:
-                if form not in CUT:
-                    raise TaskFailed(f"{path} has no lines, which map_blocks reads: use map or map_batch")
-                form = "whole lines"
-            for block in reading.blocks(Range(*listed), form, job["memory"]):
-                yield Source(path, share["input"]), block
+    def _blocks(
+        self, code: Stage, job: dict[str, Any], share: dict[str, Any], inputs: Iterable[File], large: bool = False
+    ) -> Share:
+        """Yield the items of the share's ranges of files, or the pairs of the stage before."""
+        options = read_options(job, share)._replace(large_blocks=large or code.batch)
+        read = line_blocks if code.blocks else item_blocks
+        numbers = share.get("inputs") or [share["input"]] * len(share["ranges"])
+        for listed, number in zip(share["ranges"], numbers, strict=True):
+            source = Source(shown_path(listed[0]), number)
+            if code.blocks and (options.format_of(source.path) or "lines") not in TEXT_FORMATS:
+                raise TaskFailed(f"{source.path} has no lines, which map_blocks reads: use map or map_batch")
+            for block in read(Range(*listed), options, job["memory"], self._warnings.add):
+                yield source, block
         for number, piece in enumerate(inputs):
-            for block in reading.pairs(piece, job["memory"]):
+            for block in stored_blocks(Path(piece), "the stage before", job["memory"]):
+                block.items = [tuple(pair) for pair in block.items]
                 yield Source("the stage before", number), block
-
-    def _output_name(self, job: dict[str, Any], place: int, last: bool) -> str:
-        return output_name(place, job["output"], job["compression"]) if last else f"pairs-{place}"
-
-    def _output(self, job: dict[str, Any], name: str, last: bool) -> Output:
-        return Output(self.folder / name, job["output"] if last else "msgpack", job["compression"] if last else "")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from tasksprint.apps.inputs.blocks import Block
 from tasksprint.apps.mapreduce.functions import Pairs, Source
-from tasksprint.apps.mapreduce.reading import Block
 from tasksprint.native.lines import pairs_of
 from tasksprint.native.records import Records, pack
 
@@ -50,8 +50,8 @@ class Sampled:
                 if len(self._keys) == HELD_KEYS:
                     self._keys, self._step = self._keys[::3], self._step * 3
 
-    def finish(self) -> bytes:
-        """The keys as sorted records."""
-        records = Records()
+    def finish(self, equal_keys: bool) -> bytes:
+        """Return the keys as sorted records.  For `equal_keys`, see `Records`."""
+        records = Records(equal_keys=equal_keys)
         records.add((key, None) for key in self._keys[:: max(1, len(self._keys) // SAMPLE_KEYS)])
         return b"".join(iter(lambda: records.read(0), b""))

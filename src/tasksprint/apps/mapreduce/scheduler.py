@@ -2,6 +2,10 @@
 
 Each stage maps shares of the input, and reduces part by part.  The input of the first stage are ranges of files, that
 of the others the parts of the stage before.  Where outputs are to be sorted, a sample of the keys is taken first.
+CSV and Parquet take two more steps at the end, so that all parts have the same columns (see `tables`).
+
+A job that was submitted before version 0.3 has no argument `io`.  Its stored decisions are compared with the ones made
+here, so it must get exactly the tasks that it got then.
 """
 
 from __future__ import annotations
@@ -9,13 +13,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from tasksprint.apps.inputs import plan
-from tasksprint.apps.mapreduce.naming import cannot_be_cut, output_name
+from tasksprint.apps.inputs import plan, stored_arguments
+from tasksprint.apps.mapreduce.naming import TABLE_FORMATS, cannot_be_cut, output_name
 from tasksprint.sdk import Scheduler, Task
 
 FILES = 32  # that a map task makes, about, where its parts are small
 SMALL_BYTES = 32 << 10  # of input, for each part of a map task
 PIECES = 100_000  # that reduce tasks open, about: one costs as much as some KiB in it
+INPUTS_APART = 1_000  # with more inputs than this, one task may read files of several
 
 Share = tuple[dict[str, Any], list[Any]]  # the argument `share` of a map task, and its prerequisites
 
@@ -24,26 +29,56 @@ class MapReduce(Scheduler, ordered=True):
     """args: see `command.arguments`."""
 
     def init(self, args: dict[str, Any]) -> None:
+        args = stored_arguments.resolved(args)
+        io = args.get("io")
         self.job, self.parts, self.inputs = args["job"], args["parts"], len(args["inputs"])
         # Each file costs the cluster more than a few KiB in it, so small parts share one.
         self.together = -(-self.parts // FILES) if args["split_bytes"] < self.parts * SMALL_BYTES else 1
-        self.skipped: list[Any] = []
+        self.reports: list[Any] = []  # the pieces that count skipped items, and carry warnings
+        self.report_key = "report" if io else "skipped"
+        job = {"job": self.job, "write": io["write"]} if io else {"job": self.job}
         last = len(args["stages"]) - 1
         shares = list(self.ranges(args))
         for number, stage in enumerate(args["stages"]):
-            tasks = self.stage({"job": self.job, "stage": number}, stage, shares, number == last)
+            tasks = self.stage({**job, "stage": number}, stage, shares, number == last)
             self.outputs = [task[f"output-{place}"] for task, places in tasks for place in places]
             shares = [({"ranges": [], "input": 0}, [output]) for output in self.outputs]
         records = [task["records"] for task, _ in tasks]
-        how = {"outputs": len(records)}
-        self.total = self.start_task("total", how, prerequisites=records + self.skipped, keys=["records", "skipped"])
+        how, keys = {"outputs": len(records)}, ["records", "skipped"]
+        if io:
+            how, keys = {**how, "warnings": io["warnings"]}, [*keys, "warnings"]
+            if self.job["output"] in TABLE_FORMATS and not self.job["mapper"]:
+                self.tables(job, [task[f"columns-{place}"] for task, places in tasks for place in places])
+        self.total = self.start_task("total", how, prerequisites=records + self.reports, keys=keys)
 
     def ranges(self, args: dict[str, Any]) -> Iterator[Share]:
-        """What the maps of the first stage read."""
-        form = args["job"]["format"]
-        for number, listing in enumerate(args["inputs"]):
+        """Yield what the maps of the first stage read."""
+        reads = args["io"]["read"] if "io" in args else []
+
+        def tasks(listing: Any, number: int) -> Iterator[dict[str, Any]]:
+            read = reads[number % len(reads)] if reads else None  # one entry stands for all inputs
+            form = self.job["format"] if read is None else read.get("format", "")
             for ranges in plan.tasks(listing, args["split_bytes"], lambda path: cannot_be_cut(path, form)):
-                yield {"ranges": ranges, "input": number}, []
+                yield {"ranges": ranges, "input": number, **({} if read is None else {"read": read})}
+
+        if len(reads) != 1 or self.inputs <= INPUTS_APART or args["stages"][0]["joins"]:
+            for number, listing in enumerate(args["inputs"]):
+                yield from ((share, []) for share in tasks(listing, number))
+            return
+        numbers = (n for n, listing in enumerate(args["inputs"]) for _, size, _ in plan.files(listing) if size)
+        for share in tasks([group for listing in args["inputs"] for group in listing], 0):
+            share["inputs"] = [number := next(numbers) if each.begin == 0 else number for each in share["ranges"]]
+            yield share, []
+
+    def tables(self, job: dict[str, Any], columns: list[Any]) -> None:
+        """Convert the spools in `outputs` into parts that have the same columns."""
+        merged = self.start_task("merge_columns", {"job": self.job}, prerequisites=columns)["columns"]
+        parts = [
+            self.start_task("write_table", {**job, "place": place}, prerequisites=[spool, merged])
+            for place, spool in enumerate(self.outputs)
+        ]
+        self.outputs = [part["output"] for part in parts]
+        self.reports += [part["report"] for part in parts]  # so that `total` waits for them
 
     def stage(
         self, which: dict[str, Any], stage: dict[str, Any], shares: list[Share], last: bool
@@ -56,7 +91,7 @@ class MapReduce(Scheduler, ordered=True):
                 )
                 for place, (share, before) in enumerate(shares)
             ]
-            self.skipped += [each["skipped"] for each in maps]
+            self.reports += [each[self.report_key] for each in maps]
             return [(task, range(place, place + 1)) for place, task in enumerate(maps)]
         bounds = self.bounds(which, shares) if stage["sort_outputs"] and self.parts > 1 else []
         how = {**which, "parts": self.parts, "together": self.together, "bounded": bool(bounds)}
@@ -64,12 +99,12 @@ class MapReduce(Scheduler, ordered=True):
             self.start_task("map", {**how, "share": share}, prerequisites=[*bounds, *before])
             for share, before in shares
         ]
-        self.skipped += [each["skipped"] for each in maps]
+        self.reports += [each[self.report_key] for each in maps]
         if stage["joins"]:  # how many maps each input has
             which = {**which, "maps": [sum(share["input"] == n for share, _ in shares) for n in range(self.inputs)]}
         step = self.together if len(maps) * self.parts > PIECES else 1
         groups = [range(first, min(first + step, self.parts)) for first in range(0, self.parts, step)]
-        return [
+        reduces = [
             (
                 self.start_task(
                     "reduce",
@@ -80,6 +115,9 @@ class MapReduce(Scheduler, ordered=True):
             )
             for places in groups
         ]
+        if "write" in which and last:
+            self.reports += [task["report"] for task, _ in reduces]
+        return reduces
 
     def bounds(self, which: dict[str, Any], shares: list[Share]) -> list[Any]:
         """The piece that says which keys begin the parts."""
@@ -93,4 +131,6 @@ class MapReduce(Scheduler, ordered=True):
         if task == self.total:
             form, compression = self.job["output"], self.job["compression"]
             names = (output_name(place, form, compression) for place in range(len(self.outputs)))
+            if not values.get("warnings"):
+                values.pop("warnings", None)
             self.finish(values, files=dict(zip(names, self.outputs, strict=True)))

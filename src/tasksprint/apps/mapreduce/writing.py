@@ -1,18 +1,23 @@
-"""The output files: text, JSON lines, CSV, MessagePack or Parquet, compressed or not."""
+"""Output files that are written pair by pair: text, JSON Lines and MessagePack.  `tables` has CSV and Parquet.
+
+What is written reads back as it was.  A pair that the format cannot hold fails the job with a message that names it.
+"""
 
 from __future__ import annotations
 
 import bz2
 import contextlib
-import csv
 import gzip
-import io
 import json
 import lzma
 from collections.abc import Callable
+from datetime import date, time, timedelta
+from decimal import Decimal
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, NamedTuple, NoReturn
+from uuid import UUID
 
+from tasksprint.apps.inputs.blocks import JsonLine
 from tasksprint.apps.mapreduce.functions import Pairs
 from tasksprint.native.lines import Lines, pairs_of
 from tasksprint.native.many_values import ManyValues
@@ -20,11 +25,25 @@ from tasksprint.native.records import Merger, pack
 from tasksprint.sdk import TaskFailed
 
 BUFFER_BYTES = 1 << 18
-ROWS = 50_000  # of Parquet written at once
+OUTPUT_FORMATS = ("text", "jsonl", "csv", "msgpack", "parquet")
+COMPRESSIONS = ("gz", "bz2", "xz", "zst")
+
+
+class WriteOptions(NamedTuple):
+    header: bool = True  # of CSV
+    escape_formulas: bool = False  # in CSV
+    legacy: bool = False  # the job was submitted before version 0.3, and its remaining parts must look like the others
 
 
 class Unwritable(TaskFailed):
-    """A pair that this format cannot hold."""
+    """The output format cannot hold a pair."""
+
+    def __init__(self, key: Any, reason: str) -> None:
+        try:
+            shown = f"{key!r:.200}"
+        except ValueError:  # an integer with too many digits to print
+            shown = f"of type {type(key).__name__}"
+        super().__init__(f"the pair with the key {shown} {reason}")
 
 
 def opened_output(path: Path, compression: str) -> IO[bytes]:
@@ -42,121 +61,131 @@ def opened_output(path: Path, compression: str) -> IO[bytes]:
 
 
 class Output:
-    """Takes pairs; a context, which ends the file."""
+    """Writes pairs to a file.  It is a context manager, which closes the file."""
 
-    def __init__(self, path: Path, form: str, compression: str = "") -> None:
-        self._file = opened_output(path, compression)
-        self._files: list[Any] = [self._file]  # in the order in which they are closed
-        self._lines = Lines(self._file.write) if form == "text" else None
-        self._write: Callable[[Any, Any], Any]
-        self._end: Callable[[], None] = lambda: None
-        if self._lines is not None:
-            self._end = self._lines.flush
-        elif form == "jsonl":
-            self._write = self._json
-        elif form == "csv":
-            table = io.TextIOWrapper(self._file, "utf-8", "surrogateescape", newline="")
-            self._files.insert(0, table)
-            self._fields_written = csv.writer(table).writerow
-            self._names: list[Any] = []
-            self._write = self._csv
-        elif form == "parquet":
-            self._rows: list[dict[str, Any]] = []
-            self._writer: Any = None
-            self._write, self._end = self._row, self._rows_written
-        else:
-            self._write = lambda key, value: self._file.write(b"\x92" + pack(key) + pack(value))
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
 
     def __enter__(self) -> Output:
         return self
 
     def __exit__(self, kind: object, *error: object) -> None:
-        try:
+        with contextlib.suppress(OSError) if kind else contextlib.nullcontext(), self._file:
             if kind is None:
-                self._end()
-        finally:
-            for file in self._files:
-                with contextlib.suppress(OSError) if kind else contextlib.nullcontext():
-                    file.close()
+                self._flush()
 
     def add(self, pairs: Pairs, whole: bool = False) -> int:
-        """Returns how many pairs that was.  `whole`: when `pairs` fails, none of them is written."""
-        if self._lines is not None:
-            return self._lines.add(pairs, whole)
+        """Write the pairs and return their number.  With `whole`, none is written if iterating over them fails."""
         count = 0
         for key, value in list(pairs_of(pairs)) if whole else pairs_of(pairs):
             try:
-                self._write(key, value)
-            except Unwritable:  # it names a pair that came earlier
-                raise
-            except Exception as error:
-                raise Unwritable(f"the pair ({key!r:.100}, {value!r:.100}) cannot be written: {error}") from error
+                data = self._encoded(key, value)
+            except (TypeError, ValueError, OverflowError, RecursionError) as error:
+                raise Unwritable(key, f"cannot be written: {error}") from None
+            self._file.write(data)
             count += 1
         return count
 
     def add_all(self, merger: Merger) -> int:
-        """Everything as it is."""
+        """Write all records as they are, and return their number."""
+        return sum(self.add((key, value) for value in values) for key, values in merger)
+
+    def _encoded(self, key: Any, value: Any) -> bytes:
+        raise NotImplementedError
+
+    def _flush(self) -> None:
+        pass
+
+
+class TextOutput(Output):
+    """Lines of `key TAB value`.  The first tab ends the key, so only a value may contain more tabs."""
+
+    def __init__(self, file: IO[bytes], options: WriteOptions) -> None:
+        super().__init__(file)
+        self._strict = not options.legacy
+        self._lines = Lines(file.write, _refuse_line if self._strict else None)
+
+    def add(self, pairs: Pairs, whole: bool = False) -> int:
+        return self._lines.add(pairs, whole)
+
+    def add_all(self, merger: Merger) -> int:
         count = 0
-        with contextlib.suppress(ValueError):  # the records are no lines: they are written one by one
-            while self._lines is not None and (lines := merger.lines()):
+        with contextlib.suppress(ValueError):  # the remaining records are not plain lines, and go one by one
+            while lines := merger.lines(strict=self._strict):
                 self._file.write(lines)
                 count += lines.count(b"\n")
-        return count + sum(self.add((key, value) for value in values) for key, values in merger)
+        return count + super().add_all(merger)
 
-    def _json(self, key: Any, value: Any) -> None:
-        """A pair is a list; a key without a value stands for itself."""
-        thing = key if value is None else [key, value]
-        self._file.write(json.dumps(thing, ensure_ascii=False).encode("utf-8", "backslashreplace") + b"\n")
-
-    def _csv(self, key: Any, value: Any) -> None:
-        """An object is a row below the names of its columns; a pair is a row without names."""
-        if value is not None or not isinstance(key, dict):
-            self._fields_written([*_fields(key), *_fields(value)])
-            return
-        if not self._names:
-            self._names = list(key)
-            self._fields_written(self._names)
-        if key.keys() != set(self._names):
-            raise ValueError(f"it has other columns than the first row, which has {', '.join(map(str, self._names))}")
-        self._fields_written([key[name] for name in self._names])
-
-    def _row(self, key: Any, value: Any) -> None:
-        self._rows.append(key if value is None and isinstance(key, dict) else {"key": key, "value": value})
-        if len(self._rows) == ROWS:
-            self._rows_written()
-
-    def _rows_written(self) -> None:
-        try:
-            import pyarrow
-            from pyarrow import parquet
-        except ModuleNotFoundError:
-            raise TaskFailed("Parquet needs the package pyarrow on every client: pip install pyarrow") from None
-        try:
-            table = pyarrow.Table.from_pylist(self._rows, schema=self._writer.schema if self._writer else None)
-        except UnicodeError:
-            for row in filter(_lacks_utf8, self._rows):
-                key = row["key"] if row.keys() == {"key", "value"} else row
-                raise Unwritable(
-                    f"the pair with the key {key!r:.200} has bytes that are no UTF-8, which Parquet refuses in a text: "
-                    "give text.encode(errors='surrogateescape'), or choose another --output-format"
-                ) from None
-            raise
-        if self._writer is None:
-            self._writer = parquet.ParquetWriter(self._file, table.schema)
-            self._files.insert(0, self._writer)
-        self._writer.write_table(table)
-        self._rows = []
+    def _flush(self) -> None:
+        self._lines.flush()
 
 
-def _lacks_utf8(value: Any) -> bool:
-    if isinstance(value, str):
-        return not value.isascii() and any("\ud800" <= letter <= "\udfff" for letter in value)
+def _refuse_line(key: Any, value: Any) -> NoReturn:
+    what = "a line break" if "\n" in f"{key}{value}" else "a tab in its key"
+    raise Unwritable(key, f"has {what}, which a line of text cannot hold: use --output-format jsonl or csv")
+
+
+class MessageOutput(Output):
+    """MessagePack arrays `[key, value]`."""
+
+    def _encoded(self, key: Any, value: Any) -> bytes:
+        value = list(value) if type(value) is ManyValues else value
+        return b"\x92" + pack(parsed(key)) + pack(value)
+
+
+class JsonOutput(Output):
+    """JSON Lines.  A pair is a list, and a key without a value stands alone."""
+
+    def __init__(self, file: IO[bytes], options: WriteOptions, warn: Callable[[str], None]) -> None:
+        super().__init__(file)
+        self._encode = json.JSONEncoder(ensure_ascii=False, allow_nan=options.legacy, default=json_form).encode
+        self._warn: Callable[[str], None] | None = warn
+
+    def _encoded(self, key: Any, value: Any) -> bytes:
+        if type(key) is JsonLine:
+            text = key.text
+        else:
+            record = key if value is None else [key, value]
+            try:
+                text = self._encode(record)
+            except ValueError as error:
+                if "Out of range float" not in str(error):
+                    raise
+                raise ValueError("JSON has no NaN or infinity: give None instead, or use another format") from None
+            if self._warn is not None and "{" in text and _has_other_names(record):
+                self._warn(f"names in JSON are text, so others are converted, first for the key {key!r:.200}")
+                self._warn = None
+        return text.encode("utf-8", "backslashreplace") + b"\n"
+
+
+def parsed(key: Any) -> Any:
+    """Return the value of a `JsonLine`, and anything else as it is."""
+    return json.loads(key.text) if type(key) is JsonLine else key
+
+
+def json_form(value: Any) -> Any:
+    """Return what stands for a value that JSON has no type for.  Decimals become text, so that no digit is lost."""
+    if isinstance(value, date | time):
+        return value.isoformat()
+    if isinstance(value, timedelta):
+        size = abs(value)
+        seconds = f"{size.days * 86_400 + size.seconds}.{size.microseconds:06}".rstrip("0").rstrip(".")
+        return f"{'-' * (value.days < 0)}PT{seconds}S"
+    if isinstance(value, Decimal | UUID):
+        return str(value)
+    if isinstance(value, ManyValues):
+        return list(value)
+    if type(value).__module__ == "numpy" and value.dtype.kind in "biufU":
+        return value.tolist()
+    if isinstance(value, bytes | bytearray | memoryview):
+        raise TypeError("this format has no bytes: decode them, or use --output-format msgpack or parquet")
+    raise TypeError(f"this format has no {type(value).__name__}")
+
+
+def _has_other_names(value: Any) -> bool:
+    """Return whether a dict in `value` has a key that is not a string."""
     if isinstance(value, dict):
-        return any(map(_lacks_utf8, value.items()))
-    return isinstance(value, list | tuple) and any(map(_lacks_utf8, value))
-
-
-def _fields(value: Any) -> list[Any]:
-    if value is None:
-        return []
-    return list(value) if isinstance(value, list | tuple | ManyValues) else [value]
+        if not all(isinstance(name, str) for name in value):
+            return True
+        value = value.values()
+    return any(_has_other_names(each) for each in value if isinstance(each, dict | list | tuple))

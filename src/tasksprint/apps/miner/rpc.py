@@ -23,6 +23,8 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
+from tasksprint.apps.inputs.settings_file import read_json
+
 VARIABLE: Final = "TASKSPRINT_BITCOIN_RPC"
 ANSWER_BYTES: Final = 64 << 20  # of one answer, at most: a template of a full block has about 10 MiB
 ANSWER_S: Final = 20.0
@@ -101,8 +103,7 @@ def checked_url(url: str) -> str:
 def load_credentials(path: str) -> Credentials:
     """What the file at `path` says: {"url", "cookie"} or {"url", "user", "password_file"}."""
     try:
-        with open(path, encoding="utf-8") as file:
-            said = json.load(file)
+        said = read_json(path)
         url = checked_url(str(said["url"]))
         if "cookie" in said:
             return Credentials(url, "", str(said["cookie"]))

@@ -11,13 +11,13 @@ below what the resolution can show is an error or a warning at once.
 from __future__ import annotations
 
 import json
-import tomllib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
+from tasksprint.apps.inputs.settings_file import read_toml
 from tasksprint.apps.roots import report
 from tasksprint.apps.roots.expression import ExpressionError, dimensions_of
 from tasksprint.apps.roots.local import DEFAULTS
@@ -88,8 +88,8 @@ def described(
 def from_toml(path: str | Path, **more: Any) -> dict[str, Any]:
     """The same from a file with the same names; what is given beside it wins."""
     try:
-        values = tomllib.loads(Path(path).read_text())
-    except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
+        values = read_toml(path)
+    except (OSError, ValueError) as error:
         raise InputError(f"cannot read {path}: {error}") from None
     unknown = set(values) - {*PROBLEM, *OPTIONS}
     if unknown:

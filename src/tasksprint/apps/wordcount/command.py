@@ -6,13 +6,14 @@ machines, and what they see must be equal.
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Sequence
 from typing import Any
 
-from tasksprint.apps.inputs.listing import InputError, grouped, listed
+from tasksprint.apps.inputs.listing import InputError
+from tasksprint.apps.inputs.options import checked_options
 from tasksprint.apps.inputs.plan import output_name
+from tasksprint.apps.inputs.selection import Selection
 
 __all__ = ["InputError", "arguments", "input_bytes", "output_name", "summary"]
 
@@ -24,8 +25,7 @@ PART_BYTES = 64 * MIB  # of input for each reduce task, about
 PARTS_MIN = 2
 PARTS_MAX = 64
 TOP_WORDS = 10
-OPTIONS = ("split_bytes", "parts", "top")
-LISTING_BYTES = 900 << 10  # the arguments of a job go through the log
+OPTIONS = ("split_bytes", "parts", "top", "encoding", "include_hidden")
 
 
 def arguments(
@@ -34,35 +34,30 @@ def arguments(
     split_bytes: int | None = None,
     parts: int | None = None,
     top: int = TOP_WORDS,
+    encoding: str = "",
+    include_hidden: bool = False,
 ) -> dict[str, Any]:
-    """The job's arguments for these files and folders; InputError when they cannot be counted.
+    """Return the job's arguments for these files, folders, patterns and URLs, or raise InputError.
 
-    Folders are walked in the order of names, and only their regular files count.  A file that is named twice
-    counts twice, as for `cat`.  Among the paths, `split_bytes=N`, `parts=N` and `top=N` are options.
+    Among the paths, words such as `parts=4` and `encoding=cp1252` set the options.
     """
     paths, options = separated(paths)
     split_bytes, parts = options.get("split_bytes", split_bytes), options.get("parts", parts)
-    top = options.get("top", top)
+    top, read = options.get("top", top), checked_options(encoding=options.get("encoding", encoding))
     if not paths:
         raise InputError("nothing to count: name a file or a folder")
-    listing = grouped(entry for path in paths for entry in listed(path))
-    total = sum(size for _, entries in listing for _, size, _ in entries)
+    selection = Selection(bool(options.get("include_hidden", include_hidden)))
+    listing = [group for path in paths for group in selection.listing(path)]
+    total, warnings = input_bytes({"files": listing}), selection.warnings()
     if total == 0:
-        raise InputError(f"nothing to count: no file in {', '.join(paths)} has a byte in it")
-    args = {
+        raise InputError("; ".join([f"nothing to count: no file in {', '.join(paths)} has a byte in it", *warnings]))
+    return {
         "files": listing,
         "split_bytes": checked("split_bytes", default_split(total) if split_bytes is None else split_bytes, 1, 1 << 40),
         "parts": checked("parts", default_parts(total) if parts is None else parts, 1, 10_000),
         "top": checked("top", top, 1, 1_000),
+        "io": {"read": read._replace(skip_binary=selection.is_expanded).as_json(), "warnings": warnings},
     }
-    size = len(json.dumps(args, ensure_ascii=False).encode())
-    if size > LISTING_BYTES:
-        count = sum(len(entries) for _, entries in listing)
-        raise InputError(
-            f"the list of {count:,} files takes {size >> 10:,} KiB, more than {LISTING_BYTES >> 10} KiB: "
-            "join small files into larger ones, or count the folders one after another"
-        )
-    return args
 
 
 def default_split(total_bytes: int) -> int:
@@ -75,15 +70,17 @@ def default_parts(total_bytes: int) -> int:
     return min(PARTS_MAX, max(PARTS_MIN, -(-total_bytes // PART_BYTES)))
 
 
-def separated(words: Sequence[str | os.PathLike[str]]) -> tuple[list[str], dict[str, int]]:
+def separated(words: Sequence[str | os.PathLike[str]]) -> tuple[list[str], dict[str, Any]]:
     """Paths, and options among them; what exists as a file is a path."""
     paths: list[str] = []
-    options: dict[str, int] = {}
+    options: dict[str, Any] = {}
     for each in words:
         word = os.fspath(each)
         name, equals, value = word.partition("=")
         if not equals or name not in OPTIONS or os.path.lexists(word):
             paths.append(word)
+        elif name == "encoding":
+            options[name] = value
         elif value.isascii() and value.isdigit():
             options[name] = int(value)
         else:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
+from tasksprint.apps.inputs.notices import Warnings
+from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.apps.inputs.plan import Range, output_name
 from tasksprint.apps.inputs.ranges import shown
 from tasksprint.apps.wordcount import words
@@ -24,11 +27,13 @@ class Words(Node):
             raise Cancelled
 
     @task
-    def map(self, ranges: list[list[Any]], parts: int) -> dict[str, File]:
-        """Count the words of these ranges of files; a piece a part."""
+    def map(self, ranges: list[list[Any]], parts: int, read: dict[str, Any] | None = None) -> dict[str, Any]:
+        """Count the words of these ranges into one piece for each part.  Jobs from before 0.3 have no `read`."""
+        options, warnings = ReadOptions(legacy=True) if read is None else ReadOptions(**read), Warnings()
         listed = [Range(*each) for each in ranges]
-        pieces = words.count_ranges(listed, parts, self.folder, self._worked)
-        return {f"part-{part}": File(piece) for part, piece in enumerate(pieces)}
+        names = words.count_ranges(listed, parts, self.folder, self._worked, options, warnings.add)
+        pieces = {f"part-{part}": File(name) for part, name in enumerate(names)}
+        return pieces if read is None else {**pieces, "warnings": warnings.messages()}
 
     @task
     def reduce(self, *pieces: File, place: int, top: int) -> dict[str, Any]:
@@ -42,12 +47,18 @@ class Words(Node):
         }
 
     @task
-    def top(self, *inputs: Any, top: int) -> dict[str, Any]:
-        """Rank the tops of all parts; `inputs` are a top and the totals of each reduce task, in turn."""
+    def top(self, *inputs: Any, top: int, maps: int = 0, warnings: list[str] | None = None) -> dict[str, Any]:
+        """Rank the tops of all parts.
+
+        `inputs` are the warnings of the `maps` map tasks, and then a top and the totals of each reduce task, in turn.
+        """
+        found = Warnings(chain(warnings or (), *inputs[:maps])).messages()
+        inputs = inputs[maps:]
         tops, totals = inputs[::2], inputs[1::2]
         ranked = words.rank([Path(each) for each in tops], top)
         return {
             "table": [[shown(word), count] for word, count in ranked],
             "words": sum(each["words"] for each in totals),
             "distinct": sum(each["distinct"] for each in totals),
+            **({} if warnings is None else {"warnings": found}),
         }

@@ -1,0 +1,113 @@
+"""Compressed files, recognised by their first bytes.
+
+A file may hold several streams, as `pbzip2` and `cat` make them.  The file objects of `bz2`, `lzma` and `zstandard`
+take a damaged later stream, or a truncated one, for the end of the file, so their decompressors are used directly.
+"""
+
+from __future__ import annotations
+
+import bz2
+import gzip
+import io
+import lzma
+import re
+import zlib
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from tasksprint.sdk import TaskFailed
+
+CHUNK_BYTES = 1 << 18
+ZSTD_STEP_BYTES = 1 << 10  # zstandard cannot limit its output, and this much input may stand for 32 MiB
+ZSTD_WINDOW_BYTES = 1 << 31  # the most that `zstd --long` uses
+DAMAGE = (EOFError, OSError, zlib.error, lzma.LZMAError)  # what `decompressed` raises for damaged data
+
+_SIGNATURES = re.compile(
+    rb"(?P<gzip>\x1f\x8b)|(?P<bzip2>BZh[1-9](?:1AY&SY|\x17rE8P\x90))|(?P<xz>\xfd7zXZ\0|\x5d\0\0.\0)"
+    rb"|(?P<zstd>\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18)|(?P<zip>PK\x03\x04)",
+    re.DOTALL,
+)
+
+
+def compression_of(head: bytes) -> str:
+    """Return "gzip", "bzip2", "xz", "zstd", "zip" or "" for a file that starts with these bytes."""
+    found = _SIGNATURES.match(head)
+    return found.lastgroup or "" if found else ""
+
+
+def decompressed(compression: str, chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Yield the content of all streams, in chunks of limited size.  Zip archives are not handled here."""
+    if compression == "gzip":
+        with gzip.GzipFile(fileobj=as_file(chunks)) as file:
+            yield from iter(lambda: file.read(CHUNK_BYTES), b"")
+    else:
+        kinds = {"bzip2": bz2.BZ2Decompressor, "xz": lzma.LZMADecompressor, "zstd": _ZstdFrame}
+        yield from _streams(kinds[compression], chunks)
+
+
+def _streams(new_decompressor: Callable[[], Any], chunks: Iterator[bytes]) -> Iterator[bytes]:
+    stream = None
+    for data in chunks:
+        while data := data if stream else data.lstrip(b"\0"):  # zeros may pad a stream
+            stream = stream or new_decompressor()
+            yield stream.decompress(data, CHUNK_BYTES)
+            while not stream.eof and not stream.needs_input:
+                yield stream.decompress(b"", CHUNK_BYTES)
+            data, stream = (stream.unused_data, None) if stream.eof else (b"", stream)
+    if stream:
+        raise EOFError("the file ends inside a compressed stream")
+
+
+class _ZstdFrame:
+    """Gives zstandard's decompressor the interface of `bz2.BZ2Decompressor`."""
+
+    def __init__(self) -> None:
+        try:
+            import zstandard
+        except ModuleNotFoundError:
+            raise TaskFailed("zstd files need the package zstandard on every client: pip install zstandard") from None
+        self._error = zstandard.ZstdError
+        self._frame = zstandard.ZstdDecompressor(max_window_size=ZSTD_WINDOW_BYTES).decompressobj()
+        self._input = memoryview(b"")
+
+    @property
+    def eof(self) -> bool:
+        return bool(self._frame.eof)
+
+    @property
+    def needs_input(self) -> bool:
+        return not self._input
+
+    @property
+    def unused_data(self) -> bytes:
+        return bytes(self._frame.unused_data) + self._input
+
+    def decompress(self, data: bytes, max_length: int) -> bytes:
+        pending = memoryview(data) if data else self._input
+        step, self._input = pending[:ZSTD_STEP_BYTES], pending[ZSTD_STEP_BYTES:]
+        try:
+            return bytes(self._frame.decompress(step))
+        except self._error as error:
+            if "allocation error" in str(error).lower():
+                raise MemoryError("no memory for the window of a zstd file") from None
+            raise OSError(str(error)) from None
+
+
+def as_file(chunks: Iterator[bytes]) -> io.BufferedReader:
+    """Return a file that reads these chunks one after another."""
+    return io.BufferedReader(_Chunks(chunks))
+
+
+class _Chunks(io.RawIOBase):
+    def __init__(self, chunks: Iterator[bytes]) -> None:
+        self._chunks = filter(None, chunks)
+        self._pending = memoryview(b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        pending = self._pending or memoryview(next(self._chunks, b""))
+        size = min(len(buffer), len(pending))
+        buffer[:size], self._pending = pending[:size], pending[size:]
+        return size

@@ -1,0 +1,199 @@
+"""The content of a listed file, local or remote, without its compression and in UTF-8.
+
+The plan cuts a file into ranges by its name and size alone.  If the first bytes show that it can only be read from the
+start, the task with the first range reads all of it, and the others read nothing.
+"""
+
+from __future__ import annotations
+
+import codecs
+import io
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import IO, Any
+
+from tasksprint.apps.inputs import compression, detection, naming
+from tasksprint.apps.inputs.options import ReadOptions
+from tasksprint.apps.inputs.plan import Range
+from tasksprint.apps.inputs.ranges import check_unchanged, opened, shown_path
+from tasksprint.sdk import TaskFailed
+
+ENDLESS = 1 << 62
+DATA_SUFFIXES = (  # a binary file with such a name is damaged or unsupported data, and is never skipped
+    *naming.COMPRESSIONS, *naming.OTHER_COMPRESSIONS, *naming.FORMATS, ".txt", ".tsv", ".snappy", ".deflate", ".br",
+)  # fmt: skip
+
+Warn = Callable[[str], None]
+
+
+class Content:
+    """Bytes by position.  Unless the content `is_splittable`, reads beyond what was peeked at must be consecutive."""
+
+    def __init__(self, listed: Range, file: IO[bytes], resources: ExitStack) -> None:
+        self.path = shown_path(listed.path)
+        self.name = self.path  # what tells the format: in a zip archive, the name of its one file
+        self.is_splittable = file.seekable()
+        self.is_transcoded = False  # positions are not those of the file, so messages must count lines
+        self._listed, self._raw, self._resources = listed, file, resources
+        self._file = file
+        self._head, self._has_ended = b"", False
+        self._reported = listed.begin
+
+    @property
+    def span(self) -> tuple[int, int]:
+        """The positions between which the records of this task start."""
+        if self.is_splittable:
+            return self._listed.begin, self._listed.end
+        return (0, ENDLESS) if self._listed.begin == 0 else (0, 0)
+
+    @property
+    def head(self) -> bytes:
+        return self.peek(detection.HEAD_BYTES)
+
+    def peek(self, size: int) -> bytes:
+        """Return the first `size` bytes, and keep them for `read`."""
+        if len(self._head) < size and not self._has_ended:
+            self._head += self.read(len(self._head), size - len(self._head))
+            self._has_ended = len(self._head) < size
+        return self._head[:size]
+
+    def read(self, position: int, size: int) -> bytes:
+        """Return `size` bytes, or fewer at the end."""
+        data = self._head[position : position + size]
+        if len(data) == size or self._has_ended:
+            return data
+        if self.is_splittable:
+            self._file.seek(position + len(data))
+        return data + self._file.read(size - len(data))
+
+    def chunks(self) -> Iterator[bytes]:
+        """Return all bytes from the start.  Nothing else may be read afterwards."""
+        head, file = self._head, self._file
+        if self.is_splittable:
+            file.seek(len(head))
+        return _chunks(head, file)
+
+    def seekable_file(self) -> IO[bytes]:
+        """Return the content as a file that can seek, which may be a temporary copy."""
+        if self.is_splittable:
+            return self._file
+        copy = self._resources.enter_context(tempfile.TemporaryFile())
+        shutil.copyfileobj(compression.as_file(self.chunks()), copy)
+        return copy
+
+    def progress(self, position: int) -> int:
+        """Return how many listed bytes were worked through since the last call, up to this position of the content."""
+        if self.is_splittable:
+            reached = min(position, self._listed.end)
+        elif self._listed.begin:
+            return 0
+        else:
+            reached = self._listed.size if position >= ENDLESS else min(self._raw.tell(), self._listed.size)
+        count, self._reported = max(0, reached - self._reported), max(reached, self._reported)
+        return count
+
+    def decompress(self) -> None:
+        """Remove the compression that the first bytes show, if any."""
+        kind = compression.compression_of(self.head)
+        if kind and self._listed.begin:
+            self._replace(iter(()))
+        elif kind == "zip":
+            self._replace(self._checked(self._only_member()))
+        elif kind:
+            self._replace(self._checked(compression.decompressed(kind, self.chunks())))
+
+    def as_text(self, options: ReadOptions, warn: Warn) -> None:
+        """Convert the content to UTF-8.  A binary file is refused, or skipped if the options allow that."""
+        if options.legacy:
+            return
+        encoding = detection.encoding_of(self.head, options.encoding)
+        if encoding != "utf-8":
+            self._replace(self._transcoded(self.chunks(), encoding))
+            self.is_transcoded = True
+        elif not options.encoding and detection.is_binary(self.head):
+            advice = detection.container_advice(self.head)
+            if advice or not options.skip_binary or naming.without_query(self.name).lower().endswith(DATA_SUFFIXES):
+                advice = advice or "binary or damaged: if it is text, name its encoding with --encoding"
+                raise TaskFailed(f"{self.path} is not text, but {advice}")
+            warn(f"skipped {self.path}, which is not text: --encoding reads such files too")
+            self._replace(iter(()))
+
+    def _replace(self, chunks: Iterator[bytes]) -> None:
+        self._file = compression.as_file(chunks)
+        self._head, self._has_ended, self.is_splittable = b"", False, False
+
+    def _checked(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+        position = 0
+        try:
+            for data in chunks:
+                yield data
+                position += len(data)
+        except compression.DAMAGE as error:
+            raise TaskFailed(f"{self.path} is damaged behind byte {position:,} of its content: {error}") from None
+
+    def _only_member(self) -> Iterator[bytes]:
+        import zipfile
+
+        try:
+            archive = self._resources.enter_context(zipfile.ZipFile(self.seekable_file()))
+            names = [name for name in archive.namelist() if not _is_zip_clutter(name)]
+            if len(names) != 1:
+                is_office = "[Content_Types].xml" in names or "mimetype" in names
+                advice = "an Office document: save it as CSV or text" if is_office else "unpack it"
+                raise TaskFailed(f"{self.path} is a zip archive of {len(names):,} files; {advice} first")
+            member = self._resources.enter_context(archive.open(names[0]))
+        except (zipfile.BadZipFile, RuntimeError) as error:  # RuntimeError: it is encrypted, or its method is unknown
+            raise TaskFailed(f"{self.path} is a zip archive that cannot be read: {error}") from None
+        self.name = names[0]
+        return _chunks(b"", member, zipfile.BadZipFile)
+
+    def _transcoded(self, chunks: Iterator[bytes], encoding: str) -> Iterator[bytes]:
+        decoder, position = codecs.getincrementaldecoder(encoding)(), 0
+        try:
+            for data in chunks:
+                position += len(data)
+                yield decoder.decode(data).encode()
+            yield decoder.decode(b"", True).encode()
+        except UnicodeError as error:
+            if isinstance(error, UnicodeDecodeError):
+                position -= len(error.object) - error.start
+            raise TaskFailed(f"{self.path} is not {encoding} at byte {position:,}: see --encoding") from None
+
+
+def _chunks(head: bytes, file: IO[bytes], *damage: type[Exception]) -> Iterator[bytes]:
+    yield head
+    try:
+        yield from iter(lambda: file.read(compression.CHUNK_BYTES), b"")
+    except damage as error:
+        raise OSError(str(error)) from None
+
+
+def _is_zip_clutter(name: str) -> bool:
+    return name.endswith("/") or name.startswith("__MACOSX/") or os.path.basename(name) == ".DS_Store"
+
+
+@contextmanager
+def open_content(listed: Range) -> Iterator[Content]:
+    """Open a file and remove its compression.  Raise InputChanged unless it is as listed, before and after."""
+    with ExitStack() as resources:
+        raw: Any
+        if "://" in shown_path(listed.path):
+            from tasksprint.apps.inputs.remote import open_remote
+
+            raw = resources.enter_context(open_remote(listed))
+            check = raw.check_unchanged
+        else:
+            raw = resources.enter_context(opened(listed))
+            check = lambda: check_unchanged(raw.fileno(), listed)  # noqa: E731
+            check()
+        try:
+            content = Content(listed, resources.enter_context(io.BufferedReader(raw)), resources)
+            content.decompress()
+            yield content
+        except TaskFailed:
+            check()  # a file that is being written looks damaged
+            raise
+        check()

@@ -1,0 +1,210 @@
+"""The layout of a CSV file: its delimiter, its quoting, and the line that names its columns.
+
+Each delimiter is tried on the start of the file with the `csv` module, and the one that gives the most regular table is
+taken.  `csv.Sniffer` is not used: it looks at character frequencies, and always answers, also where it should not.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
+
+from tasksprint.apps.inputs.naming import plain_name
+from tasksprint.apps.inputs.options import ReadOptions
+from tasksprint.sdk import TaskFailed
+
+DELIMITERS = ",;\t|"
+SAMPLE_ROWS = 200
+TITLE_ROWS = 20  # the most that may stand above a header that the user has not named
+
+csv.field_size_limit((1 << 31) - 1)  # the readers limit whole records
+
+_is_number = re.compile(r"\s*[-+]?[.,]?\d[-+\d.,:/ eETZ%]*").fullmatch  # dates and times count, too
+_BACKSLASHED = re.compile(r'\\([\\"])')
+
+
+class Dialect(NamedTuple):
+    delimiter: str
+    quoting: str  # see `options.QUOTINGS`
+
+    def lines(self, text: str) -> list[str]:
+        """Split text into lines for `reader`, keeping their ends."""
+        if self.quoting == "backslash" and "\\" in text:  # `escapechar` would also drop the backslash of C:\dir
+            text = _BACKSLASHED.sub(lambda found: '""' if found[1] == '"' else "\\", text)
+        return list(io.StringIO(text, newline=""))
+
+    def reader(self, lines: Iterable[str], *, strict: bool = True) -> Any:
+        quoting = csv.QUOTE_NONE if self.quoting == "none" else csv.QUOTE_MINIMAL
+        return csv.reader(lines, delimiter=self.delimiter, quoting=quoting, strict=strict)  # type: ignore[arg-type]
+
+
+class Layout(NamedTuple):
+    dialect: Dialect
+    names: list[str]
+    skipped_lines: int  # the header, and everything above it
+    warnings: list[str]
+
+
+class _Row(NamedTuple):
+    cells: list[str]
+    line: int  # the number of lines above it
+    end: int  # the number of lines up to its end
+
+    @property
+    def filled(self) -> int:
+        return sum(bool(cell.strip()) for cell in self.cells)
+
+
+class _Table(NamedTuple):
+    """The sample as one dialect reads it."""
+
+    dialect: Dialect
+    rows: list[_Row]  # from the header on, without empty ones
+    titles: int  # rows with text above the header
+    errors: int  # rows with malformed quotes
+
+    @property
+    def width(self) -> int:
+        return len(self.rows[0].cells) if self.rows else 0
+
+    def merit(self) -> tuple[Any, ...]:
+        too_long = sum(any(row.cells[self.width :]) for row in self.rows)
+        fitting = sum(len(row.cells) == self.width for row in self.rows)
+        count = len(self.rows) + self.errors
+        return -round((self.errors + too_long) / count, 1), round(fitting / count, 1), not self.titles, self.width
+
+
+def layout_of(sample: str, path: str, options: ReadOptions) -> Layout:
+    """Return the layout of the file that starts with the whole lines of `sample`.
+
+    Raises TaskFailed if two delimiters fit equally well, or if the header cannot be read.
+    """
+    first_line = sample.partition("\n")[0]
+    if options.legacy:
+        options = options._replace(delimiter=next((each for each in ",;\t" if each in first_line), ","), header=1)
+        options = options._replace(quoting="double")
+    above = max(0, (options.header or 0) - 1)
+    if declared := re.match(r'"?sep=(.)"?[,;\t]*[\r\n]', sample):  # Excel reads and writes this line
+        options, above = options._replace(delimiter=options.delimiter or declared[1]), max(above, 1)
+    is_tsv = options.format == "tsv" or (not options.format and plain_name(path).endswith(".tsv"))
+    delimiters = options.delimiter or ("\t" if is_tsv else [each for each in DELIMITERS if each in sample] or ",")
+    table = _best([_table(sample, each, above, options) for each in delimiters], path)
+    if table is None:
+        table = _table(sample, options.delimiter or ("\t" if is_tsv else ","), above, options)
+    if not table.rows:
+        if table.errors:
+            raise TaskFailed(f"{path}: a quote in the header is not closed: see --quoting and --header")
+        return Layout(table.dialect, [], len(table.dialect.lines(sample)), [])
+    return _layout(table, path, options)
+
+
+def _best(tables: list[_Table], path: str) -> _Table | None:
+    ranked = sorted((table for table in tables if table.width > 1), key=_Table.merit, reverse=True)
+    if len(ranked) > 1 and ranked[0].merit() == ranked[1].merit():
+        one, other = (table.dialect.delimiter for table in ranked[:2])
+        raise TaskFailed(
+            f"{path}: the separator of this CSV file may be {one!r} or {other!r}: name it with --delimiter"
+        )
+    return ranked[0] if ranked else None
+
+
+def _table(sample: str, delimiter: str, above: int, options: ReadOptions) -> _Table:
+    """Read the sample with the quoting that was named, or else with the first one that gives no errors."""
+    quotings = ["double", *["backslash"] * ('\\"' in sample), *["none"] * (delimiter == "\t")]
+    tables = []
+    for quoting in [options.quoting] if options.quoting else quotings:
+        dialect = Dialect(delimiter, quoting)
+        parsed = list(_parsed(dialect, dialect.lines(sample), above))
+        rows = [row for row in parsed if row is not None]
+        header = _header_index(rows) if options.header is None else 0
+        body = [row for row in rows[header:] if row.filled or (row is rows[header] and len(row.cells) > 0)]
+        tables.append(_Table(dialect, body, sum(row.filled > 0 for row in rows[:header]), parsed.count(None)))
+        if not tables[-1].errors:
+            return tables[-1]
+    return tables[0]
+
+
+def _parsed(dialect: Dialect, lines: list[str], above: int) -> Iterator[_Row | None]:
+    """Yield the first rows, and None for each error.  A row with a stray quote yields both."""
+    reader, line = dialect.reader(lines[above:]), above
+    for count in range(SAMPLE_ROWS):
+        try:
+            cells = next(reader)
+        except StopIteration:
+            return
+        except csv.Error:
+            end = above + reader.line_num
+            cells = next(dialect.reader([*lines[line:end], "\n"], strict=False))
+            is_open = end == len(lines) and cells[-1].endswith(lines[-1][-1:] + "\n")
+            if not is_open or count == 0 or end == line + 1:  # otherwise the sample may just end inside a cell
+                yield None
+            if is_open:
+                return
+        yield _Row(cells, line, above + reader.line_num)
+        line = above + reader.line_num
+
+
+def _header_index(rows: list[_Row]) -> int:
+    """Return the index of the header: the first row with text, unless that is clearly a title or a comment."""
+    filled = [index for index, row in enumerate(rows) if row.filled]
+    if len(filled) < 2:
+        return filled[0] if filled else len(rows)
+    widths = Counter(len(rows[index].cells) for index in filled[1:])
+    width = max(widths, key=lambda each: (widths[each], each))
+    for index in filled[:TITLE_ROWS]:
+        row = rows[index]
+        is_comment = width > 1 and row.cells[0].startswith("#") and (row.filled == 1 or len(row.cells) != width)
+        if len(row.cells) == width and (2 * row.filled > width or not row.cells[0]) and not is_comment:
+            return index if index == filled[0] or _follows_titles(rows, index) else filled[0]
+    return filled[0]
+
+
+def _follows_titles(rows: list[_Row], index: int) -> bool:
+    """Return whether there is evidence that this full row is the header, and the sparser ones above it are not."""
+    header, titles = rows[index], [row for row in rows[:index] if row.filled]
+    below = [row for row in rows[index + 1 :] if row.filled]
+    if all(title.cells[0].startswith("#") for title in titles):
+        return True
+    if any(title.filled >= header.filled for title in titles):
+        return False
+    if sum(_is_number(cell) is not None for cell in header.cells[:1]) or header.cells[-1].startswith(" "):
+        return False  # such a row is data: `1,50` or `Smith, John` in a file of one column
+    if not rows[index - 1].filled:
+        return True
+    if any(map(_is_number, header.cells)) or any(title.filled > 1 for title in titles[:1]):
+        return False
+    has_numbers = any(_is_number(cell) for row in below for cell in row.cells)
+    return has_numbers or (bool(below) and " " in titles[0].cells[0].strip())
+
+
+def _layout(table: _Table, path: str, options: ReadOptions) -> Layout:
+    first, warnings = table.rows[0], []
+    if options.header == 0:
+        width = max(len(row.cells) for row in table.rows)
+        return Layout(table.dialect, [f"column_{number + 1}" for number in range(width)], first.line, [])
+    if table.titles:
+        warnings.append(
+            f"{path}: line {first.line + 1} is taken as the header, and the text above it is skipped: see --header"
+        )
+    elif options.header is None and all(map(_is_number, first.cells)):
+        warnings.append(f"{path}: the header has only numbers: if the file has no header, use --header none")
+    names = unique_names(first.cells)
+    if renamed := [new for old, new in zip(first.cells, names, strict=True) if old != new]:
+        warnings.append(f"{path}: the header repeats a name, so a column is called {renamed[0]!r}: see --header")
+    return Layout(table.dialect, names, first.end, warnings)
+
+
+def unique_names(names: list[str]) -> list[str]:
+    """Return the names, with `_2`, `_3` and so on appended to those that are repeated."""
+    taken, numbers, unique = set(names), Counter[str](), []
+    for name in names:
+        numbers[name] += 1
+        while numbers[name] > 1 and f"{name}_{numbers[name]}" in taken:
+            numbers[name] += 1
+        unique.append(f"{name}_{numbers[name]}" if numbers[name] > 1 else name)
+        taken.add(unique[-1])
+    return unique

@@ -1,0 +1,230 @@
+"""The rows of a range of a CSV file, as dicts.  A row belongs to the range in which it starts."""
+
+from __future__ import annotations
+
+import csv
+from collections.abc import Callable, Iterator
+from functools import cached_property
+from itertools import chain, repeat
+from typing import Any
+
+from tasksprint.apps.inputs import detection
+from tasksprint.apps.inputs.blocks import Block
+from tasksprint.apps.inputs.content import ENDLESS, Content, Warn
+from tasksprint.apps.inputs.csv_layout import Layout, layout_of
+from tasksprint.apps.inputs.csv_split import lenient_cells, starts_inside_quotes
+from tasksprint.apps.inputs.options import ReadOptions
+from tasksprint.apps.inputs.segments import STEP_BYTES, Segment, Unit, first_start, segments
+from tasksprint.sdk import TaskFailed
+
+BLOCK_LINES = 300  # so few rows stay in the CPU's cache, which makes reading about twice as fast
+SAMPLE_LINES = 30  # the layout is found from at least so many lines, beyond a header that the user has named
+
+
+def csv_blocks(content: Content, options: ReadOptions, limit: int, warn: Warn) -> Iterator[Block]:
+    """Yield the rows of the task's span.  Raises TaskFailed for quotes that make the rest of the file unreadable."""
+    if content.span[1] == 0:
+        return
+    unit = Unit("line", b"\n" if options.legacy else detection.line_end_of(content.head, quoted=True), limit)
+    sample = _sample(content, unit, SAMPLE_LINES + (options.header or 0))
+    layout = layout_of(sample.data.decode("utf-8", "surrogateescape"), content.path, options)
+    for warning in layout.warnings if content.span[0] == 0 else ():
+        warn(warning)
+    data_start = sample.position + sum(map(len, sample.data.splitlines(True)[: layout.skipped_lines]))
+    yield from _Reader(content, unit, layout, data_start, options, warn).blocks()
+
+
+def _sample(content: Content, unit: Unit, lines: int) -> Segment:
+    """Return whole lines from the start of the file."""
+    size = detection.HEAD_BYTES
+    while len(data := content.peek(size)) == size and data.count(unit.ends) < lines and size <= unit.limit:
+        size = min(4 * size, unit.limit + 1)
+    if len(data) == size:
+        data = data[: unit.last_end(data)]
+        if not data:
+            raise unit.too_long(content.path, "the line at byte 0")
+    text = data.removeprefix(b"\xef\xbb\xbf")
+    return Segment(len(data) - len(text), text)
+
+
+class _Lines:
+    """The lines of a segment, numbered as the `csv` reader counts them."""
+
+    def __init__(self, segment: Segment, first: int, count: int) -> None:
+        self.segment, self.first, self.end = segment, first, first + count
+
+    @cached_property
+    def raw(self) -> list[bytes]:
+        return self.segment.data.splitlines(True)
+
+    def position(self, line: int) -> int:
+        return self.segment.position + sum(map(len, self.raw[: line - self.first]))
+
+
+class _Reader:
+    """Runs one `csv.reader` over the task's lines, and on to the end of the last row that starts among them."""
+
+    def __init__(
+        self, content: Content, unit: Unit, layout: Layout, data_start: int, options: ReadOptions, warn: Warn
+    ) -> None:
+        self._content, self._unit, self._layout, self._data_start = content, unit, layout, data_start
+        self._legacy, self._warn = options.legacy, warn
+        self._block_lines = ENDLESS if options.large_blocks else BLOCK_LINES
+        self._warned: set[str] = set()
+        self._window: list[_Lines] = []  # the segments that the rows of the current block lie in
+        self._loaded = 0  # lines that the reader has been given
+        self._bounds = [0]  # the line at which each row of the current block starts, and then the next row
+        self._is_foreign = False  # the first row started in an earlier range
+
+    def blocks(self) -> Iterator[Block]:
+        content, dialect = self._content, self._layout.dialect
+        start = first_start(content, self._unit)
+        if self._data_start < start < content.span[1]:
+            self._is_foreign = starts_inside_quotes(content, dialect, self._unit, self._data_start, start)
+        reader = dialect.reader(chain.from_iterable(self._line_lists(start)))
+        while rows := self._rows(reader):
+            if self._is_foreign:
+                self._is_foreign = False
+                del rows[0], self._bounds[0]
+            yield self._block(rows)
+            self._bounds = self._bounds[-1:]
+            self._window = [lines for lines in self._window if lines.end > self._bounds[0]]
+
+    def _line_lists(self, start: int) -> Iterator[list[str]]:
+        if self._is_foreign:
+            self._loaded = 1
+            yield ['"']  # opens the cell again
+        for segment in segments(self._content, self._unit, start, self._content.span[1]):
+            start = segment.end
+            if segment.position < self._data_start:
+                segment = Segment(self._data_start, segment.data[self._data_start - segment.position :])
+            yield self._load(segment)
+        if self._bounds[-1] == self._loaded or (self._is_foreign and len(self._bounds) == 1):
+            return
+        for segment in segments(self._content, self._unit, start, ENDLESS, STEP_BYTES):
+            lines = self._load(segment)
+            self._loaded -= len(lines)
+            for line in lines:
+                self._loaded += 1
+                yield [line]
+                if self._bounds[-1] == self._loaded:
+                    return
+
+    def _load(self, segment: Segment) -> list[str]:
+        if self._bounds[-1] < self._loaded and self._window:
+            self._check_length(segment.position)
+        try:
+            text = segment.data.decode()
+        except UnicodeDecodeError as error:
+            text = segment.data.decode("utf-8", "surrogateescape")
+            at = segment.position + error.start
+            self._once("encoding", lambda: f"byte {at:,} is not UTF-8: name the file's --encoding, such as cp1252")
+        lines = self._layout.dialect.lines(text)
+        self._window.append(_Lines(segment, self._loaded, len(lines)))
+        self._loaded += len(lines)
+        return lines
+
+    def _check_length(self, position: int) -> None:
+        """Refuse the row that is open at `position` if it is too long."""
+        line, limit = max(self._bounds[-1], self._window[0].first), self._unit.limit
+        lines = _holding(self._window, line)
+        if position - lines.segment.position > limit and position - lines.position(line) > limit:
+            raise TaskFailed(
+                f"{self._content.path}, {self._place(self._window, line)}: a quoted cell has more than {limit:,} "
+                "bytes. If its quote is ordinary text, use --quoting none; otherwise raise --memory"
+            )
+
+    def _rows(self, reader: Any) -> list[list[str]]:
+        """Return the rows of the next block, which ends with a segment at the latest, and note their bounds."""
+        rows: list[list[str]] = []
+        bounds, last = self._bounds, 0
+        while True:
+            try:
+                for cells in reader:
+                    rows.append(cells)
+                    bounds.append(line := reader.line_num)
+                    if line >= last:
+                        last = last or min(self._loaded, line + self._block_lines)  # the first row has loaded a segment
+                        if line >= last:
+                            break
+                return rows
+            except csv.Error:
+                rows.append(self._malformed(bounds[-1], reader.line_num))
+                bounds.append(reader.line_num)
+
+    def _malformed(self, first: int, end: int) -> list[str]:
+        """Return the cells of a row with a stray quote, if its end is certain."""
+        if self._is_foreign and first == 0:
+            return []  # the row is checked by the task in whose range it starts
+        lines = _holding(self._window, first)
+        text = lines.raw[first - lines.first].decode("utf-8", "surrogateescape")
+        dialect, path = self._layout.dialect, self._content.path
+        cells = lenient_cells(dialect.lines(text), dialect) if end == first + 1 else None
+        if cells is None:
+            raise TaskFailed(
+                f"{path}, {self._place(self._window, first)}, is not valid CSV: a quote opens a cell that is not "
+                "closed properly. If quotes are ordinary text in this file, use --quoting none"
+            )
+        if '\\"' in text and dialect.quoting == "double" and not self._legacy:
+            raise TaskFailed(
+                f"{path}, {self._place(self._window, first)}, is not valid CSV: if a backslash escapes quotes in this "
+                "file, use --quoting backslash"
+            )
+        self._once(
+            "quote",
+            lambda: (
+                f"{self._place(self._window, first)} has text after a closing quote, so the cell loses its first "
+                "quotes: see --quoting"
+            ),
+        )
+        return cells
+
+    def _block(self, rows: list[list[str]]) -> Block:
+        names, window, starts = self._layout.names, self._window.copy(), self._bounds[:-1]
+        bad: list[tuple[int, int]] = []
+        if len(names) < 2 or set(map(len, rows)) != {len(names)} or [""] * len(names) in rows:
+            kept = [index for index, cells in enumerate(rows) if self._repair(cells, starts[index], bad)]
+            rows, starts = [rows[index] for index in kept], [starts[index] for index in kept]
+        messages = (
+            f"{self._content.path}, {self._place(window, line)}, has {count} fields, and the header has {len(names)}: "
+            "see --delimiter, --quoting, --header and --skip-bad-records"
+            for line, count in bad
+        )
+        read = self._content.progress(window[-1].segment.end) if window else 0
+        items = list(map(dict, map(zip, repeat(names), rows)))
+        return Block(items, read, lambda item: self._place(window, starts[item]), messages)
+
+    def _repair(self, cells: list[str], line: int, bad: list[tuple[int, int]]) -> bool:
+        """Give a row the width of the header.  Return False if it is empty, or if it is too long and now in `bad`."""
+        width = len(self._layout.names)
+        if len(cells) == 1 and not cells[0].isspace() and cells[0] and width == 1:
+            return True
+        if not cells or (not any(cells) and not self._legacy) or (len(cells) == 1 and cells[0].isspace()):
+            lines = _holding(self._window, line)
+            if b'"' not in lines.raw[line - lines.first]:  # `"",""` is how a writer keeps a row of empty cells
+                if len(cells) > 1:
+                    self._once("empty", lambda: f"skipped rows without text, first {self._place(self._window, line)}")
+                return False
+        if len(cells) != width and (self._legacy or any(cells[width:])):
+            bad.append((line, len(cells)))
+            return False
+        if len(cells) < width:
+            self._once(
+                "short", lambda: f"short rows get None as their last cells, first {self._place(self._window, line)}"
+            )
+            cells += [None] * (width - len(cells))  # type: ignore[list-item]
+        return True
+
+    def _place(self, window: list[_Lines], line: int) -> str:
+        if self._content.is_transcoded:
+            return f"line {self._layout.skipped_lines + line + 1:,}"
+        return f"the line at byte {_holding(window, line).position(line):,}"
+
+    def _once(self, kind: str, message: Callable[[], str]) -> None:
+        if kind not in self._warned:
+            self._warned.add(kind)
+            self._warn(f"{self._content.path}: {message()}")
+
+
+def _holding(window: list[_Lines], line: int) -> _Lines:
+    return next(lines for lines in window if line < lines.end)

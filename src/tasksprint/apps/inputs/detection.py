@@ -1,0 +1,87 @@
+"""What the first bytes of a file say: whether it is text, in which encoding, and with which line ends.
+
+Every task of a file sees the same first bytes, so all come to the same conclusion.
+"""
+
+from __future__ import annotations
+
+import codecs
+import re
+
+HEAD_BYTES = 64 << 10
+CONTROL_SHARE = 0.02  # text has fewer control characters than this; random bytes have 0.08
+
+_BYTE_ORDER_MARKS = (
+    (codecs.BOM_UTF8, "utf-8"),
+    (codecs.BOM_UTF32_LE, "utf-32"),  # it starts like UTF-16's
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)
+# Without those that text uses: white space, backspace, escape, and the separators of Hive and of ASCII.
+_CONTROLS = bytes([0, *range(2, 8), *range(14, 27)])
+# Files that may well hold the user's data, with the way to get at it.
+_CONTAINERS = (
+    (rb".{257}ustar", "a tar archive: unpack it first"),
+    (rb"PK\x03\x04|PK\x05\x06", "a zip archive: unpack it first"),
+    (rb"7z\xbc\xaf|Rar!\x1a", "an archive: unpack it first"),
+    (rb"\x1f[\x8b\x9d]|\x04\x22\x4d\x18|\xff\x06\0\0sNaPpY|LZIP|\x89LZO", "compressed: decompress it first"),
+    (rb"\xd0\xcf\x11\xe0", "an Office document: save it as CSV or text first"),
+    (rb"PAR1", "a Parquet file: only a job with a map function reads its rows"),
+    (rb"ORC|Obj\x01|ARROW1|SQLite format 3", "in a format that is not supported: export it as Parquet or CSV first"),
+)
+
+
+def encoding_of(head: bytes, named: str) -> str:
+    """Return the file's encoding.  A byte order mark overrides `named`, so that one job can read mixed files."""
+    marked = next((name for mark, name in _BYTE_ORDER_MARKS if head.startswith(mark)), "")
+    if marked or named not in ("", "utf-16", "utf-32"):
+        return marked or named
+    guessed = "" if named == "utf-32" else _unmarked_utf16(head[:4096])
+    return guessed or (f"{named}-le" if named else "utf-8")
+
+
+def _unmarked_utf16(sample: bytes) -> str:
+    """Recognise UTF-16 by the zero that is every second byte of Latin text."""
+    for name, high, low in (("utf-16-le", sample[1::2], sample[::2]), ("utf-16-be", sample[::2], sample[1::2])):
+        if len(high) >= 2 and 2 * high.count(0) > len(high):
+            text = codecs.getincrementaldecoder(name)("replace").decode(sample)
+            if "\ufffd" not in text and not _control_count(text.encode()) and 8 * low.count(0) < len(low):
+                return name
+    return ""
+
+
+def is_binary(head: bytes) -> bool:
+    """Return whether a file with this head is not text in UTF-8, nor in another encoding that extends ASCII."""
+    if head.startswith(b"%PDF-"):
+        return True
+    controls = _control_count(head)
+    if not controls:
+        return False
+    is_frequent = controls >= 3 and controls > CONTROL_SHARE * len(head)
+    try:
+        codecs.getincrementaldecoder("utf-8")().decode(head)
+    except UnicodeDecodeError:
+        return is_frequent or b"\0" in head.partition(b"\n")[0]
+    return is_frequent and b"\0" in head.partition(b"\n")[0]
+
+
+def _control_count(data: bytes) -> int:
+    return len(data) - len(data.translate(None, _CONTROLS))
+
+
+def container_advice(head: bytes) -> str:
+    """Return what a binary file is and how to read its data, or "" if it is not known to hold any."""
+    return next((advice for pattern, advice in _CONTAINERS if re.match(pattern, head, re.DOTALL)), "")
+
+
+def line_end_of(head: bytes, *, quoted: bool = False) -> bytes:
+    """Return CR if that is the file's line end, and otherwise LF, which covers CRLF.
+
+    In a file of LF, a CR is data, as it is for grep and sort.  With `quoted`, cells of a CR file may contain LF.
+    """
+    if b"\r" not in head:
+        return b"\n"
+    lone = head.count(b"\r", 0, len(head) - (len(head) >= HEAD_BYTES)) - head.count(b"\r\n")
+    feeds = head.count(b"\n", 0, len(head) - 1)
+    return b"\r" if lone > feeds and (quoted or not feeds) else b"\n"

@@ -1,0 +1,175 @@
+"""The items of a range of a file: lines, JSON values, CSV rows, MessagePack objects or Parquet rows."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+from tasksprint.apps.inputs import detection
+from tasksprint.apps.inputs.blocks import Block, JsonLine
+from tasksprint.apps.inputs.content import ENDLESS, Content, Warn, open_content
+from tasksprint.apps.inputs.csv_rows import csv_blocks
+from tasksprint.apps.inputs.naming import TEXT_FORMATS, without_query
+from tasksprint.apps.inputs.options import ReadOptions
+from tasksprint.apps.inputs.parquet import parquet_blocks
+from tasksprint.apps.inputs.partitions import partition_values
+from tasksprint.apps.inputs.plan import Range
+from tasksprint.apps.inputs.segments import Unit, own_segments
+from tasksprint.native.extensions import unpacker
+from tasksprint.sdk import TaskFailed
+
+READ_BYTES = 1 << 18
+
+Place = Callable[[int], str]
+
+
+def item_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn) -> Iterator[Block]:
+    """Yield the items of a range.
+
+    `limit` is the number of bytes that one record may have.  `warn` is called with what the user should know about the
+    file.  Raises TaskFailed with the file, the place and the cause if it cannot be read.
+    """
+    with open_content(listed) as content:
+        form = _format(content, options)
+        if form in TEXT_FORMATS:
+            content.as_text(options, warn)
+            blocks = _text_blocks(content, form, options, limit, warn)
+        elif listed.begin:
+            return  # the task with the first range reads it all
+        elif form == "parquet":
+            blocks = parquet_blocks(content, listed.size, warn)
+        else:
+            blocks = _message_blocks(content.chunks(), content.path, limit, content.progress)
+        folders = without_query(content.path)
+        columns = partition_values(folders, options.partitions, typed=form not in ("csv", "tsv"))
+        for block in blocks:
+            if columns:
+                block.items = [_with_columns(item, columns) for item in block.items]
+            yield block
+        if form != "parquet":
+            yield Block([], content.progress(ENDLESS), str)
+
+
+def line_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn) -> Iterator[Block]:
+    """Like `item_blocks` for any text format, but a block has one item: whole lines in UTF-8, ending in LF or CRLF."""
+    with open_content(listed) as content:
+        content.as_text(options, warn)
+        for data, read, place in _lines(content, options, limit):
+            yield Block([data], read, place)
+        yield Block([], content.progress(ENDLESS), str)
+
+
+def stored_blocks(path: Path, name: str, limit: int) -> Iterator[Block]:
+    """Yield the objects of a MessagePack file that an earlier task wrote.  Messages call it `name`."""
+    with open(path, "rb") as file:
+        yield from _message_blocks(iter(lambda: file.read(4 * READ_BYTES), b""), name, limit, lambda position: 0)
+
+
+def _format(content: Content, options: ReadOptions) -> str:
+    named = options.format_of(content.name) or options.format_of(content.path)
+    is_parquet = content.head.startswith(b"PAR1\x15") and detection.is_binary(content.head)
+    return named or ("parquet" if is_parquet else "lines")
+
+
+def _with_columns(item: Any, columns: dict[str, Any]) -> Any:
+    """Add the columns of the file's folders to a row, unless it has them itself."""
+    if type(item) is dict:
+        for name, value in columns.items():
+            item.setdefault(name, value)
+    elif type(item) is JsonLine and type(row := json.loads(item.text)) is dict and not columns.keys() <= row.keys():
+        return JsonLine(json.dumps(_with_columns(row, columns), ensure_ascii=False))
+    return item
+
+
+def _text_blocks(content: Content, form: str, options: ReadOptions, limit: int, warn: Warn) -> Iterator[Block]:
+    if form in ("csv", "tsv"):
+        yield from csv_blocks(content, options, limit, warn)
+        return
+    for data, read, place in _lines(content, options, limit):
+        if form == "lines":
+            yield Block(_split(data), read, place)
+        else:
+            yield _json_block(data, read, place, content.path, options.json_text)
+
+
+def _lines(content: Content, options: ReadOptions, limit: int) -> Iterator[tuple[bytes, int, Place]]:
+    """Yield whole lines, the bytes of the file that they took, and a function that says where line n of them is."""
+    line_end = b"\n" if options.legacy else detection.line_end_of(content.head)
+    above = 0
+    for segment in own_segments(content, Unit("line", line_end, limit)):
+        position, data = segment
+        if line_end == b"\r":
+            if position and data.startswith(b"\n"):  # the end of a CRLF, in a file that mixes the two
+                position, data = position + 1, data[1:]
+            data = data.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
+        place = _by_number(above) if content.is_transcoded else _by_byte(position, data)
+        above += data.count(b"\n") if content.is_transcoded else 0
+        yield data, content.progress(segment.end), place
+
+
+def _by_number(above: int) -> Place:
+    return lambda line: f"line {above + line + 1:,}"
+
+
+def _by_byte(position: int, data: bytes) -> Place:
+    def place(line: int) -> str:
+        at = 0
+        for _ in range(line):
+            at = data.index(b"\n", at) + 1
+        return f"the line at byte {position + at:,}"
+
+    return place
+
+
+def _split(data: bytes) -> list[str]:
+    text = data.decode("utf-8", "surrogateescape")
+    lines = text.split("\n")
+    if not lines[-1]:
+        lines.pop()
+    return [line.removesuffix("\r") for line in lines] if "\r" in text else lines
+
+
+def _json_block(data: bytes, read: int, place: Place, path: str, as_text: bool) -> Block:
+    items, numbers, bad = [], [], []
+    for number, line in enumerate(data.split(b"\n")):
+        if line.strip():
+            try:
+                value = json.loads(line)
+                items.append(JsonLine(line.decode("utf-8-sig").removesuffix("\r")) if as_text else value)
+                numbers.append(number)
+            except UnicodeDecodeError:
+                bad.append((number, "is not UTF-8: name the file's --encoding"))
+            except RecursionError:
+                bad.append((number, "is nested too deeply"))
+            except ValueError as error:
+                bad.append((number, f"is no JSON value, of which JSON Lines has one on each line: {error}"))
+    messages = (f"{path}, {place(number)}, {reason}" for number, reason in bad)
+    return Block(items, read, lambda item: place(numbers[item]), messages)
+
+
+def _message_blocks(chunks: Iterable[bytes], path: str, limit: int, progress: Callable[[int], int]) -> Iterator[Block]:
+    import msgpack
+
+    objects = unpacker()
+    count = position = done = 0  # objects so far; bytes that were fed; bytes of whole objects
+    for data in chunks:
+        objects.feed(data)
+        position += len(data)
+        items = []
+        try:
+            for item in objects:
+                if objects.tell() - done > limit:
+                    break
+                items.append(item)
+                done = objects.tell()
+        except (ValueError, TypeError, msgpack.exceptions.UnpackException) as error:
+            cause = str(error) or type(error).__name__
+            raise TaskFailed(f"{path} is no MessagePack behind byte {done:,}: {cause}") from None
+        yield Block(items, progress(position), lambda item, first=count: f"object {first + item:,}")  # type: ignore[misc]
+        count += len(items)
+        if position - done > limit:
+            raise Unit("object", b"", limit).too_long(path, f"object {count:,}")
+    if done < position:
+        raise TaskFailed(f"{path} ends inside object {count:,}")

@@ -1,0 +1,103 @@
+"""The whole lines, or whole words, of a range, about a mebibyte at a time.
+
+A line or a word belongs to the range in which it starts.  So a range that begins inside one skips the rest of it, and a
+range that ends inside one reads on until it ends.
+"""
+
+from __future__ import annotations
+
+from codecs import BOM_UTF8
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from tasksprint.apps.inputs.content import Content
+from tasksprint.sdk import TaskFailed
+
+BLOCK_BYTES = 1 << 20
+STEP_BYTES = 64 << 10  # read at once while looking for the end of one line
+
+
+class Unit(NamedTuple):
+    """What is never cut."""
+
+    name: str
+    ends: bytes  # each of these bytes ends one
+    limit: int  # bytes that one may have
+    advice: str = "which is what a task may hold: see --memory"
+
+    def too_long(self, path: str, place: str) -> TaskFailed:
+        return TaskFailed(f"{path}: {place} has more than {self.limit:,} bytes, {self.advice}")
+
+    def first_end(self, data: bytes) -> int:
+        """Return the position after the first end in `data`, or 0 if there is none."""
+        found = len(data)
+        for end in self.ends:
+            at = data.find(end, 0, found)
+            found = found if at < 0 else at
+        return 0 if found == len(data) else found + 1
+
+    def last_end(self, data: bytes) -> int:
+        """Return the position after the last end in `data`, or 0 if there is none."""
+        found = 0
+        for end in self.ends:
+            found = max(found, data.rfind(end, found) + 1)
+        return found
+
+
+class Segment(NamedTuple):
+    """Whole units, and their position in the content."""
+
+    position: int
+    data: bytes
+
+    @property
+    def end(self) -> int:
+        return self.position + len(self.data)
+
+
+def first_start(content: Content, unit: Unit) -> int:
+    """Return where the first unit of the task's span starts; that is not before the span's end if it has none."""
+    begin, end = content.span
+    if begin == 0:
+        return 0
+    for position in range(begin - 1, end, STEP_BYTES):
+        if found := unit.first_end(content.read(position, STEP_BYTES)):
+            return position + found
+    return end
+
+
+def segments(content: Content, unit: Unit, start: int, end: int, size: int = 0) -> Iterator[Segment]:
+    """Yield the units that start from `start`, where one must start, until before `end`.
+
+    A byte order mark is left out.  `size` is how much is read at once.  Raises TaskFailed if a unit is too long.
+    """
+    pending: list[bytes] = []  # the start of a unit
+    position = start
+    while position < end or pending:
+        is_beyond = position >= end
+        data = content.read(position, STEP_BYTES if is_beyond else min(size or BLOCK_BYTES, end - position))
+        if not data:
+            break
+        first = unit.first_end(data)
+        if position - start + (first - 1 if first else len(data)) > unit.limit:
+            raise unit.too_long(content.path, f"the {unit.name} at byte {start:,}")
+        cut = first if is_beyond or not first else unit.last_end(data)
+        if cut:
+            yield _segment(start, b"".join((*pending, memoryview(data)[:cut])))
+            start, pending = position + cut, []
+        if cut < len(data) and not (cut and is_beyond):
+            pending.append(data[cut:])
+        position += len(data)
+    if pending:
+        yield _segment(start, b"".join(pending))
+
+
+def _segment(position: int, data: bytes) -> Segment:
+    if position == 0 and data.startswith(BOM_UTF8):
+        return Segment(len(BOM_UTF8), data[len(BOM_UTF8) :])
+    return Segment(position, data)
+
+
+def own_segments(content: Content, unit: Unit, size: int = 0) -> Iterator[Segment]:
+    """Yield the units that belong to this task."""
+    return segments(content, unit, first_start(content, unit), content.span[1], size)

@@ -1,0 +1,172 @@
+"""Files on web servers.
+
+A download may take any time as long as bytes keep coming.  One that stalls, breaks off or meets a busy server is
+resumed where it stopped.  Every response is checked against the size and the version that were listed.
+"""
+
+from __future__ import annotations
+
+import base64
+import io
+import time
+from collections.abc import Callable
+from http.client import HTTPException, HTTPResponse, IncompleteRead
+from typing import Any, TypeVar
+from urllib.error import HTTPError
+from urllib.parse import quote, unquote, urlsplit
+from urllib.request import Request, urlopen
+
+from tasksprint.apps.inputs.plan import Range
+from tasksprint.apps.inputs.ranges import check_same
+from tasksprint.sdk import TaskFailed
+
+SILENCE_S = 120.0  # without a byte from the server, before the request is made again
+RETRY_DELAYS_S = (0.2, 0.5, 1.0, 2.0, 4.0)
+TRANSIENT_STATUSES = (408, 429, 500, 502, 503, 504)
+SKIP_BYTES = 1 << 20
+
+# The version in a listing starts with one of these marks, so that all tasks agree on whether the file can be split.
+RANGES, WHOLE, UNSIZED = "ranges ", "whole ", "unsized "
+
+Result = TypeVar("Result")
+
+
+def describe(url: str) -> tuple[int, str]:
+    """Return the size and the version of a file.  If the server does not tell the size, it counts as 1."""
+    return _retried(url, lambda: _describe(url))
+
+
+def is_index(url: str) -> bool:
+    """Return whether the URL names a folder, whose page lists its files."""
+    parts = urlsplit(url)
+    return not parts.query and parts.path[-1:] in ("", "/")
+
+
+def _describe(url: str) -> tuple[int, str]:
+    try:
+        response = _request(url, "HEAD")
+    except HTTPError as error:  # a signed URL is valid for GET only, and some servers do not know HEAD
+        error.close()
+        response = _request(url, "GET")
+    with response:
+        size = _size(response)
+        if size is None:
+            return 1, UNSIZED + _version(response)
+        return size, (RANGES if response.headers["Accept-Ranges"] == "bytes" else WHOLE) + _version(response)
+
+
+def _size(response: HTTPResponse) -> int | None:
+    headers = response.headers
+    text = headers.get("Content-Range", "").rpartition("/")[2] if response.status == 206 else headers["Content-Length"]
+    return int(text) if text and text.isdecimal() else None
+
+
+def _version(response: HTTPResponse) -> str:
+    return response.headers["ETag"] or response.headers["Last-Modified"] or ""
+
+
+def _request(url: str, method: str, position: int = 0) -> HTTPResponse:
+    parts = urlsplit(url)
+    login, _, host = parts.netloc.rpartition("@")
+    path, query = (quote(part, safe="%/:=&?~+!$,;'@()*[]") for part in (parts.path, parts.query))
+    request = Request(parts._replace(netloc=host, path=path, query=query).geturl(), method=method)
+    request.add_header("User-Agent", "tasksprint")
+    if login:
+        request.add_unredirected_header("Authorization", f"Basic {base64.b64encode(unquote(login).encode()).decode()}")
+    if position:
+        request.add_header("Range", f"bytes={position}-")
+    response: HTTPResponse = urlopen(request, timeout=SILENCE_S)
+    return response
+
+
+def _retried(url: str, attempt: Callable[[], Result]) -> Result:
+    delays = iter(RETRY_DELAYS_S)
+    while True:
+        try:
+            return attempt()
+        except HTTPError as error:
+            error.close()
+            reason, is_transient = f"the server answers {error.code} {error.reason}", error.code in TRANSIENT_STATUSES
+        except (OSError, HTTPException, ValueError) as error:
+            cause = getattr(error, "reason", error)
+            reason = f"the download failed: {cause}"
+            is_transient = isinstance(cause, TimeoutError | ConnectionResetError | BrokenPipeError | IncompleteRead)
+        delay = next(delays, None) if is_transient else None
+        if delay is None:
+            raise TaskFailed(f"cannot read {url}: {reason}")
+        time.sleep(delay)
+
+
+class WebFile(io.RawIOBase):
+    """A file behind an http or https URL."""
+
+    def __init__(self, listed: Range) -> None:
+        self._listed = listed
+        self._mark = next((mark for mark in (WHOLE, UNSIZED) if listed.mtime.startswith(mark)), RANGES)
+        self._position = 0
+        self._response: HTTPResponse | None = None
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return self._mark == RANGES
+
+    def tell(self) -> int:
+        return self._position
+
+    def seek(self, position: int, whence: int = io.SEEK_SET) -> int:
+        position += (0, self._position, self._listed.size)[whence]
+        if position != self._position:
+            self._disconnect()
+            self._position = position
+        return position
+
+    def readinto(self, buffer: Any) -> int:
+        if self._mark != UNSIZED and self._position >= self._listed.size:
+            return 0
+        count = _retried(self._listed.path, lambda: self._receive(buffer))
+        self._position += count
+        return count
+
+    def check_unchanged(self) -> None:
+        """Raise InputChanged if the server now has another version than the one that was listed."""
+        size, version = describe(self._listed.path)
+        self._check(None if version.startswith(UNSIZED) else size, version.partition(" ")[2])
+
+    def close(self) -> None:
+        self._disconnect()
+        super().close()
+
+    def _receive(self, buffer: Any) -> int:
+        try:
+            response = self._response or self._connect()
+            data = response.read1(len(buffer))
+            if not data and (self._mark != UNSIZED or response.length):
+                raise ConnectionResetError(f"it ends after {self._position:,} bytes")
+        except BaseException:
+            self._disconnect()
+            raise
+        buffer[: len(data)] = data
+        return len(data)
+
+    def _connect(self) -> HTTPResponse:
+        response = self._response = _request(self._listed.path, "GET", self._position)
+        self._check(_size(response), _version(response))
+        unwanted = 0 if response.status == 206 else self._position  # the server has ignored the range
+        while unwanted:
+            data = response.read(min(unwanted, SKIP_BYTES))
+            if not data:
+                raise ConnectionResetError(f"it ends before byte {self._position:,}")
+            unwanted -= len(data)
+        return response
+
+    def _check(self, size: int | None, version: str) -> None:
+        """Compare what both the listing and a response tell."""
+        listed = self._listed._replace(mtime=self._listed.mtime.removeprefix(self._mark))
+        check_same(listed, listed.size if size is None or self._mark == UNSIZED else size, version or listed.mtime)
+
+    def _disconnect(self) -> None:
+        if self._response is not None:
+            self._response.close()
+            self._response = None

@@ -1,0 +1,130 @@
+"""CSV output (see `tables`).
+
+A dict without a value is a row with named columns.  Any other pair fills the columns `key` and `value`; a list in
+either place is spread over `key_1`, `key_2` and so on.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import IO, Any
+
+from tasksprint.apps.inputs.csv_layout import DELIMITERS, unique_names
+from tasksprint.apps.mapreduce.tables import Batches
+from tasksprint.apps.mapreduce.writing import Unwritable, WriteOptions, json_form
+from tasksprint.native.extensions import hashable, unpacker
+from tasksprint.native.records import pack
+
+FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")  # a spreadsheet may evaluate a cell that starts with one of these
+
+_PLAIN = frozenset({str, int, float, bool, type(None)})  # the csv module writes these as they should be
+_as_json = json.JSONEncoder(ensure_ascii=False, default=json_form).encode
+
+
+@dataclass
+class _Columns:
+    names: dict[Any, None] = field(default_factory=dict)  # of the dicts, in the order in which they first came
+    keys: int = 0  # columns that the keys of pairs need
+    values: int = 0
+
+    def header(self) -> list[str]:
+        numbered = [
+            name if count == 1 else f"{name}_{number + 1}"
+            for name, count in (("key", self.keys), ("value", self.values))
+            for number in range(count)
+        ]
+        return unique_names([*map(str, self.names), *numbered])
+
+    def packed(self) -> bytes:
+        return pack([list(self.names), self.keys, self.values])
+
+    def add_packed(self, data: bytes) -> _Columns:
+        names, keys, values = next(unpacker(io.BytesIO(data)))
+        self.names.update(dict.fromkeys(map(hashable, names)))
+        self.keys, self.values = max(self.keys, keys), max(self.values, values)
+        return self
+
+
+def columns_of(batches: Batches) -> bytes:
+    columns = _Columns()
+    for batch in batches:
+        for key, value in batch:
+            if value is None and type(key) is dict and key:
+                if not key.keys() <= columns.names.keys():
+                    columns.names.update(dict.fromkeys(key))
+            else:
+                values = len(_spread(value))
+                columns.keys = max(columns.keys, len(_spread(key)), 0 if values else 1)
+                columns.values = max(columns.values, values)
+    return columns.packed()
+
+
+def merged_columns(parts: Iterable[bytes]) -> bytes:
+    columns = _Columns()
+    for part in parts:
+        columns.add_packed(part)
+    return columns.packed()
+
+
+def write(batches: Batches, columns: bytes, file: IO[bytes], options: WriteOptions) -> None:
+    layout = _Columns().add_packed(columns)
+    text = io.TextIOWrapper(file, "utf-8", "surrogateescape", newline="")
+    plain, quoted = csv.writer(text).writerow, csv.writer(text, quoting=csv.QUOTE_ALL).writerow
+    header = [str(name) for name in layout.names] if options.legacy else layout.header()
+    if header and options.header:
+        is_unclear = not options.legacy and not all(map(_is_plain_name, header))
+        (quoted if is_unclear else plain)(_escaped(header) if options.escape_formulas else header)
+    for batch in batches:
+        for key, value in batch:
+            cells = _cells(key, value, layout, is_padded=options.header and not options.legacy)
+            if not _PLAIN.issuperset(map(type, cells)):
+                cells = [_cell(each, key, options) for each in cells]
+            if options.escape_formulas:
+                cells = _escaped(cells)
+            (quoted if not options.legacy and _needs_quotes(cells) else plain)(cells)
+    text.detach()
+
+
+def _spread(value: Any) -> list[Any]:
+    return value if type(value) is list else [] if value is None else [value]
+
+
+def _cells(key: Any, value: Any, layout: _Columns, *, is_padded: bool) -> list[Any]:
+    """Return a row.  Below a header, every row has all columns."""
+    if value is None and type(key) is dict and key:
+        return [*map(key.get, layout.names), *[None] * (layout.keys + layout.values if is_padded else 0)]
+    keys, values = _spread(key), _spread(value)
+    if not is_padded:
+        return keys + values
+    before, between = [None] * len(layout.names), [None] * (layout.keys - len(keys))
+    return [*before, *keys, *between, *values, *[None] * (layout.values - len(values))]
+
+
+def _cell(value: Any, key: Any, options: WriteOptions) -> Any:
+    if type(value) in _PLAIN or options.legacy:
+        return value
+    try:
+        return _as_json(value) if isinstance(value, dict | list) else json_form(value)
+    except (TypeError, ValueError) as error:
+        raise Unwritable(key, f"cannot be written as CSV: {error}") from None
+
+
+def _escaped(cells: list[Any]) -> list[Any]:
+    return [f"'{cell}" if type(cell) is str and cell.startswith(FORMULA_STARTS) else cell for cell in cells]
+
+
+def _is_plain_name(name: str) -> bool:
+    """Return whether a reader that guesses the layout takes this name for what it is, without quotes."""
+    return not name.startswith("\ufeff") and not any(each in name for each in DELIMITERS)
+
+
+def _needs_quotes(cells: list[Any]) -> bool:
+    """Return whether a reader could take this row for an empty line, or for several columns where there is one."""
+    if len(cells) != 1:
+        return not any(cells) and all(cell is None or cell == "" for cell in cells)
+    cell = cells[0]
+    return cell is None or (type(cell) is str and (not cell.strip() or any(each in cell for each in DELIMITERS)))

@@ -1,0 +1,55 @@
+"""The output files of one task: which writer each one gets, and the pieces that the task returns for them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import IO, Any
+
+from tasksprint.apps.mapreduce import tables
+from tasksprint.apps.mapreduce.naming import TABLE_FORMATS, output_name
+from tasksprint.apps.mapreduce.writing import JsonOutput, MessageOutput, Output, TextOutput, WriteOptions, opened_output
+from tasksprint.sdk import File
+
+
+class OutputParts:
+    """Opens the parts.  Unless the task belongs to the `last` stage, they are MessagePack for the next one."""
+
+    def __init__(
+        self, folder: Path, job: dict[str, Any], write: dict[str, Any] | None, last: bool, warn: Callable[[str], None]
+    ) -> None:
+        self.pieces: dict[str, File] = {}
+        self._folder, self._last, self._warn = folder, last, warn
+        self._form, self._compression = (job["output"], job["compression"]) if last else ("msgpack", "")
+        self._options = WriteOptions(legacy=True) if write is None else WriteOptions(**write)
+
+    def open_file(self, place: int) -> IO[bytes]:
+        """Return the file of a part, for bytes that are in its format already."""
+        name = output_name(place, self._form, self._compression) if self._last else f"pairs-{place}"
+        self.pieces[f"output-{place}"] = File(name)
+        return opened_output(self._folder / name, self._compression)
+
+    @contextmanager
+    def open(self, place: int) -> Iterator[Output]:
+        """Yield the writer of a part."""
+        if self._form not in TABLE_FORMATS:
+            with self._writer(self.open_file(place)) as output:
+                yield output
+            return
+        spool, table = self._folder / f"spool-{place}", tables.table_format(self._form)
+        with tables.Spool(opened_output(spool, ""), self._form) as output:
+            yield output
+        columns = table.columns_of(tables.spooled(spool))
+        if self._options.legacy:  # no task follows that would merge the columns
+            with self.open_file(place) as file:
+                table.write(tables.spooled(spool), columns, file, self._options)
+            spool.unlink()
+        else:
+            (self._folder / f"columns-{place}").write_bytes(columns)
+            self.pieces |= {f"output-{place}": File(spool.name), f"columns-{place}": File(f"columns-{place}")}
+
+    def _writer(self, file: IO[bytes]) -> Output:
+        if self._form == "text":
+            return TextOutput(file, self._options)
+        return JsonOutput(file, self._options, self._warn) if self._form == "jsonl" else MessageOutput(file)

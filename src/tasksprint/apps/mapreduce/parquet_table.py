@@ -1,0 +1,175 @@
+"""Parquet output (see `tables`).
+
+A dict without a value is a row with named columns.  Any other pair fills the columns `key` and `value`.
+
+pyarrow infers the type of each column in each batch, and widens the types to one schema.  It converts some values
+without an error although they change (a datetime among dates loses its time), so such columns are read back and
+compared.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import chain
+from typing import IO, Any, NoReturn
+
+from tasksprint.apps.inputs.parquet import arrow
+from tasksprint.apps.mapreduce.tables import Batches
+from tasksprint.apps.mapreduce.writing import Unwritable, WriteOptions
+
+_CONVERSION_ERRORS = (TypeError, ValueError, OverflowError, NotImplementedError)  # pyarrow's derive from these
+
+
+def columns_of(batches: Batches) -> bytes:
+    types: dict[str, Any] = {}
+    for batch in batches:
+        rows = [_row(key, value) for key, value in batch]
+        for name in dict.fromkeys(chain.from_iterable(rows)):
+            if type(name) is not str or _lacks_utf8(name):
+                key = next(key for (key, _), row in zip(batch, rows, strict=True) if name in row)
+                raise Unwritable(key, f"has the column {name!r:.100}, but Parquet names columns with UTF-8 text")
+            types[name] = _widened(types.get(name), _type_of([row.get(name) for row in rows]))
+    return _packed(types)
+
+
+def merged_columns(parts: Iterable[bytes]) -> bytes:
+    types: dict[str, Any] = {}
+    for field in chain.from_iterable(map(_schema, parts)):
+        types[field.name] = _widened(types.get(field.name), field.type)
+    return _packed(types)
+
+
+def write(batches: Batches, columns: bytes, file: IO[bytes], options: WriteOptions) -> None:
+    pyarrow, schema = arrow(), _schema(columns)
+    if "struct<>" in str(schema.types):  # Parquet has no empty struct, and the part that has one fails the job
+        schema = pyarrow.schema(
+            [each.with_type(pyarrow.null()) if "struct<>" in str(each) else each for each in schema]
+        )
+    with pyarrow.parquet.ParquetWriter(file, schema) as writer:
+        for batch in batches:
+            rows = [_row(key, value) for key, value in batch]
+            arrays = [_array([row.get(field.name) for row in rows], field, batch) for field in schema]
+            writer.write_table(pyarrow.Table.from_arrays(arrays, schema=schema))
+
+
+def _row(key: Any, value: Any) -> dict[Any, Any]:
+    return key if value is None and type(key) is dict and key else {"key": key, "value": value}
+
+
+def _packed(types: dict[str, Any]) -> bytes:
+    return bytes(arrow().schema(types.items()).serialize())
+
+
+def _schema(data: bytes) -> Any:
+    return arrow().ipc.read_schema(arrow().py_buffer(data))
+
+
+def _widened(kind: Any, other: Any) -> Any:
+    """Return a type for the values of both.  If there is none, the first stays, and `write` names a pair."""
+    if kind is None or kind == other:
+        return other
+    pyarrow = arrow()
+    try:
+        schemas = [pyarrow.schema([("column", each)]) for each in (kind, other)]
+        return pyarrow.unify_schemas(schemas, promote_options="permissive").types[0]
+    except _CONVERSION_ERRORS:
+        return kind
+
+
+def _type_of(values: list[Any]) -> Any:
+    """Return the type that pyarrow infers, and help it with large integers and with maps."""
+    pyarrow = arrow()
+    try:
+        return pyarrow.array(values).type
+    except _CONVERSION_ERRORS:
+        values = [value for value in values if value is not None]
+    like_first = [value for value in values if type(value) is type(values[0])]
+    if type(values[0]) is list:
+        entries = list(chain.from_iterable(like_first))
+        if entries and all(type(each) is list and len(each) == 2 and each[0] is not None for each in entries):
+            keys, items = zip(*entries, strict=True)  # a map, as the Parquet reader gives it
+            return pyarrow.map_(_type_of(list(keys)), _type_of(list(items)))
+        return pyarrow.list_(_type_of(entries))
+    if type(values[0]) is dict:
+        names = list(dict.fromkeys(chain.from_iterable(like_first)))
+        if all(type(name) is str and not _lacks_utf8(name) for name in names):
+            return pyarrow.struct([(name, _type_of([value.get(name) for value in like_first])) for name in names])
+        key_type = _type_of([name for name in names if name is not None] or [""])
+        return pyarrow.map_(key_type, _type_of([each for value in like_first for each in value.values()]))
+    if type(values[0]) is int and (largest := max(map(abs, like_first))) >= 1 << 63:
+        return pyarrow.decimal128(38, 0) if largest < 10**38 else pyarrow.decimal256(76, 0)
+    return pyarrow.string() if len(values) == 1 else _type_of(values[:1])
+
+
+def _array(values: list[Any], field: Any, batch: list[list[Any]]) -> Any:
+    array = _exact_array(values, field.type)
+    if array is not None:
+        return array
+    first, end = 0, len(values)
+    while end - first > 1:  # bisect to the first value that does not fit
+        middle = (first + end) // 2
+        first, end = (first, middle) if _exact_array(values[first:middle], field.type) is None else (middle, end)
+    _refuse(batch[first][0], values[first], field)
+
+
+def _exact_array(values: list[Any], kind: Any) -> Any:
+    """Return the values as an array of this type, or None if that would change one of them."""
+    pyarrow = arrow()
+    kinds = set(map(type, values)) - {type(None)}
+    if bool in kinds and kind != pyarrow.bool_():
+        return None
+    exact = {str: pyarrow.string(), int: pyarrow.int64(), float: pyarrow.float64(), bool: pyarrow.bool_()}
+    try:
+        array = pyarrow.array([_with_maps(each, kind) for each in values] if "map<" in str(kind) else values, kind)
+        if all(exact.get(each) == kind for each in kinds):
+            return array
+        read = array.to_pylist()
+    except _CONVERSION_ERRORS:
+        return None
+    return array if read == values or _is_same(values, read) else None
+
+
+def _with_maps(value: Any, kind: Any) -> Any:
+    """Turn the entries of maps, which come from the spool as lists, into the tuples that pyarrow needs."""
+    types = arrow().types
+    if types.is_map(kind) and isinstance(value, dict | list):
+        return [
+            (key, _with_maps(each, kind.item_type)) for key, each in (value.items() if type(value) is dict else value)
+        ]
+    if types.is_list(kind) and type(value) is list:
+        return [_with_maps(each, kind.value_type) for each in value]
+    if types.is_struct(kind) and type(value) is dict:
+        return {field.name: _with_maps(value.get(field.name), field.type) for field in kind}
+    return value
+
+
+def _is_same(given: Any, read: Any) -> bool:
+    """Compare, allowing for NaN, for the fields that a struct adds as None, and for maps, which come back as pairs."""
+    if type(given) is dict and isinstance(read, dict | list):
+        read = dict(read)
+        return given.keys() <= read.keys() and all(_is_same(given.get(name), each) for name, each in read.items())
+    if type(given) is list and isinstance(read, list | tuple):
+        return len(given) == len(read) and all(map(_is_same, given, read))
+    return bool(given == read or (given != given and read != read))
+
+
+def _refuse(key: Any, value: Any, field: Any) -> NoReturn:
+    if _lacks_utf8(value):
+        raise Unwritable(
+            key,
+            "has bytes that are no UTF-8, which Parquet refuses in a text: name the input's --encoding, give "
+            "text.encode(errors='surrogateescape'), or choose another --output-format",
+        )
+    raise Unwritable(
+        key,
+        f"has a value that the Parquet column {field.name!r} of type {field.type} cannot hold: give values of one type "
+        "in a column and in a list, or choose another --output-format",
+    )
+
+
+def _lacks_utf8(value: Any) -> bool:
+    if isinstance(value, str):
+        return not value.isascii() and any("\ud800" <= letter <= "\udfff" for letter in value)
+    if isinstance(value, dict):
+        return any(map(_lacks_utf8, value.items()))
+    return isinstance(value, list | tuple) and any(map(_lacks_utf8, value))

@@ -1,0 +1,77 @@
+"""Output as a table: CSV or Parquet.
+
+All parts of a table have the same columns, and these are known only when every row has been seen.  So a table is
+written in two passes.  Each task first *spools* its pairs as MessagePack and notes their columns.  The columns of all
+tasks are merged, and each spool is then converted into its part.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import IO, Any, Protocol
+
+from tasksprint.apps.mapreduce.writing import MessageOutput, WriteOptions, parsed
+from tasksprint.native.extensions import unpacker
+from tasksprint.native.many_values import ManyValues
+
+BATCH_ROWS = 50_000  # converted at once, at most
+BATCH_BYTES = 8 << 20  # of a spool, about
+
+Batches = Iterable[list[list[Any]]]  # lists of pairs
+
+
+class TableFormat(Protocol):
+    """The modules `csv_table` and `parquet_table`.  Columns are passed around as bytes."""
+
+    def columns_of(self, batches: Batches) -> bytes: ...
+
+    def merged_columns(self, parts: Iterable[bytes]) -> bytes: ...
+
+    def write(self, batches: Batches, columns: bytes, file: IO[bytes], options: WriteOptions) -> None: ...
+
+
+def table_format(form: str) -> TableFormat:
+    from tasksprint.apps.mapreduce import csv_table, parquet_table
+
+    return csv_table if form == "csv" else parquet_table
+
+
+class Spool(MessageOutput):
+    """The first pass.  It also takes values that cannot be sent: CSV holds their text, and Parquet a set as a list."""
+
+    def __init__(self, file: IO[bytes], form: str) -> None:
+        super().__init__(file)
+        self._form = form
+
+    def _encoded(self, key: Any, value: Any) -> bytes:
+        try:
+            return super()._encoded(key, value)
+        except TypeError:
+            return super()._encoded(self._sendable(parsed(key)), self._sendable(value))
+
+    def _sendable(self, value: Any) -> Any:
+        if isinstance(value, dict):
+            return {name: self._sendable(each) for name, each in value.items()}
+        if isinstance(value, list | tuple | ManyValues):
+            return [self._sendable(each) for each in value]
+        if self._form == "parquet":
+            return sorted(value, key=repr) if isinstance(value, set | frozenset) else value
+        try:
+            super()._encoded(None, value)
+        except TypeError:
+            return str(value)
+        return value
+
+
+def spooled(path: Path) -> Iterator[list[list[Any]]]:
+    """Yield the pairs of a spool in batches."""
+    with open(path, "rb") as file:
+        pairs, batch, start = unpacker(file), [], 0
+        for pair in pairs:
+            batch.append(pair)
+            if len(batch) == BATCH_ROWS or pairs.tell() - start > BATCH_BYTES:
+                yield batch
+                batch, start = [], pairs.tell()
+        if batch:
+            yield batch

@@ -1,0 +1,43 @@
+"""The arguments of a job that lists its input files.  Large ones are stored among the job's files."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import msgspec
+
+from tasksprint.apps.inputs import stored_arguments
+from tasksprint.apps.inputs.listing import InputError
+from tasksprint.limits import ARGS_BYTES, MIB, PROGRAM_BYTES
+from tasksprint.storage.programs import PackedFile, content_hash, pack_files, read_packed
+from tasksprint.view.operations import JobSpec
+
+
+def with_arguments(spec: JobSpec, program: bytes, arguments: Any) -> tuple[JobSpec, bytes]:
+    """Return the job and its packed files with these arguments.  Raises InputError if they fit nowhere."""
+    text = _json(arguments)
+    files = [file for file in read_packed(program) if file.name != stored_arguments.FILE] if program else []
+    if len(text) > ARGS_BYTES:
+        files.append(PackedFile(stored_arguments.FILE, False, stored_arguments.compress(text)))
+        text = _json(stored_arguments.REFERENCE)
+    program = pack_files(sorted(files, key=lambda file: file.name)) if files else b""
+    if len(program) > PROGRAM_BYTES:
+        raise InputError(
+            f"the compressed list of input files and the job's own files take {len(program) / MIB:.1f} MiB, more than "
+            f"{PROGRAM_BYTES // MIB} MiB: join small files into larger ones, or run a job for each folder"
+        )
+    return msgspec.structs.replace(spec, args=text, program=content_hash(program) if program else ""), program
+
+
+def arguments_of(spec: JobSpec, program: bytes) -> Any:
+    """Return the whole arguments of a job, wherever they are."""
+    arguments = json.loads(spec.args)
+    if arguments != stored_arguments.REFERENCE:
+        return arguments
+    (stored,) = (file for file in read_packed(program) if file.name == stored_arguments.FILE)
+    return stored_arguments.expand(stored.content)
+
+
+def _json(arguments: Any) -> bytes:
+    return json.dumps(arguments, ensure_ascii=False, separators=(",", ":")).encode("utf-8", "backslashreplace")

@@ -1,0 +1,176 @@
+"""Compression, encodings, line ends and binary files: the same items, or a message that names the file."""
+
+import bz2
+import datetime
+import gzip
+import io
+import lzma
+import random
+import tarfile
+import zipfile
+
+import pytest
+from tests.apps.reading import read, saved
+
+from tasksprint.apps.inputs import segments
+from tasksprint.apps.inputs.settings_file import read_json, read_toml
+from tasksprint.sdk import TaskFailed
+
+LINES = [f"línea {number} {'x' * (number % 40)}" for number in range(4_000)]  # more than the head of a file
+TEXT = "".join(f"{line}\n" for line in LINES)
+
+
+def zstd(data):
+    zstandard = pytest.importorskip("zstandard")
+    parameters = zstandard.ZstdCompressionParameters.from_level(1, window_log=28, write_checksum=True)
+    packer = zstandard.ZstdCompressor(compression_params=parameters).compressobj()
+    return packer.compress(data) + packer.flush()
+
+
+def zipped(**members):
+    file = io.BytesIO()
+    with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, data in members.items():
+            archive.writestr(name, data)
+    return file.getvalue()
+
+
+def tarred(data):
+    file, member = io.BytesIO(), tarfile.TarInfo("x.txt")
+    member.size = len(data)
+    with tarfile.open(fileobj=file, mode="w:gz") as archive:
+        archive.addfile(member, io.BytesIO(data))
+    return file.getvalue()
+
+
+COMPRESSORS = pytest.mark.parametrize("compress", [gzip.compress, bz2.compress, lzma.compress, zstd], ids="gbxz")
+
+
+@COMPRESSORS
+@pytest.mark.parametrize("name", ["no suffix", "wrong.gz"])
+def test_compression_is_recognised_by_content_and_every_stream_is_read(tmp_path, compress, name):
+    data = TEXT.encode()
+    path = saved(tmp_path / name, compress(data[:999]) + compress(b"") + compress(data[999:]) + bytes(4))
+    assert read(path, split=900) == (LINES, [], path.stat().st_size)
+
+
+@COMPRESSORS
+def test_damage_in_any_stream_is_an_error(tmp_path, compress):
+    good = compress(TEXT.encode())
+    for at in (0, 20, len(good) // 2):
+        damaged = good[:at] + bytes([good[at] ^ 0xFF]) + good[at + 1 :]
+        for data in (good + damaged + good, good + good[: at + 1]):
+            with pytest.raises(TaskFailed, match="x is damaged behind byte"):
+                read(saved(tmp_path / "x", data))
+
+
+def test_a_name_does_not_make_a_file_compressed(tmp_path):
+    assert read(saved(tmp_path / "x.gz", "BZh9 is text\n")).items == ["BZh9 is text"]
+
+
+def test_a_zip_archive_of_one_file_is_read_in_the_format_of_that_file(tmp_path):
+    data = zipped(**{"in/x.csv": "a\n1\n", "__MACOSX/._x.csv": "\0"})
+    assert read(saved(tmp_path / "export.zip", data), split=50).items == [{"a": "1"}]
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"], ids=["LF", "CRLF", "CR"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_encodings_and_line_ends_give_the_same_items(tmp_path, encoding, end):
+    for name, text, wanted in (
+        ("x", TEXT, LINES),
+        ("x.jsonl", "".join(f'"{line}"\n' for line in LINES), LINES),
+        ("x.csv", f"name\n{TEXT}", [{"name": line} for line in LINES]),
+    ):
+        path = saved(tmp_path / name, text.replace("\n", end).encode(encoding))
+        assert read(path, split=50_001) == (wanted, [], path.stat().st_size)
+
+
+def test_lines_do_not_depend_on_where_a_file_is_cut(tmp_path, monkeypatch):
+    monkeypatch.setattr(segments, "BLOCK_BYTES", 7)
+    monkeypatch.setattr(segments, "STEP_BYTES", 3)
+    source = random.Random(1)
+    for _ in range(150):
+        lines = ["".join(source.choices("aé ", k=source.choice([0, 1, 3, 20]))) for _ in range(8)] + ["last"]
+        end = source.choice(["\n", "\r\n", "\r"])
+        path = saved(tmp_path / "x", source.choice(["", "\ufeff"]) + end.join(lines) + source.choice(["", end]))
+        assert read(path, split=source.randint(1, 30)) == (lines, [], path.stat().st_size)
+
+
+def test_a_carriage_return_in_a_file_of_line_feeds_is_data(tmp_path):
+    assert read(saved(tmp_path / "x", "10%\r50%\r100%\ndone\n")).items == ["10%\r50%\r100%", "done"]
+
+
+def test_a_named_encoding_is_used_unless_the_file_has_a_mark(tmp_path):
+    saved(tmp_path / "a", "表\n".encode("shift_jis"))
+    saved(tmp_path / "b", "表\n".encode("utf-8-sig"))
+    assert read(tmp_path, encoding="shift_jis", split=1).items == ["表", "表"]
+    with pytest.raises(TaskFailed, match="a is not ascii at byte 0: see --encoding"):
+        read(tmp_path, encoding="ascii")
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        (tarred(b"text\n"), "a tar archive: unpack it"),
+        (zipped(a="1", b="2"), "zip archive of 2 files; unpack it"),
+        (zipped(**{"[Content_Types].xml": "", "xl/workbook.xml": ""}), "an Office document"),
+        (zipped(a="1" * 99)[:-30], "zip archive that cannot be read"),
+        (b"\x04\x22\x4d\x18\x64\x40\xa7\x05\0\0\x80text\n\0\0\0\0", "compressed: decompress it"),
+    ],
+    ids=["tar", "zip", "xlsx", "cut zip", "lz4"],
+)
+def test_archives_are_refused_also_in_a_folder(tmp_path, content, message):
+    saved(tmp_path / "x", content)
+    with pytest.raises(TaskFailed, match=f"x is .*{message}"):
+        read(tmp_path)
+
+
+@pytest.mark.parametrize("content", [random.Random(1).randbytes(999), bytes(99), b"%PDF-1.7\n"], ids="rzp")
+def test_a_binary_file_is_refused_by_name_and_skipped_with_a_warning_in_a_folder(tmp_path, content):
+    path = saved(tmp_path / "picture", content)
+    saved(tmp_path / "text", "one \0 is text, and so is \x1b[1mthis\n")
+    with pytest.raises(TaskFailed, match="picture is not text.*--encoding"):
+        read(path)
+    found = read(tmp_path)
+    assert len(found.items) == 1 and found.warnings == [
+        f"skipped {path}, which is not text: --encoding reads such files too"
+    ]
+    assert read(path, encoding="latin-1").items
+    path.rename(tmp_path / "picture.csv")
+    with pytest.raises(TaskFailed, match="picture.csv is not text"):
+        read(tmp_path)
+
+
+def test_deep_json_is_refused_in_one_line(tmp_path):
+    with pytest.raises(TaskFailed, match="x.jsonl, the line at byte 2, is nested too deeply$"):
+        read(saved(tmp_path / "x.jsonl", "1\n" + "[" * 1_000_000))
+
+
+def test_parquet_is_recognised_by_content_and_its_times_need_no_pandas(tmp_path):
+    pyarrow, parquet = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
+    times = pyarrow.array([[1_000], [2_001]], pyarrow.list_(pyarrow.timestamp("ns")))
+    parquet.write_table(pyarrow.table({"at": times}), tmp_path / "000000_0")
+    found = read(tmp_path / "000000_0", split=100)
+    assert repr(found.items) == repr([{"at": [datetime.datetime(1970, 1, 1, microsecond=n)]} for n in (1, 2)])
+    assert "'at' are cut to whole microseconds" in found.warnings[0]
+    with pytest.raises(TaskFailed, match="x.parquet cannot be read as Parquet"):
+        read(saved(tmp_path / "x.parquet", (tmp_path / "000000_0").read_bytes()[:-9]))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_settings_files_as_editors_save_them(tmp_path, encoding):
+    assert read_toml(saved(tmp_path / "x", 'a = "é"\r\nb = [[1]]\r'.encode(encoding))) == {"a": "é", "b": [[1]]}
+    assert read_json(saved(tmp_path / "x", '{"a": "é"}\r\n'.encode(encoding))) == {"a": "é"}
+
+
+@pytest.mark.parametrize("depth", [102, 100_000])
+def test_absurd_nesting_in_settings_is_refused_in_one_line(tmp_path, depth):
+    lists, keys = "[" * depth + "]" * depth, ".".join("a" * depth)
+    for reader, text in (
+        (read_json, lists),
+        (read_toml, f"a = {lists}"),
+        (read_toml, f"{keys} = 1"),
+        (read_toml, f"[{keys}]"),
+    ):
+        with pytest.raises(ValueError, match="^its lists and tables are nested more than 100 deep$"):
+            reader(saved(tmp_path / "x", text))

@@ -1,0 +1,169 @@
+"""CSV input: against the csv module wherever a file is cut, and as spreadsheets and other systems save it."""
+
+import csv
+import io
+import random
+
+import pytest
+from tests.apps.reading import read, saved
+
+from tasksprint.apps.inputs import csv_rows, csv_split, detection, segments
+from tasksprint.apps.inputs.listing import InputError
+from tasksprint.sdk import TaskFailed
+
+PIECES = ["", "a", "b c", "é", '"', '""', ",", ";", "\t", "|", "\n", "\r\n", "\r", "\\", "1,2\n3,4", '"\n"', " "]
+ROWS = [{"name": "pen", "price": "1"}, {"name": "ink", "price": "2"}]
+
+
+@pytest.fixture
+def small_steps(monkeypatch):
+    """Makes small files cross every threshold of the readers."""
+    for module, name, value in (
+        (segments, "BLOCK_BYTES", 23),
+        (segments, "STEP_BYTES", 5),
+        (csv_rows, "STEP_BYTES", 5),
+        (csv_rows, "BLOCK_LINES", 2),
+        (csv_split, "FIRST_STEP_BYTES", 3),
+        (csv_split, "STEP_BYTES", 40),
+        (detection, "HEAD_BYTES", 200),
+    ):
+        monkeypatch.setattr(module, name, value)
+
+
+def as_the_module_reads(text, delimiter=","):
+    return list(csv.DictReader(io.StringIO(text, newline=""), delimiter=delimiter))
+
+
+def check_every_cut(tmp_path, text, wanted, source, **options):
+    path = saved(tmp_path / "x.csv", text)
+    for split in (source.randint(3, 12), source.randint(13, 200), 1 << 20):
+        found = read(path, split=split, **options)
+        assert found.items == wanted, (text, split)
+        assert found.progress == path.stat().st_size
+
+
+@pytest.mark.usefixtures("small_steps")
+def test_what_the_csv_module_writes_is_read_wherever_it_is_cut(tmp_path):
+    source = random.Random(1)
+    for _ in range(40):
+        delimiter, pieces = source.choice(",;\t|"), source.sample(PIECES, source.randint(2, 6))
+        names = [f"c{number}" for number in range(source.randint(2, 4))]
+        rows = [["".join(source.choices(pieces, k=source.randint(0, 4))) for _ in names] for _ in range(20)]
+        rows = [row for row in rows if any(row)]
+        text = io.StringIO()
+        quoting = source.choice([csv.QUOTE_MINIMAL, csv.QUOTE_ALL])
+        csv.writer(text, delimiter=delimiter, quoting=quoting).writerows([names, *rows])
+        wanted = [dict(zip(names, row, strict=True)) for row in rows]
+        check_every_cut(tmp_path, source.choice(["", "\ufeff"]) + text.getvalue(), wanted, source)
+
+
+@pytest.mark.usefixtures("small_steps")
+def test_stray_quotes_are_read_as_the_csv_module_reads_them_wherever_the_file_is_cut(tmp_path):
+    source = random.Random(2)
+    cells = ['5" nail', 'a"b"c', "x", '"two\nlines"', '"ends\n"', '"\n"', '","', '"say ""hi""\n,"', 'x""']
+    for _ in range(40):
+        some, end = source.sample(cells, 3), source.choice(["\n", "\r\n", "\r"])
+        lines = [",".join(source.choices(some, k=2)) for _ in range(25)]
+        lines.insert(source.randrange(25), '"Weird Al" Yankovic,1')
+        text = end.join(["a,b", *lines]) + source.choice(["", end])
+        check_every_cut(tmp_path, text, as_the_module_reads(text), source)
+
+
+def test_a_cell_that_spans_many_ranges_and_looks_like_rows(tmp_path):
+    inner = "7,not a row\n" * 30_000
+    text = f'a,b\n1,"{inner}"\n2,x\n' + "3,y\n" * 50_000
+    assert read(saved(tmp_path / "x.csv", text), split=70_000).items == as_the_module_reads(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ("name|price\npen|1\nink|2", ""),
+        ("sep=;\r\nname;price\r\npen;1\r\nink;2\r\n", ""),
+        ("\n\nname,price\n\npen,1\n   \nink,2\n\n", ""),
+        ("name,price\npen,1,,\nink,2,\n", ""),
+        ("name,price\npen,1\n,\nink,2\n,\n", "skipped rows without text, first the line at byte 17"),
+        ("Prices\nname,price\npen,1\nink,2\n", "line 2 is taken as the header"),
+        ("Prices,\n,\nname,price\npen,1\nink,2\n", "line 3 is taken as the header"),
+        ("Prices, in euros\nname;price\npen;1\nink;2\n", "line 2 is taken as the header"),
+        ("# exported 2024-01-01\n# by a, b, c\nname,price\npen,1\nink,2\n", "line 3 is taken as the header"),
+    ],
+)
+def test_tables_as_people_save_them(tmp_path, text, warning):
+    for split in (4, 1 << 20):
+        found = read(saved(tmp_path / "x.csv", text), split=split)
+        assert found.items == ROWS
+        assert warning in found.warnings[0] if warning else not found.warnings
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "rows"),
+    [
+        ('"item";"price, EUR"\n"pen";1,50\n', {}, [{"item": "pen", "price, EUR": "1,50"}]),
+        ("item;price, EUR\npen;1,50\n", {"delimiter": "semicolon"}, [{"item": "pen", "price, EUR": "1,50"}]),
+        ("tags\na|b\nc|d\n", {}, [{"tags": "a|b"}, {"tags": "c|d"}]),
+        ("a,b,a,,\n1,2,3,4,5\n", {}, [{"a": "1", "b": "2", "a_2": "3", "": "4", "_2": "5"}]),
+        ("a,a,a_2\n1,2,3\n", {}, [{"a": "1", "a_3": "2", "a_2": "3"}]),
+        (",a\n0,x\n", {}, [{"": "0", "a": "x"}]),
+        ("a,\nx,y\nz,w\n", {}, [{"a": "x", "": "y"}, {"a": "z", "": "w"}]),
+        ("a,b,c\n1\n2,3\n", {}, [{"a": "1", "b": None, "c": None}, {"a": "2", "b": "3", "c": None}]),
+        ('a,b\n"",""\n', {}, [{"a": "", "b": ""}]),
+        ('"a\nb",c\n1,2\n', {}, [{"a\nb": "1", "c": "2"}]),
+        ("a,b\n", {}, []),
+        ("1,2\n3,4\n", {"header": "none"}, [{"column_1": "1", "column_2": "2"}, {"column_1": "3", "column_2": "4"}]),
+        ('x,"y\nz,z\na,b\n1,2\n', {"header": 3}, [{"a": "1", "b": "2"}]),
+        ('a,b\n"say \\"hi\\"",C:\\dir\n', {}, [{"a": 'say "hi"', "b": "C:\\dir"}]),
+        ('a,b\n"C:\\dir\\",x\n', {}, [{"a": "C:\\dir\\", "b": "x"}]),
+        ('a,b\n"x,y\n', {"quoting": "none"}, [{"a": '"x', "b": "y"}]),
+        ('a\tb\n"Weird Al" Y\t"1\nx\ty\n', {}, [{"a": '"Weird Al" Y', "b": '"1'}, {"a": "x", "b": "y"}]),
+        ("a,b\tc\n1,2\t3\n", {"input_format": "tsv"}, [{"a,b": "1,2", "c": "3"}]),
+    ],
+)
+def test_layouts(tmp_path, text, options, rows):
+    for split in (3, 1 << 20):
+        assert read(saved(tmp_path / "x.csv", text), split=split, **options).items == rows
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("item;price, EUR\npen;1,50\n", "may be ',' or ';': name it with --delimiter"),
+        ('a,b\n1,"open\n2,x\n3,"y" z\n', "the line at byte 4, is not valid CSV: .* --quoting none"),
+        ('a,b\n1,2\n3,"cut short', "the line at byte 8, is not valid CSV"),
+        ('"a,b\n1,2\n', "a quote in the header is not closed"),
+        ("price\n1,50\n2,75\n", "the line at byte 6, has 2 fields, and the header has 1: see --delimiter"),
+        ("a,b\n" + "1,2\n" * 300 + '1,"say \\"hi\\""\n', "the line at byte 1,204, .* --quoting backslash"),
+    ],
+    ids=["two delimiters", "swallowed rows", "truncated", "header", "long row", "late backslash"],
+)
+def test_what_is_ambiguous_or_damaged_is_refused_with_place_and_option(tmp_path, text, message):
+    with pytest.raises(TaskFailed, match=f"x.csv.*{message}"):
+        read(saved(tmp_path / "x.csv", text))
+
+
+def test_an_open_quote_is_refused_at_the_limit_and_not_at_the_end(tmp_path, monkeypatch):
+    monkeypatch.setattr(segments, "BLOCK_BYTES", 1_000)
+    path = saved(tmp_path / "x.csv", 'a,b\n1,2\n3,"' + "4,5\n" * 100_000)
+    for split in (5_000, 1 << 20):
+        with pytest.raises(TaskFailed, match="the line at byte 8: a quoted cell has more than 100,000 bytes"):
+            read(path, split=split, limit=100_000)
+
+
+def test_a_file_that_is_not_utf8_gets_a_warning_and_an_option(tmp_path):
+    path = saved(tmp_path / "x.csv", "name\r\nZoë\r\n".encode("cp1252"))
+    assert "byte 8 is not UTF-8: name the file's --encoding" in read(path).warnings[0]
+    assert read(path, encoding="cp1252", split=4)[:2] == ([{"name": "Zoë"}], [])
+
+
+def test_places_in_a_converted_file_are_line_numbers(tmp_path):
+    with pytest.raises(TaskFailed, match="x.csv, line 4, has 3 fields"):
+        read(saved(tmp_path / "x.csv", 'a,b\n1,"x\ny"\n1,2,3\n'.encode("utf-16")))
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"delimiter": "::"}, {"quoting": "single"}, {"header": -1}, {"encoding": "base64"}, {"input_format": "x"}],
+)
+def test_unknown_options_are_refused(tmp_path, options):
+    with pytest.raises(InputError, match=repr(*options.values())):
+        read(saved(tmp_path / "x.csv", "a\n"), **options)
