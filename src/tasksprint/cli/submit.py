@@ -99,8 +99,10 @@ async def submit_and_follow(asking: Any, job: Any, output: Path | None, detach: 
     from tasksprint.submitter.following import new_job_id, submit
 
     job_id = new_job_id()
-    async with _files_there(asking, job) as sent:
+    async with _files_there(asking, job) as (sent, files):
         await submit(asking, job_id, sent.spec, sent.program)
+        if files is not None:
+            await files.hand_over(job_id, wait=detach)
         if detach:
             click.echo(job_id)
             return
@@ -127,7 +129,7 @@ async def _files_there(asking: Any, job: Any) -> AsyncIterator[Any]:
         return changed
 
     if not listing:
-        yield job
+        yield job, None
         return
     files = SubmittedFiles(asking, listing, job.spec.name, lambda text: click.echo(text, err=True))
     try:
@@ -138,7 +140,7 @@ async def _files_there(asking: Any, job: Any) -> AsyncIterator[Any]:
             sent.spec = msgspec.structs.replace(sent.spec, node=files.guarded(sent.spec.node))
         elif not files.same_times:
             sent = below("")
-        yield sent
+        yield sent, files
     finally:
         await files.close()
 

@@ -2,7 +2,7 @@
 
 Each client is asked whether it has the files under the same names.  Where only the times differ, the contents count.
 If one of them does not have them, all get copies, and the job's nodes start only where the copies are: a client that
-joins later gets them as long as the submitter is here, and none of the job's tasks before.
+joins later gets them from the other clients (`submitter.replication`), and none of the job's tasks before.
 """
 
 from __future__ import annotations
@@ -15,16 +15,19 @@ import math
 import os
 import tempfile
 from collections.abc import Callable, Collection, Sequence
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
 from tasksprint.apps.files.node import COPY_BYTES, KEPT, content_hash
+from tasksprint.apps.files.replication import group_sizes
 from tasksprint.apps.inputs.plan import files
 from tasksprint.apps.inputs.ranges import COPIES, decoded
 from tasksprint.limits import ARGS_BYTES, MIB, NAME_CHARS
 from tasksprint.submitter.asking import Asking
 from tasksprint.submitter.calls import Calls, End
 from tasksprint.submitter.errors import SubmitterError
+from tasksprint.submitter.replication import replicate
 from tasksprint.view.operations import JobSpec, StartTask
 from tasksprint.wire.messages import StatusRequest
 
@@ -33,7 +36,6 @@ GUARD = (
     'test -e "$0" || { echo "the files of this job are not on this machine" >&2; exit 1; }; '
     f'touch "$0"; test -e {COPIES} || ln -s "$0" {COPIES} 2>/dev/null; exec "$@"'
 )
-PIECE_BYTES = 64 << 20  # files travel together up to this size
 LOOK_S = 1.0  # between two looks at which clients there are
 ANSWER_S = 30.0  # a client that does not say for so long what it has is left out, until it does
 
@@ -80,6 +82,12 @@ class SubmittedFiles:
         """The command of the job's node: it starts only where the copies are."""
         return ["sh", "-c", GUARD, f"{KEPT}/{self._name}", *node]
 
+    async def hand_over(self, job_id: str, *, wait: bool) -> None:
+        """Let the cluster serve the clients that join from now on, if it can.  `wait`: until it is ready to."""
+        if self.copies and await replicate(self._asking, job_id, self._spec.name, self._name, self._listing, wait=wait):
+            await self.close()
+            self._tasks.clear()
+
     async def close(self) -> None:
         for task in self._tasks:
             task.cancel()
@@ -105,17 +113,13 @@ class SubmittedFiles:
         if len(text) > ARGS_BYTES // 2:
             with tempfile.NamedTemporaryFile(prefix="tasksprint-") as file:
                 await asyncio.to_thread(Path(file.name).write_bytes, text)
-                self._listed, self._listing = [await self._calls.put(Path(file.name))], None
+                self._listed = [await self._calls.put(Path(file.name))]
 
     async def _put(self) -> None:
         """Large files as they are, small ones in a row."""
-        group: list[tuple[str | bytes, int]] = []
-        for path, size in [*self._files, ("", PIECE_BYTES + 1)]:
-            if group and sum(each for _, each in group) + size > PIECE_BYTES:
-                self._pieces.append(await self._put_one(group))
-                self._counts.append(len(group))
-                group = []
-            group.append((path, size))
+        self._counts, rest = group_sizes(size for _, size in self._files), iter(self._files)
+        for count in self._counts:
+            self._pieces.append(await self._put_one(list(islice(rest, count))))
 
     async def _put_one(self, group: list[tuple[str | bytes, int]]) -> tuple[int, str]:
         if len(group) == 1:
@@ -139,7 +143,7 @@ class SubmittedFiles:
             self._note(f"{len(self._files)} files ({size:.1f} MiB) are copied to {len(lacking)} clients")
         if lacking and not self._pieces:
             await self._put()
-        args = {"name": self._name, "listing": self._listing, "counts": self._counts}
+        args = {"name": self._name, "listing": None if self._listed else self._listing, "counts": self._counts}
         made = await self._at_each(lacking, "keep", args, [*self._listed, *self._pieces])
         self._served.update(client for client in clients if known.get(client) or made.get(client))
 
