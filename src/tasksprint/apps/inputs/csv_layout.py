@@ -88,7 +88,7 @@ def layout_of(sample: str, path: str, options: ReadOptions) -> Layout:
         options = options._replace(delimiter=next((each for each in ",;\t" if each in first_line), ","), header=1)
         options = options._replace(quoting="double")
     above = max(0, (options.header or 0) - 1)
-    if declared := re.match(r'"?sep=(.)"?[,;\t]*[\r\n]', sample):  # Excel reads and writes this line
+    if declared := re.match(r'sep=([^\w\r\n"])[,;\t]*[\r\n]', sample):  # Excel reads and writes this line
         options, above = options._replace(delimiter=options.delimiter or declared[1]), max(above, 1)
     is_tsv = options.format == "tsv" or (not options.format and plain_name(path).endswith(".tsv"))
     delimiters = options.delimiter or ("\t" if is_tsv else [each for each in DELIMITERS if each in sample] or ",")
