@@ -1,29 +1,36 @@
-"""joblib on a cluster: `tasksprint.joblib.register()`, then `joblib.parallel_config("tasksprint")`.
+"""Run joblib's loops on a cluster: `tasksprint.joblib.register()`, then `joblib.parallel_config("tasksprint")`.
 
-Everything that is built on joblib follows: `GridSearchCV(n_jobs=-1)` of scikit-learn runs on the cluster.
+This includes libraries that use joblib, such as scikit-learn.  docs/joblib-dask.md describes the details.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
+from tasksprint.executor.libraries import require
+
 
 def register(*, make_default: bool = False) -> None:
-    """joblib knows "tasksprint" from now on.
+    """Register the backend "tasksprint" with joblib, and with `make_default` use it for all loops.
 
-    `parallel_config("tasksprint")` uses a cluster on this machine, `parallel_config("tasksprint", address="host:port")`
-    one that stands; other keywords are those of `tasksprint.Executor`.
+    `parallel_config("tasksprint")` then uses a local cluster, and `parallel_config("tasksprint", address="host:port")`
+    a long-running one.  Other keywords are those of `Executor` and of `Executor.options`, such as `retries=2`.
+    Raises ImportError if joblib is missing or too old.
     """
+    backend = _backend()
     from joblib import register_parallel_backend
 
+    register_parallel_backend("tasksprint", backend, make_default=make_default)
+
+
+def _backend() -> type:
+    require("joblib")
     from tasksprint.executor.joblib_backend import TasksprintBackend
 
-    register_parallel_backend("tasksprint", TasksprintBackend, make_default=make_default)
+    return TasksprintBackend
 
 
 def __getattr__(name: str) -> Any:
     if name != "TasksprintBackend":
         raise AttributeError(f"module 'tasksprint.joblib' has no attribute {name!r}")
-    from tasksprint.executor.joblib_backend import TasksprintBackend
-
-    return TasksprintBackend
+    return _backend()

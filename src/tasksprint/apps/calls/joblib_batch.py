@@ -1,17 +1,19 @@
-"""A batch of joblib's tasks, as one call.  Inside of it, joblib knows "tasksprint" too, and works in place."""
+"""The part of the joblib backend that runs in a node: a batch of joblib's tasks, as one call."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from joblib.parallel import BACKENDS, ParallelBackendBase, SequentialBackend, register_parallel_backend
+
+from tasksprint.apps.calls.task_seeds import derive, reseed
 
 NAME = "tasksprint"
 
 
 class InPlaceBackend(SequentialBackend):  # type: ignore[misc]
-    """The call has one place on the cluster, and uses that."""
+    """What the name "tasksprint" means inside a task.  The task has one slot, so a nested loop runs sequentially."""
 
     def __init__(self, nesting_level: int | None = None, inner_max_num_threads: int | None = None, **_: Any) -> None:
         super().__init__(nesting_level=nesting_level, inner_max_num_threads=inner_max_num_threads)
@@ -20,7 +22,18 @@ class InPlaceBackend(SequentialBackend):  # type: ignore[misc]
         return SequentialBackend(nesting_level=(self.nesting_level or 0) + 1), None
 
 
-def run(batch: Callable[[], list[Any]]) -> list[Any]:
+def run(batch: Any, seed: int | None = None, first: int = 0) -> list[Any]:
+    """Return the results of the batch.  `seed` is that of the loop, in which the batch starts at index `first`."""
     if NAME not in BACKENDS:
         register_parallel_backend(NAME, InPlaceBackend)
-    return batch()
+    if seed is not None:
+        batch.items = _reseeding(batch.items, seed, first)
+    results: list[Any] = batch()
+    return results
+
+
+def _reseeding(tasks: Iterable[Any], seed: int, first: int) -> Iterator[Any]:
+    """Yield the tasks, and seed the random sources just before the batch runs each one."""
+    for index, task in enumerate(tasks, first):
+        reseed(derive(seed, index))
+        yield task

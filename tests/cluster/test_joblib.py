@@ -1,0 +1,171 @@
+"""joblib's loops on a local cluster.  joblib's own tests run in test_suites.py; these cover what they leave open."""
+
+import os
+import random
+import signal
+import threading
+from concurrent.futures import BrokenExecutor
+from unittest.mock import Mock
+
+import numpy
+import pytest
+from tests.cluster.harness import PATIENCE_S
+
+import tasksprint.joblib
+from tasksprint.executor import kept, libraries
+
+joblib = pytest.importorskip("joblib")
+Parallel, delayed, parallel_config = joblib.Parallel, joblib.delayed, joblib.parallel_config
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _registered():
+    tasksprint.joblib.register()
+    yield
+    while kept._executors:
+        kept._executors.popitem()[1].shutdown()
+
+
+def drawn(n_jobs=2, batch_size="auto"):
+    def draw():
+        return random.random(), numpy.random.random(), numpy.random.default_rng().random()
+
+    return Parallel(n_jobs=n_jobs, batch_size=batch_size)(delayed(draw)() for _ in range(60))
+
+
+def test_random_numbers_depend_only_on_the_seed_and_the_position():
+    runs = []
+    for n_jobs, batch_size in [(2, 1), (2, 7), (3, "auto")]:
+        with parallel_config("tasksprint", seed=0):
+            runs.append([drawn(n_jobs, batch_size) for _ in range(2)])
+    assert runs[0] == runs[1] == runs[2]
+    assert len(numpy.unique(runs[0])) == 2 * 60 * 3
+
+
+def test_loops_without_a_seed_do_not_repeat_their_numbers():
+    runs = []
+    for _ in range(2):
+        with parallel_config("tasksprint"):
+            runs.append(drawn())
+    assert len(numpy.unique(runs)) == 2 * 60 * 3
+
+
+def flaky(folder, failures, fail):
+    """Return tasks that each call `fail` in their first attempts, and then return the number of those."""
+
+    def attempt(number):
+        with open(folder / str(number), "a") as marks:
+            before = marks.tell()
+            marks.write("x")
+        if before < failures:
+            fail()
+        return before
+
+    return lambda count: (delayed(attempt)(number) for number in range(count))
+
+
+def test_each_task_has_its_own_retries(tmp_path):
+    with parallel_config("tasksprint", retries=2):
+        assert Parallel(n_jobs=2)(flaky(tmp_path, 2, lambda: 1 / 0)(40)) == [2] * 40
+
+
+def test_an_exception_is_not_retried_unless_asked(tmp_path):
+    with parallel_config("tasksprint"), pytest.raises(ZeroDivisionError):
+        Parallel(n_jobs=2)(flaky(tmp_path, 1, lambda: 1 / 0)(1))
+
+
+def test_a_killed_worker_is_retried_a_few_times(tmp_path):
+    from joblib.externals.loky.process_executor import TerminatedWorkerError
+
+    def die():
+        os.kill(os.getpid(), signal.SIGKILL)
+
+    with parallel_config("tasksprint"):
+        assert Parallel(n_jobs=2)(flaky(tmp_path, 1, die)(2)) == [1, 1]
+        with pytest.raises(TerminatedWorkerError, match="SIGKILL"):
+            Parallel(n_jobs=2)([delayed(die)()])
+
+
+def test_cached_tasks_are_found_at_any_position(tmp_path):
+    def record(number):
+        with open(tmp_path / "ran", "a") as file:
+            file.write(str(number))
+        return number
+
+    with parallel_config("tasksprint", cache="v1"):
+        for numbers in ([1, 2, 3], [4, 3, 1]):
+            assert Parallel(n_jobs=2)(map(delayed(record), numbers)) == numbers
+    assert sorted((tmp_path / "ran").read_text()) == list("1234")
+
+
+@pytest.mark.parametrize(("keywords", "text"), [({"retrys": 1}, "retrys"), ({"retries": "2"}, "retries")])
+def test_a_wrong_keyword_is_named(keywords, text):
+    with parallel_config("tasksprint", **keywords), pytest.raises(TypeError, match=text):
+        Parallel(n_jobs=2)([delayed(abs)(1)])
+
+
+def test_arrays_are_writable_when_they_are_with_loky():
+    arrays = [numpy.zeros(size, "u1") for size in (99_999, 100_000, 100_001)]
+
+    def writable(backend, mode):
+        loop = Parallel(n_jobs=2, backend=backend, max_nbytes=100_000, mmap_mode=mode)
+        return loop(delayed(lambda array: array.flags.writeable)(array) for array in arrays)
+
+    try:
+        for mode in ("r", "c"):
+            assert writable("tasksprint", mode) == writable("loky", mode)
+    finally:
+        joblib.externals.loky.get_reusable_executor(reuse=True).shutdown()
+
+
+def test_loops_that_share_a_backend_are_independent():
+    with parallel_config("tasksprint"):
+        numbers = Parallel(n_jobs=2, return_as="generator", batch_size=1)(delayed(abs)(-n) for n in range(50))
+        assert next(numbers) == 0
+        with pytest.raises(TypeError):
+            Parallel(n_jobs=2)([delayed(abs)("text")])
+        assert list(numbers) == list(range(1, 50))
+
+
+def test_the_generator_of_tasks_may_use_the_same_cluster():
+    def tasks():
+        for number in range(8):
+            yield delayed(sum)(Parallel(n_jobs=2, backend="tasksprint")(delayed(abs)(-n) for n in range(number)))
+
+    loop = Parallel(n_jobs=2, backend="tasksprint", timeout=PATIENCE_S)
+    assert loop(tasks()) == [sum(range(number)) for number in range(8)]
+
+
+def test_a_loop_fails_when_its_executor_refuses_a_later_batch():
+    def tasks():
+        for _ in range(50):
+            if threading.current_thread() is not threading.main_thread():
+                loop._backend._workers.shutdown(wait=False)
+            yield delayed(abs)(1)
+
+    loop = Parallel(n_jobs=2, backend="tasksprint", timeout=PATIENCE_S)
+    with pytest.raises((RuntimeError, BrokenExecutor), match="shutdown|closed"):
+        loop(tasks())
+    kept._executors.clear()
+
+
+def test_executors_are_kept_by_the_content_of_their_keywords(monkeypatch):
+    monkeypatch.setattr(kept, "Executor", lambda *_, **__: Mock(_broken=""))
+    monkeypatch.setattr(kept, "_executors", {})
+    first, second = numpy.zeros((2, 5000))
+    second[2500] = 1  # repr() does not show it
+    executors = [kept.executor_for(2, initargs=(array,)) for array in (first, second, first.copy())]
+    assert executors[0] is executors[2] is not executors[1]
+
+
+@pytest.mark.parametrize(("version", "is_supported"), [("1.4.2", False), ("1.5.0", True), ("1.10.dev0", True)])
+def test_an_old_version_is_refused_with_the_remedy(monkeypatch, version, is_supported):
+    monkeypatch.setattr(joblib, "__version__", version)
+    libraries.require.cache_clear()
+    if is_supported:
+        assert tasksprint.joblib.TasksprintBackend.default_n_jobs == -1
+    else:
+        with pytest.raises(ImportError, match=r"version 1\.4\.2 is installed.*pip install --upgrade 'joblib>=1\.5'"):
+            tasksprint.joblib.register()
