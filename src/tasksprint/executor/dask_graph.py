@@ -1,59 +1,60 @@
-"""A graph of Dask as calls that have each other's results as arguments."""
+"""Reads Dask's graphs, and looks into the tasks that Dask's optimizers have fused."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from concurrent.futures import Future
+from collections.abc import Iterator, Mapping
 from typing import Any
 
-from dask._task_spec import Alias, DataNode, GraphNode, convert_legacy_graph
-from dask.core import flatten
-from dask.optimization import cull
-from dask.order import order
+from dask._task_spec import Alias, DataNode, GraphNode, Task, TaskRef, convert_legacy_graph
 from dask.utils import ensure_dict
 
-from tasksprint.executor.executor import Executor
+Key = Any
+Graph = dict[Key, GraphNode]
 
 
-def call(node: GraphNode, values: dict[Any, Any]) -> Any:
+def materialize(graph: Any) -> Graph:
+    """Return a new dictionary of tasks for what Dask gives a scheduler: an expression or a mapping."""
+    tasks: Graph = convert_legacy_graph(ensure_dict(graph if isinstance(graph, Mapping) else graph.__dask_graph__()))
+    return tasks
+
+
+def fused_parts(node: GraphNode) -> tuple[Graph, Key, dict[Key, Any]] | None:
+    """Return the inner tasks of a fused task, the key of its result and its arguments by key; None for other tasks."""
+    if not isinstance(node, Task) or not node.has_subgraph():
+        return None
+    inner, result, keys, *arguments = node.args
+    return inner, result, dict(zip(keys, arguments, strict=True))
+
+
+def steps(node: GraphNode) -> Iterator[GraphNode]:
+    """Yield the node and, if it is fused, all the nodes inside it."""
+    yield node
+    if (parts := fused_parts(node)) is not None:
+        for inner in parts[0].values():
+            yield from steps(inner)
+
+
+def function_name(node: GraphNode) -> str:
+    """Return the full name of the task's function.  Comparing names avoids importing dask.dataframe and the like."""
+    function = getattr(node, "func", None)
+    return f"{getattr(function, '__module__', '')}.{getattr(function, '__qualname__', '')}"
+
+
+def referenced_key(argument: Any) -> Key | None:
+    """Return the key that an argument of a task refers to, or None if it is not a plain reference."""
+    if isinstance(argument, Alias):
+        return argument.target
+    return argument.key if isinstance(argument, TaskRef) else None
+
+
+def known_value(argument: Any, inputs: Mapping[Key, Any]) -> Any:
+    """Return the value of an argument if that needs no computation, and otherwise the argument itself."""
+    if isinstance(argument, DataNode):
+        return argument.value
+    key = referenced_key(argument)
+    return argument if key is None else inputs.get(key, argument)
+
+
+def call(node: GraphNode, values: dict[Key, Any]) -> Any:
+    """Run a task.  The calls that earlier releases submitted name this function."""
     return node(values)
-
-
-def compute(executor: Executor, graph: Any, keys: Any) -> Any:
-    """The values of `keys`, in lists as they are."""
-    graph = graph.__dask_graph__() if hasattr(graph, "__dask_graph__") else graph
-    wanted = set(flatten([keys]))
-    nodes, _ = cull(convert_legacy_graph(ensure_dict(graph)), list(wanted))
-    places = order(nodes)
-    made: dict[Any, Any] = {}  # futures of calls, and plain values
-    needed = dict.fromkeys(nodes, 0)
-    for node in nodes.values():
-        for key in node.dependencies:
-            needed[key] += 1
-    submit, submit_inside = executor._mapped(call), executor._mapped(call, stays=True)
-    for key in sorted(nodes, key=places.__getitem__):
-        node = nodes[key]
-        if isinstance(node, DataNode):
-            made[key] = node.value
-        elif isinstance(node, Alias) and key not in wanted:
-            made[key] = made[node.target]
-        else:
-            inputs = {each: made[each] for each in node.dependencies}
-            made[key] = (submit if key in wanted else submit_inside)((node, inputs))
-        for each in node.dependencies:
-            needed[each] -= 1
-            if not needed[each] and each not in wanted:
-                del made[each]  # the cluster keeps it for the calls that were given it, and no longer
-    return _gathered(keys, made)
-
-
-def _gathered(keys: Any, made: dict[Any, Any]) -> Any:
-    if isinstance(keys, list):
-        return tuple(_each(keys, made))
-    value = made[keys]
-    return value.result() if isinstance(value, Future) else value
-
-
-def _each(keys: list[Any], made: dict[Any, Any]) -> Iterator[Any]:
-    for key in keys:
-        yield _gathered(key, made)

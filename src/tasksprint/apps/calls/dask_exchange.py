@@ -1,0 +1,55 @@
+"""The tasks that replace Dask's disk shuffle; `executor.dask_shuffle` connects them.
+
+Each kind of collection has a `select`, which keeps the data for a range of output partitions, and a `merge`, which
+concatenates data in order.  All of them are pure functions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+Groups = dict[int, list[Any]]  # the items of a bag, by output partition
+
+
+class Received:
+    """The data of one output partition, with the methods of a partd store that Dask's `collect` tasks use."""
+
+    def __init__(self, data: Any) -> None:
+        self._data = data
+
+    def get(self, partition: int, lock: bool = True) -> Any:
+        return self._data.get(partition, []) if isinstance(self._data, dict) else self._data
+
+    def drop(self) -> None:
+        """There is no file to remove."""
+
+
+class Collector(Groups):
+    """Takes the place of the partd store to which a bag's `partition` task appends."""
+
+    def append(self, groups: Mapping[int, list[Any]], fsync: bool = False) -> None:
+        for partition, items in groups.items():
+            self.setdefault(partition, []).extend(items)
+
+
+def select_items(groups: Groups, first: int, last: int) -> Groups:
+    return {partition: items for partition, items in groups.items() if first <= partition <= last}
+
+
+def merge_items(*parts: Groups) -> Groups:
+    merged = Collector()
+    for groups in parts:
+        merged.append(groups)
+    return merged
+
+
+def select_rows(column: str, frame: Any, first: int, last: int) -> Any:
+    """`column` holds the output partition of each row."""
+    return frame[frame[column].between(first, last).to_numpy()]
+
+
+def merge_rows(*frames: Any) -> Any:
+    from dask.dataframe.core import _concat
+
+    return _concat(list(frames))

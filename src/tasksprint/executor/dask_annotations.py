@@ -1,0 +1,91 @@
+"""Translates `dask.annotate(retries=, priority=, resources=)` into the options of calls.
+
+Dask keeps annotations on the layers of a graph, and drops them when it fuses tasks.  So they are read from the layers
+before optimization, and a fused task gets the largest values among its steps, which is also Dask's rule for layers.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
+
+import dask
+from dask._expr import Expr, HLGExpr, _AnnotationsTombstone
+from dask._task_spec import GraphNode
+from dask.highlevelgraph import HighLevelGraph
+from dask.utils import parse_bytes
+
+from tasksprint.executor.dask_graph import Key, steps
+
+NAMES = ("retries", "priority", "resources")
+OPTIONS = {"cpu": "cores", "cores": "cores", "gpu": "gpus", "gpus": "gpus", "memory": "memory"}  # by resource
+
+
+class Requirements(NamedTuple):
+    """What a task asks for.  Zero and () leave the Executor's own options in force."""
+
+    retries: int = 0
+    cores: int = 0
+    memory: int = 0
+    gpus: int = 0
+    labels: tuple[str, ...] = ()
+
+    @property
+    def options(self) -> dict[str, Any]:
+        """The keywords for `Executor.options`."""
+        return {name: value for name, value in self._asdict().items() if value}
+
+
+class Annotations:
+    def __init__(self, graph: Any, keywords: Mapping[str, Any]) -> None:
+        """`keywords` are those of `compute`.  Like the annotations in force around it, they apply to all tasks."""
+        self._defaults = _supported({**dask.get_annotations(), **keywords})
+        self._by_key: dict[Key, dict[str, Any]] = {}
+        self._by_layer: dict[str, dict[str, Any]] = {}
+        for layers in _layered_graphs(graph):
+            for name, layer in layers.layers.items():
+                if annotations := _supported(layer.annotations or {}):
+                    self._by_key |= dict.fromkeys(layer.get_output_keys(), annotations)
+                    self._by_layer[name] = {kind: value for kind, value in annotations.items() if not callable(value)}
+
+    def of(self, key: Key, node: GraphNode) -> tuple[float, Requirements]:
+        """Return the priority and the requirements of a task."""
+        if not self._by_key and not self._defaults:
+            return 0, Requirements()
+        found: dict[str, list[Any]] = {}
+        for each in {key, *(step.key for step in steps(node))}:
+            # A step of a fused blockwise task is named after its layer, as in "add-0a1b_.0".
+            annotations = self._by_key.get(each) or self._by_layer.get(str(each).partition("_.")[0], {})
+            for name, value in annotations.items():
+                value = value(each) if callable(value) else value
+                if not isinstance(value, _AnnotationsTombstone):  # Dask's mark for a key without the annotation
+                    found.setdefault(name, []).append(value)
+        for name, value in self._defaults.items():
+            found.setdefault(name, [value(key) if callable(value) else value])
+        retries = int(max(found.get("retries", [0])))
+        return max(found.get("priority", [0])), _requirements(retries, found.get("resources", []))
+
+
+def _supported(annotations: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: annotations[name] for name in NAMES if annotations.get(name) is not None}
+
+
+def _layered_graphs(graph: Any) -> Iterator[HighLevelGraph]:
+    if isinstance(graph, HighLevelGraph):
+        yield graph
+    elif isinstance(graph, Expr):
+        yield from (each.hlg for each in graph.walk() if isinstance(each, HLGExpr))
+
+
+def _requirements(retries: int, resources: list[Mapping[str, Any]]) -> Requirements:
+    """A resource that TaskSprint does not count, such as {"database": 1}, asks for a machine with that label."""
+    amounts: dict[str, int] = {}
+    labels = set()
+    for name, amount in (item for each in resources for item in each.items() if item[1]):
+        if (option := OPTIONS.get(name.lower())) is None:
+            labels.add(name)
+        else:
+            number = parse_bytes(amount) if isinstance(amount, str) else math.ceil(amount)
+            amounts[option] = max(amounts.get(option, 0), number)
+    return Requirements(retries, labels=tuple(sorted(labels)), **amounts)

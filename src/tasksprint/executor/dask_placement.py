@@ -1,0 +1,118 @@
+"""Finds the Dask tasks that give the right result only in the caller's process.
+
+- A lock of `threading`, or Dask's SerializableLock, excludes only the threads of one process.
+- An open HDF5 or netCDF file, as `dask.array.from_array` takes it, cannot be pickled.
+- `dask.array.store` into a NumPy array, or any other object in memory, would write to a copy.
+- A local directory may not exist on the node's machine.  Zarr would then read fill values or write to the wrong disk,
+  without an error.  Only the node can tell, so such a task is sent with the directories that the node has to check.
+
+These objects can be anywhere in a task: in an argument's attribute, a closure or a global.  The only traversal that
+reaches exactly what would be sent is pickling, so tasks are pickled into nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+from collections.abc import Iterator, Mapping
+from concurrent.futures import Executor, Future
+from dataclasses import dataclass, field
+from types import SimpleNamespace
+from typing import Any
+
+import cloudpickle
+from dask._task_spec import GraphNode
+from dask.utils import SerializableLock
+
+from tasksprint.apps.calls.dask_task import inode_of
+from tasksprint.executor.dask_graph import Key, function_name, fused_parts, known_value
+
+STORE = "dask.array.core.load_store_chunk"  # (chunk, target, ...)
+LOCKS = (SerializableLock, type(threading.Lock()), type(threading.RLock()))
+OPEN_FILES = frozenset([("h5py", "Dataset"), ("netCDF4", "Variable")])  # (package, class)
+OPAQUE = frozenset(["numpy", "pandas", "pyarrow", "scipy", "tasksprint"])  # packages whose objects are not searched
+LOCAL_PROTOCOLS = frozenset(["file", "local"])
+
+
+@dataclass
+class Findings:
+    is_bound: bool = False  # there is a lock or an open file
+    directories: dict[str, int] = field(default_factory=dict)  # the inode number of each
+    is_complete: bool = False  # False if the search stopped at something that cannot be pickled
+
+    @property
+    def is_clear(self) -> bool:
+        return self.is_complete and not self.is_bound and not self.directories
+
+
+def search(value: Any) -> Findings:
+    """Return the locks, open files and local directories that pickling the value would take along."""
+    searcher = _Searcher()
+    with contextlib.suppress(Exception):  # submitting the task reports the error
+        searcher.dump(value)
+        searcher.findings.is_complete = True
+    return searcher.findings
+
+
+def stores_into_caller(node: GraphNode, inputs: Mapping[Key, Any]) -> bool:
+    """Return whether the task stores a chunk into a target that another process may be unable to write."""
+    return not all(map(_is_persistent_zarr, _store_targets(node, inputs)))
+
+
+def _store_targets(node: GraphNode, inputs: Mapping[Key, Any]) -> Iterator[Any]:
+    if (parts := fused_parts(node)) is not None:
+        inner, _, arguments = parts
+        scope = {key: known_value(each, inputs) for key, each in (*inner.items(), *arguments.items())}
+        for step in inner.values():
+            yield from _store_targets(step, scope)
+    elif function_name(node) == STORE:
+        yield known_value(node.args[1], inputs)
+
+
+def _is_persistent_zarr(target: Any) -> bool:
+    if _package(target) != "zarr":
+        return False
+    store = getattr(target, "store", None)
+    protocols = _protocols(store)
+    return _directory(store) is not None or (bool(protocols) and not protocols & {*LOCAL_PROTOCOLS, "memory", "zip"})
+
+
+def _package(value: Any) -> str:
+    return str(type(value).__module__).partition(".")[0]
+
+
+def _protocols(value: Any) -> set[str]:
+    """Return the protocols of the fsspec file system that the object uses."""
+    protocol = getattr(getattr(value, "fs", None), "protocol", ())
+    return {protocol} if isinstance(protocol, str) else set(protocol)
+
+
+def _directory(value: Any) -> str | None:
+    """Return the local directory that the object stands for, where a missing one would not cause an error."""
+    match _package(value), type(value).__name__:
+        case "zarr", "LocalStore":
+            return str(value.root)
+        case "zarr", "DirectoryStore":  # Zarr 2
+            return str(value.path)
+        case ("zarr", "FsspecStore") | ("dask", "ToParquetFunctionWrapper") if _protocols(value) & LOCAL_PROTOCOLS:
+            return str(value.path)
+        case "fsspec", "OpenFile" if "r" not in value.mode and _protocols(value) & LOCAL_PROTOCOLS:
+            return str(os.path.dirname(value.path))
+    return None
+
+
+class _Searcher(cloudpickle.Pickler):  # type: ignore[misc]
+    def __init__(self) -> None:
+        super().__init__(SimpleNamespace(write=lambda data: None), protocol=5, buffer_callback=lambda buffer: None)
+        self.findings = Findings()
+
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, LOCKS) or (_package(value), type(value).__name__) in OPEN_FILES:
+            self.findings.is_bound = True
+            return tuple, ()
+        if isinstance(value, Future | Executor) or _package(value) in OPAQUE:
+            return tuple, ()
+        if (path := _directory(value)) is not None and (inode := inode_of(path)) is not None:
+            self.findings.directories[path] = inode
+        return super().reducer_override(value)

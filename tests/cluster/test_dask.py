@@ -1,0 +1,430 @@
+"""Dask's graphs on two machines that share no files.  Dask's schedulers, pandas and NumPy give the right values.
+
+Tasks are local functions, which are pickled by value, so that the nodes need not import this module.
+"""
+
+import io
+import operator
+import os
+import random
+import signal
+import threading
+import time
+
+import numpy
+import pytest
+from tests.cluster.harness import PATIENCE_S, awaited
+from tests.cluster.isolated import isolated_cluster
+
+import tasksprint.dask
+from tasksprint.executor.outcomes import CallFailed
+
+pandas = pytest.importorskip("pandas")
+dask = pytest.importorskip("dask")
+da = pytest.importorskip("dask.array")
+db = pytest.importorskip("dask.bag")
+dd = pytest.importorskip("dask.dataframe")
+
+pytestmark = pytest.mark.cluster
+NUMBERS = numpy.arange(400.0).reshape(20, 20)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with isolated_cluster(tmp_path_factory.mktemp("dask")) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def executor(cluster):
+    with cluster.executor() as executor:
+        yield executor
+
+
+@pytest.fixture(autouse=True)
+def _scheduled(executor):
+    with dask.config.set(scheduler=tasksprint.dask.scheduler(executor)):
+        yield
+
+
+@pytest.fixture
+def shared(cluster, request):
+    """A directory that the test and both machines see."""
+    path = cluster.shared / str(abs(hash(request.node.name)))
+    path.mkdir()
+    return path
+
+
+def flaky(folder, failures, fail):
+    """Return a function that calls `fail` in its first attempts, and then returns their number."""
+
+    def attempt(value=0):
+        before = len(os.listdir(folder))
+        (folder / str(before)).touch()
+        if before < failures:
+            fail()
+        return value + before
+
+    return attempt
+
+
+# --- graphs -----------------------------------------------------------------------------------------------------------
+
+
+def test_keys_aliases_and_constants_of_a_plain_graph(executor):
+    graph = {
+        "a": 1,
+        "b": (operator.neg, "a"),
+        "c": "b",
+        "d": "c",
+        "e": "a",
+        "f": (sum, ["a", "b", "d"]),
+        "g": (int, "x"),
+    }
+    for keys in ("d", "e", ["f", ["a", "d"], []], []):
+        assert tasksprint.dask.scheduler(executor)(graph, keys) == dask.get(graph, keys)
+
+
+def test_a_constant_that_many_tasks_use_is_sent_once():
+    class Counted:
+        pickled = 0
+
+        def __init__(self):
+            self.table = [5, 6, 7]
+
+        def __getstate__(self):
+            Counted.pickled += 1
+            return vars(self)
+
+    model = dask.delayed(Counted(), name="model", traverse=False)
+    assert (
+        dask.compute(*(dask.delayed(lambda model, n: model.table[n % 3])(model, n) for n in range(30)))
+        == (5, 6, 7) * 10
+    )
+    assert Counted.pickled <= 2  # once in search of locks
+
+
+def test_random_numbers_follow_from_the_seed_and_the_key(cluster):
+    graph = {("draw", number): (lambda: random.random(),) for number in range(20)}
+
+    def drawn(**options):
+        with cluster.executor(**options) as executor:
+            return [tasksprint.dask.scheduler(executor)(graph, list(graph)) for _ in range(2)]
+
+    first, second = drawn(seed=1, max_workers=1)
+    assert len({*first, *second}) == 40
+    assert drawn(seed=1) == [first, second]
+
+
+def test_a_chain_of_tasks_may_pass_what_cannot_be_pickled():
+    chain = dask.delayed(sum)(dask.delayed(lambda: (n for n in range(4)))())
+    for _ in range(300):
+        chain += 1
+    assert chain.compute() == 306
+
+
+def test_an_executor_is_a_scheduler_and_its_cache_serves_later_graphs(executor):
+    graph = {"now": (time.monotonic,), "later": (operator.add, "now", 1)}
+    assert executor.options(cache="v1")(graph, "later") == executor.options(cache="v1")(graph, "later")
+    assert dask.delayed(os.getpid)().compute(scheduler=executor) != os.getpid()
+
+
+def test_an_input_that_cannot_be_pickled_is_named():
+    generator = dask.delayed(lambda numbers: numbers)(dask.delayed((n for n in ()), name="numbers", traverse=False))
+    with pytest.raises(Exception, match="cannot pickle 'generator'"):
+        (generator + 1).compute()
+
+
+# --- shuffles ---------------------------------------------------------------------------------------------------------
+
+
+def table(rows):
+    keys = numpy.random.default_rng(0).integers(0, rows // 3, rows)
+    names = pandas.Categorical([f"n{key % 5}" for key in keys])
+    return pandas.DataFrame({"key": keys, "value": range(rows), "name": names, "text": [str(key) for key in keys]})
+
+
+SHUFFLES = {
+    "set_index": lambda frame: frame.set_index("key").reset_index(),
+    "sort_values": lambda frame: frame.sort_values("key"),
+    "merge": lambda frame: frame.merge(frame[["key", "value"]].rename(columns={"value": "other"}), on="key"),
+    "drop_duplicates": lambda frame: frame[["key", "text"]].drop_duplicates(),
+    "median": lambda frame: frame.groupby("key").value.median().reset_index(),
+}
+
+
+def in_order(frame):
+    return frame.sort_values(list(frame.columns)).reset_index(drop=True)
+
+
+@pytest.mark.parametrize("name", SHUFFLES)
+def test_dataframe_shuffles_keep_all_rows(name):
+    frame = table(600)
+    result = SHUFFLES[name](dd.from_pandas(frame, npartitions=4)).compute()
+    pandas.testing.assert_frame_equal(in_order(result), in_order(SHUFFLES[name](frame)), check_dtype=False)
+
+
+@pytest.mark.parametrize(("inputs", "outputs"), [(1, 1), (1, 9), (3, 2), (8, 8), (9, 9), (2, 65)])
+def test_each_row_reaches_the_partition_that_dask_gives_it(inputs, outputs):
+    shuffled = dd.from_pandas(table(200), npartitions=inputs).shuffle("key", npartitions=outputs, shuffle_method="disk")
+    parts = shuffled.value.to_delayed()
+    expected = [sorted(part) for part in dask.compute(*parts, scheduler="sync")]
+    assert [list(part) for part in dask.compute(*parts)] == expected
+
+
+def test_shuffles_inside_other_collections():
+    frame = table(90)
+    indexed = dd.from_pandas(frame, npartitions=3).set_index("key")
+    assert (indexed.value.to_dask_array() + 1).sum().compute() == (frame.value + 1).sum()
+    assert sorted(indexed.partitions[1].value.compute()) == sorted(
+        indexed.partitions[1].value.compute(scheduler="sync")
+    )
+
+
+@pytest.mark.parametrize(("inputs", "outputs"), [(1, 1), (4, 3), (9, 10)])
+def test_bag_groupby_keeps_all_items(inputs, outputs):
+    groups = db.range(100, npartitions=inputs).groupby(lambda n: n % 7, npartitions=outputs).map(tuple)
+    assert dict(groups.compute()) == {key: list(range(key, 100, 7)) for key in range(7)}
+
+
+def test_a_shuffle_is_right_when_each_task_runs_twice():
+    from tasksprint.executor.dask_graph import materialize
+    from tasksprint.executor.dask_shuffle import replace_disk_shuffles
+
+    frame = dd.from_pandas(table(60), npartitions=3).shuffle("key").value.optimize()
+    for collection in (frame, db.range(60, npartitions=3).groupby(lambda n: n % 7).pluck(1).flatten()):
+        graph = materialize(collection.__dask_graph__())
+        replace_disk_shuffles(graph)
+        graph, _ = dask.optimization.cull(graph, collection.__dask_keys__())
+        values = {}
+        for key in dask.core.toposort(graph):
+            graph[key](values)
+            values[key] = graph[key](values)
+        assert sorted(item for key in collection.__dask_keys__() for item in values[key]) == list(range(60))
+
+
+# --- locks and stores -------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("make_lock", [dask.utils.get_scheduler_lock, threading.Lock, threading.RLock])
+def test_a_lock_excludes_all_tasks_that_hold_it(shared, make_lock, caplog):
+    lock, counter = make_lock(), shared / "counter"
+    counter.write_text("0")
+
+    def increment(_):
+        with lock:
+            before = int(counter.read_text())
+            time.sleep(0.01)  # gives another task the chance to interfere
+            counter.write_text(str(before + 1))
+
+    db.range(12, npartitions=6).map(operator.neg).map(increment).map(str).compute()
+    assert counter.read_text() == "12"
+    assert "holds a lock" in caplog.text
+
+
+@pytest.mark.parametrize("lock", [True, False])
+def test_store_fills_an_array_of_the_caller_and_computes_on_the_cluster(lock):
+    target = numpy.zeros((2, 20, 20))
+    source = da.from_array(NUMBERS, chunks=10).map_blocks(lambda block: block * 0 + os.getpid(), dtype=float)
+    da.store([da.from_array(NUMBERS, chunks=20), source[::-1]], list(target), lock=lock)
+    assert (target[0] == NUMBERS).all()
+    assert target[1].all() and os.getpid() not in target[1]
+
+
+@pytest.mark.parametrize("lock", [True, False])
+def test_only_the_reads_of_an_open_file_run_in_the_caller(tmp_path, lock):
+    h5py = pytest.importorskip("h5py")
+    with h5py.File(tmp_path / "numbers.h5", "w") as file:
+        source = da.from_array(file.create_dataset("numbers", data=NUMBERS), chunks=10, lock=lock)
+        processes = source.map_blocks(lambda block: block * 0 + os.getpid(), dtype=float).compute()
+        assert (source + 1).sum().compute() == (NUMBERS + 1).sum()
+    assert processes.all() and os.getpid() not in processes
+
+
+def test_locked_writes_into_one_zarr_chunk(shared):
+    zarr = pytest.importorskip("zarr")
+    target = zarr.create_array(shared / "z", shape=NUMBERS.shape, chunks=NUMBERS.shape, dtype="f8")
+    da.store(da.from_array(NUMBERS, chunks=(1, 20)), target, lock=True)
+    assert (target[:] == NUMBERS).all()
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_xarray_writes_and_reads_zarr(cluster, shared, tmp_path, is_shared, caplog):
+    xarray = pytest.importorskip("xarray")
+    pytest.importorskip("zarr")
+    path = (shared if is_shared else tmp_path) / "z"
+    dataset = xarray.Dataset({"a": (("t", "x"), NUMBERS)})
+    (dataset.chunk(t=5) + 1).to_zarr(path, consolidated=False)
+    xarray.testing.assert_equal(xarray.open_zarr(path, consolidated=False).compute(scheduler="sync"), dataset + 1)
+    xarray.testing.assert_equal(xarray.open_zarr(path, consolidated=False).compute(), dataset + 1)
+    assert ("Not all machines see" in caplog.text) == (cluster.hides_files and not is_shared)
+
+
+@pytest.mark.parametrize("is_delayed", [False, True])
+def test_xarray_writes_netcdf(tmp_path, is_delayed):
+    xarray = pytest.importorskip("xarray")
+    pytest.importorskip("h5netcdf")
+    dataset = xarray.Dataset({"a": (("t", "x"), NUMBERS), "b": ("t", NUMBERS[0])})
+    dask.compute((dataset.chunk(t=5) + 1).to_netcdf(tmp_path / "a.nc", engine="h5netcdf", compute=not is_delayed))
+    xarray.testing.assert_equal(xarray.load_dataset(tmp_path / "a.nc", engine="h5netcdf"), dataset + 1)
+
+
+def test_files_are_written_where_the_caller_sees_them(tmp_path):
+    frame = dd.from_pandas(table(30)[["value"]], npartitions=3)
+    frame.to_csv(tmp_path / "csv", index=False)
+    frame.to_parquet(tmp_path / "parquet")
+    assert [n for path in sorted((tmp_path / "csv").iterdir()) for n in pandas.read_csv(path).value] == list(range(30))
+    assert list(pandas.read_parquet(tmp_path / "parquet").value) == list(range(30))
+
+
+# --- callbacks --------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("last", [abs, len], ids=["success", "failure"])
+def test_callbacks_see_what_they_see_with_dasks_scheduler(executor, last):
+    graph = {"a": 1, "b": (operator.neg, "a"), "c": (operator.add, "a", "b"), "d": "c", "e": (last, "d")}
+
+    def events(get):
+        seen = []
+
+        def sizes(state):
+            return [len(state[name]) for name in ("ready", "waiting", "running", "finished", "released")]
+
+        callback = dask.callbacks.Callback(
+            start=lambda dsk: seen.append(sorted(dsk)),
+            start_state=lambda dsk, state: seen.append(sizes(state)),
+            pretask=lambda key, dsk, state: seen.append((key, sizes(state))),
+            posttask=lambda key, result, dsk, state, worker: seen.append((key, result, sizes(state))),
+            finish=lambda dsk, state, failed: seen.append(failed),
+        )
+        with callback:
+            try:
+                seen.append(get(graph, "e"))
+            except TypeError as error:
+                seen.append(str(error))
+        return seen
+
+    assert events(tasksprint.dask.scheduler(executor)) == events(dask.get)
+
+
+def test_progress_bar_and_profiler():
+    from dask.diagnostics import Profiler, ProgressBar
+
+    total = dask.delayed(sum)([dask.delayed(abs)(number) for number in range(10)])
+    with ProgressBar(out=(out := io.StringIO())):
+        assert total.compute() == 45
+    assert "100% Completed" in out.getvalue()
+    with Profiler() as profiler:
+        total.compute()
+    assert len(profiler.results) == 11
+    assert {each.worker_id for each in profiler.results} == {0, 1}
+
+
+# --- annotations ------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("kind", ["delayed", "array", "bag", "around compute", "keyword"])
+def test_retries(shared, kind):
+    attempt = flaky(shared, 2, lambda: 1 / 0)
+    with dask.annotate(retries=2):
+        annotated = {
+            "delayed": dask.delayed(attempt)(),
+            "array": da.zeros(1).map_blocks(attempt, meta=numpy.zeros(0)),
+            "bag": db.from_sequence([0]).map(attempt),
+        }
+    if kind == "around compute":
+        with dask.annotate(retries=2):
+            assert dask.delayed(attempt)().compute() == 2
+    elif kind == "keyword":
+        assert dask.delayed(attempt)().compute(retries=2) == 2
+    else:
+        result = (
+            annotated[kind]
+            if kind == "delayed"
+            else (annotated[kind] + 0 if kind == "array" else annotated[kind]).sum()
+        )
+        assert result.compute() == 2
+
+
+def test_an_exception_is_not_retried_unless_asked(shared):
+    with pytest.raises(ZeroDivisionError):
+        dask.delayed(flaky(shared, 1, lambda: 1 / 0))().compute()
+    assert len(os.listdir(shared)) == 1
+
+
+def test_a_killed_worker_is_retried_a_few_times(shared):
+    def die():
+        os.kill(os.getpid(), signal.SIGKILL)
+
+    assert (dask.delayed(flaky(shared, 1, die))() + 1).compute() == 2
+    with pytest.raises(CallFailed, match="die"):
+        dask.delayed(max)(dask.delayed(die)(), dask.delayed(int)()).compute()
+
+
+def test_resources_choose_the_machine():
+    tasks = []
+    for name in ["client-1", "client-2"] * 3:
+        with dask.annotate(resources={name: 1, "CPU": 1}):
+            tasks.append(dask.delayed(lambda: os.getenv("HOME").split("/")[-2])())
+    assert dask.compute(*tasks) == ("client-1", "client-2") * 3
+
+
+def test_resources_become_options():
+    from dask.task_spec import Task
+
+    from tasksprint.executor.dask_annotations import Annotations
+
+    resources = {"GPU": 0.5, "MEMORY": 2e9, "cores": 4, "database": 1, "unused": 0}
+    _, requirements = Annotations({}, {"resources": resources}).of("key", Task("key", int))
+    assert requirements.options == {"gpus": 1, "memory": 2_000_000_000, "cores": 4, "labels": ("database",)}
+
+
+def test_higher_priorities_run_first(executor):
+    priorities, tasks = random.Random(0).sample(range(12), 12), []
+    for priority in priorities:
+        with dask.annotate(priority=priority):
+            tasks.append(dask.delayed(time.monotonic)())
+    times = dask.compute(*tasks, scheduler=tasksprint.dask.scheduler(executor.options(labels=["client-1"])))
+    assert [priority for _, priority in sorted(zip(times, priorities, strict=True))] == list(range(11, -1, -1))
+
+
+# --- errors and interrupts --------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("expected", [ZeroDivisionError, KeyboardInterrupt])
+def test_an_error_or_an_interrupt_stops_the_graph(executor, shared, expected):
+    """The failing task is an intermediate one, and all others would run for longer than the test waits."""
+
+    def task(number):
+        (shared / str(number)).touch()
+        if number == 0 and expected is ZeroDivisionError:
+            return 1 / 0
+        time.sleep(2 * PATIENCE_S)
+
+    def interrupt():
+        awaited(lambda: os.listdir(shared), "no task has started")
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+    with dask.annotate(priority=1):
+        first = dask.delayed(task)(0)
+    if expected is KeyboardInterrupt:
+        threading.Thread(target=interrupt).start()
+    with pytest.raises(expected):
+        dask.delayed(len)([first, *map(dask.delayed(task), range(1, 50))]).compute()
+    for name in ("client-1", "client-2"):  # the slots are free again
+        assert executor.options(labels=[name]).submit(abs, -1).result(PATIENCE_S) == 1
+    assert len(os.listdir(shared)) <= 4
+
+
+# --- the local cluster ------------------------------------------------------------------------------------------------
+
+
+def test_get_follows_the_working_directory_and_the_environment(tmp_path, monkeypatch):
+    def seen():
+        where = dask.delayed(lambda: (os.getpid(), os.getcwd(), os.getenv("SET_LATER")))()
+        return where.compute(scheduler=tasksprint.dask.get, num_workers=1)
+
+    assert seen() == seen()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("SET_LATER", "yes")
+    assert seen()[1:] == (str(tmp_path), "yes")
