@@ -1,48 +1,52 @@
-"""Test suites that nobody here wrote, with our Executor in the place of theirs.
+"""Runs the test suites of other projects with TaskSprint in place of their own executor.
 
-`python -m tests.peers.suites joblib [WORDS...]` runs all of joblib's tests that concern a backend, and `dask` all of
-Dask's for delayed values and bags; the words go to pytest.
-docs/python.md says what is left out, and why.
+    python -m tests.peers.suites {cpython,joblib,dask,dask-collections} [ARGUMENTS FOR PYTEST...]
+
+The last line counts the tests that submitted a call to TaskSprint; the others prove nothing about it.
+docs/joblib-dask.md has the results.
 """
 
 from __future__ import annotations
 
 import importlib.util
+import json
 import os
+import shutil
 import subprocess
 import sys
 import sysconfig
 import tempfile
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import ModuleType
 
+from tests.cluster.isolated import PROJECT, isolated_cluster
 from tests.peers.fetching import SWITCH, brought
 
-# What each suite asks of the inside of its own executor, or of names that only its own process knows.
 JOBLIB_LEFT_OUT = (
-    "back_compat_backend",  # a backend that the test module registers in its own process
-    "separated_gc",  # wants a generator that was dropped to break the workers of the next one; ours go on
-    "memmapping_leaks",  # looks into joblib's own folder of arrays
-    "thread_limit",  # skipped by joblib without its compiled helper
+    "back_compat_backend",  # uses a backend that the test module registers in its own process
+    "separated_gc",  # expects a dropped generator to break the next loop
+    "memmapping_leaks",  # looks into joblib's own directory of arrays
+    "thread_limit",  # joblib skips it without its compiled extension
+)
+DASK = ("dask.tests.test_delayed", "dask.bag.tests.test_bag")
+DASK_COLLECTIONS = (
+    "dask.array.tests.test_array_core",
+    "dask.array.tests.test_overlap",
+    "dask.array.tests.test_rechunk",
+    "dask.array.tests.test_shuffle",
+    "dask.dataframe.dask_expr.tests.test_groupby",
+    "dask.dataframe.dask_expr.tests.test_merge",
+    "dask.dataframe.dask_expr.tests.test_shuffle",
 )
 DASK_LEFT_OUT = (
-    "test_traverse_false",  # wants the very object back that it gave
-    "test_to_delayed_optimize_graph",  # counts calls in its own process
+    # These expect a task to share objects with the test.
+    "test_traverse_false",
+    "test_to_delayed_optimize_graph",
+    "test_repartition_partition_size_complex_dtypes",
+    # This expects to catch a warning that a task issues.
+    "test_take_npartitions_warn",
 )
-REGISTERED = """
-import sys
-sys.path.insert(0, {root!r})
-from tasksprint.joblib import register
-register()
-"""
-
-
-SCHEDULED = """
-import dask
-import tasksprint.dask
-
-dask.config.set(scheduler=tasksprint.dask.get)
-"""
 
 
 def python_tests() -> ModuleType | str:
@@ -89,19 +93,18 @@ def joblib_tests(folder: Path) -> Path:
         text = text.replace(before, after)
     path = folder / "test_parallel.py"
     path.write_text(text)
-    site = REGISTERED.format(root=str(Path(__file__).resolve().parents[2] / "src"))
-    (folder / "conftest.py").write_text(site)
-    (folder / "sitecustomize.py").write_text(site)  # for the scripts that the tests start
     return path
 
 
-def run(where: Path, tests: list[str], selected: str, words: list[str]) -> subprocess.CompletedProcess[str]:
-    """pytest in a process of its own, with `where` first on its path."""
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-c", "/dev/null", "-W", "ignore"]
+def run(folder: Path, arguments: Sequence[str], variables: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
+    """Run pytest in `folder` with suite_plugin.py, which the scripts that tests start also load."""
+    shutil.copy(Path(__file__).with_name("suite_plugin.py"), folder)
+    (folder / "sitecustomize.py").write_text("import suite_plugin\n")
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "suite_plugin", "-W", "ignore"]
     return subprocess.run(
-        [*command, *tests, *words, "-k", selected],
-        cwd=where,
-        env={**os.environ, "PYTHONPATH": str(where)},
+        [*command, *arguments],
+        cwd=folder,
+        env={**os.environ, "PYTHONPATH": str(folder), "SUITE_RECORD": str(folder / "reached"), **variables},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -109,24 +112,42 @@ def run(where: Path, tests: list[str], selected: str, words: list[str]) -> subpr
     )
 
 
-def run_joblib(words: list[str], chosen: str = "") -> subprocess.CompletedProcess[str]:
-    """Those of its tests that run our backend, or of them those that are chosen."""
-    with tempfile.TemporaryDirectory() as name:
-        path = joblib_tests(Path(name))
-        others = " or ".join(("multiprocessing", "threading", "loky", *JOBLIB_LEFT_OUT))
-        selected = f"tasksprint and not ({others})" + (f" and ({chosen})" if chosen else "")
-        return run(Path(name), [str(path)], selected, words)
+def _selection(chosen: str, left_out: Sequence[str]) -> list[str]:
+    return ["-c", os.devnull, "-k", f"not ({' or '.join(left_out)})" + (f" and ({chosen})" if chosen else "")]
 
 
-def run_dask(words: list[str], chosen: str = "") -> subprocess.CompletedProcess[str]:
+def run_cpython(words: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
     with tempfile.TemporaryDirectory() as name:
-        (Path(name) / "ours.py").write_text(SCHEDULED)
-        selected = f"not ({' or '.join(DASK_LEFT_OUT)})" + (f" and ({chosen})" if chosen else "")
-        tests = ["-p", "ours", "--pyargs", "dask.tests.test_delayed", "dask.bag.tests.test_bag"]
-        return run(Path(name), tests, selected, words)
+        tests = [f"{PROJECT}/tests/cluster/test_suites.py", "-k", "not (test_while or test_joblib or test_dask)"]
+        return run(Path(name), [*tests, *words], {SWITCH: "1"})
+
+
+def run_joblib(words: Sequence[str] = (), chosen: str = "tasksprint") -> subprocess.CompletedProcess[str]:
+    """Run those of joblib's tests that take a backend as a parameter."""
+    with tempfile.TemporaryDirectory() as name:
+        selection = _selection(chosen, ("multiprocessing", "threading", "loky", *JOBLIB_LEFT_OUT))
+        return run(Path(name), [str(joblib_tests(Path(name))), *selection, *words], {"SUITE": "joblib"})
+
+
+def run_dask(
+    words: Sequence[str] = (), chosen: str = "", modules: Sequence[str] = DASK
+) -> subprocess.CompletedProcess[str]:
+    """Run modules of Dask's tests on two clients that share only pytest's temporary directories."""
+    with tempfile.TemporaryDirectory() as name, isolated_cluster(Path(name)) as cluster:
+        variables = {"SUITE": "dask", "SUITE_CLUSTER": json.dumps(cluster.options), "TMPDIR": str(cluster.shared)}
+        package = importlib.util.find_spec("dask").submodule_search_locations[0]
+        tests = ["--rootdir", package, "--confcutdir", package, "--pyargs", *modules]
+        return run(Path(name), [*tests, *_selection(chosen, DASK_LEFT_OUT), *words], variables)
+
+
+def run_dask_collections(words: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
+    return run_dask(words, modules=DASK_COLLECTIONS)
 
 
 if __name__ == "__main__":
-    done = {"joblib": run_joblib, "dask": run_dask}[sys.argv[1]](sys.argv[2:])
-    print(done.stdout)
+    runners = {"cpython": run_cpython, "joblib": run_joblib, "dask": run_dask, "dask-collections": run_dask_collections}
+    if len(sys.argv) < 2 or sys.argv[1] not in runners:
+        sys.exit(__doc__)
+    done = runners[sys.argv[1]](sys.argv[2:])
+    print(done.stdout, end="")
     sys.exit(done.returncode)

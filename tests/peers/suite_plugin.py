@@ -1,0 +1,61 @@
+"""A pytest plugin that puts TaskSprint under another project's tests, and counts the tests that really reach it.
+
+suites.py copies this file and has Python load it at startup, so it also works in the scripts that those tests run.
+SUITE names the library, and SUITE_RECORD the file that lists the tests that have submitted a call.
+"""
+
+import functools
+import json
+import os
+import sys
+
+_recorded = set()
+
+
+def _recording(function):
+    @functools.wraps(function)
+    def recorded(*args, **kwargs):
+        test = os.environ.get("PYTEST_CURRENT_TEST", "")
+        if test.endswith(" (call)") and test not in _recorded:
+            _recorded.add(test)
+            with open(os.environ["SUITE_RECORD"], "a") as record:
+                print(test.removesuffix(" (call)"), file=record)
+        return function(*args, **kwargs)
+
+    return recorded
+
+
+def _install():
+    from tasksprint import Executor
+
+    mapped = Executor._mapped
+    Executor.submit = _recording(Executor.submit)
+    Executor._mapped = lambda *args, **kwargs: _recording(mapped(*args, **kwargs))
+    if os.environ.get("SUITE") == "joblib":
+        import tasksprint.joblib
+
+        tasksprint.joblib.register()
+
+
+def pytest_sessionstart():
+    if os.environ.get("SUITE") == "dask":
+        import dask.base
+
+        import tasksprint.dask
+
+        scheduler = tasksprint.dask.scheduler(tasksprint.Executor(**json.loads(os.environ["SUITE_CLUSTER"])))
+        dask.config.set(scheduler=scheduler)
+        dask.base.named_schedulers["sync"] = scheduler  # `assert_eq` asks for it by name, whatever is configured
+
+
+def pytest_unconfigure(config):
+    stats = config.pluginmanager.get_plugin("terminalreporter").stats
+    with open(os.environ["SUITE_RECORD"], "a+") as record:
+        record.seek(0)
+        reached = set(record.read().splitlines())
+    passed, failed = ({report.nodeid for report in stats.get(outcome, [])} for outcome in ("passed", "failed"))
+    print(f"of the tests that reached TaskSprint, {len(passed & reached)} passed and {len(failed & reached)} failed")
+
+
+if not any(word.startswith("tasksprint") for word in sys.orig_argv[1:4]):  # not in a daemon or a node
+    _install()
