@@ -1,0 +1,96 @@
+"""Real processes: a caller that stalls, and nodes that blame their machine or keep a result out of the cache."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import time
+from textwrap import dedent
+
+import pytest
+from msgspec.structs import replace
+from tests.cluster.harness import field, shared
+from tests.cluster.test_calls import NODE, call, ends
+
+from tasksprint.coordinator.callers import HUNG_UP_MS
+from tasksprint.submitter.calls import Calls
+from tasksprint.submitter.errors import SubmitterError
+from tasksprint.view.operations import StartTask
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture(scope="module")
+def on_cluster(tmp_path_factory):
+    with shared(lambda folder: field(folder, clients=2, slots=1), tmp_path_factory.mktemp("callers")) as on_cluster:
+        yield on_cluster
+
+
+@pytest.mark.slow
+def test_a_caller_that_stalls_after_its_coordinator_keeps_the_job_for_its_grace_time(on_cluster, monkeypatch):
+    monkeypatch.setattr("tasksprint.submitter.calls.GRACE_MIN_S", 1)
+
+    async def story(at):
+        patient, hasty = await Calls.open(at.asking, NODE), await Calls.open(at.asking, NODE, grace_s=1)
+        os.kill(at.pid("coordinator-1"), signal.SIGSTOP)
+        await asyncio.sleep(2)  # both callers look for another coordinator
+        os.kill(at.pid("coordinator-1"), signal.SIGCONT)
+        time.sleep(2 * HUNG_UP_MS / 1000)  # noqa: ASYNC251 - as if another thread held the GIL
+        call(patient, 7)
+        assert (await ends(patient, 1))[1].values == {"value": b"7"}
+        with pytest.raises(SubmitterError, match="silent for 1 s"):
+            await ends(hasty, 1)
+        await asyncio.gather(patient.close(), hasty.close())
+
+    on_cluster(story)
+
+
+@pytest.fixture
+def marking(tmp_path):
+    (tmp_path / "marking.py").write_text(dedent("""
+        import os
+        from tasksprint import Node, TaskFailed, task
+
+        class Marking(Node):
+            @task
+            def first_unfit(self, path, raises):
+                if os.path.exists(path):
+                    return {"value": "fit"}
+                open(path, "w").close()
+                self.mark_unfit("no module")
+                if raises:
+                    raise TaskFailed("no module")
+                return {"value": "unfit"}
+
+            @task
+            def always_unfit(self):
+                self.mark_unfit("no module")
+                return {"value": "unfit"}
+
+            @task
+            def fresh(self, cacheable):
+                if not cacheable:
+                    self.mark_uncacheable()
+                return {"value": os.urandom(8).hex()}
+    """))
+    return replace(NODE, node=["@python", "-m", "tasksprint.sdk", str(tmp_path / "marking.py"), "node"])
+
+
+def test_marks_of_a_node_reach_the_cluster(on_cluster, marking, tmp_path):
+    async def story(at):
+        calls = await Calls.open(at.asking, marking)
+
+        async def value(name, args="{}", cache=""):
+            calls.start(StartTask(calls.next_task, name, args.encode(), keys=["value"], retries=0, cache=cache))
+            (end,) = (await ends(calls, 1)).values()
+            return end.values.get("value", end.error)
+
+        for raises in ("true", "false"):
+            assert await value("first_unfit", f'{{"path": "{tmp_path / raises}", "raises": {raises}}}') == b'"fit"'
+        assert await value("always_unfit") == b'"unfit"'
+        for cacheable, distinct in (("false", 2), ("true", 1)):
+            assert len({await value("fresh", f'{{"cacheable": {cacheable}}}', cacheable) for _ in "12"}) == distinct
+        await calls.close()
+
+    on_cluster(story)
