@@ -6,7 +6,6 @@ import asyncio
 import json
 from typing import Any
 
-from tasksprint.limits import ARGS_BYTES
 from tasksprint.submitter.asking import Asking
 from tasksprint.submitter.following import new_job_id, submit
 from tasksprint.view.operations import JobSpec
@@ -18,7 +17,7 @@ COMPANIONS_SINCE = 6  # the version of the rules
 POLL_S = 0.1
 
 
-async def replicate(asking: Asking, job_id: str, title: str, name: str, listing: Any, *, wait: bool) -> bool:
+async def replicate(asking: Asking, job_id: str, title: str, name: str, listing: Any = None, *, wait: bool) -> bool:
     """Start a companion of the job that copies the files of this `name` from client to client.
 
     With `wait`, return only when the files have been packed, so that any client may be drained at once.  Returns
@@ -29,10 +28,9 @@ async def replicate(asking: Asking, job_id: str, title: str, name: str, listing:
         return json.loads(await asking.answer(lambda request: StatusRequest(request, what)))
 
     rules = (await status("cluster"))["coordinator"]["rules"]
-    args = json.dumps({"name": name, "listing": listing}).encode()
-    if rules < COMPANIONS_SINCE or len(args) > ARGS_BYTES:
+    if rules < COMPANIONS_SINCE:
         return False
-    companion = new_job_id()
+    companion, args = new_job_id(), json.dumps({"name": name}).encode()
     await submit(asking, companion, JobSpec(title, [*PROGRAM, "scheduler"], [*PROGRAM, "node"], args, 0, serves=job_id))
     while wait and (job := await status(f"job:{companion}"))["state"] == "running":
         counts = job["stages"].get("pack")

@@ -1,5 +1,6 @@
-"""Files of a submitter on the machines of a cluster: are they seen there, and if not, keep a copy.
+"""A submitter's files on the machines of a cluster: checking whether they are visible there, and copying them if not.
 
-`node` is a node program without a scheduler: the submitter calls it at each client (`submitter.files`).  Copies lie in
-the client's own folder, under the hash of their names and contents, so a later job with the same files has them.
+`node` is a node program without a scheduler, which the submitter calls on each client (`submitter.files`).  Copies are
+stored in the client's folder under the hash of their names and contents, so a later job with the same files reuses
+them.  `replication` is a job that passes the copies on to clients that join later.
 """

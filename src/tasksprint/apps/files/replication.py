@@ -7,6 +7,7 @@ that it serves (`view/companions.py`).
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 from collections.abc import Iterable
@@ -14,8 +15,7 @@ from itertools import islice
 from typing import Any
 
 from tasksprint.apps.files.node import KEPT, Files
-from tasksprint.apps.inputs.plan import files
-from tasksprint.apps.inputs.ranges import decoded
+from tasksprint.apps.inputs.listing import encoded
 from tasksprint.sdk import File, Scheduler, Task, TaskFailed, task
 
 PIECE_BYTES = 64 << 20  # small files travel together up to this size
@@ -37,56 +37,72 @@ def group_sizes(sizes: Iterable[int]) -> list[int]:
 
 
 class Replication(Scheduler):
-    """Its arguments are the `name` of the copies and their `listing`."""
+    """Its only argument is the `name` of the copies."""
 
     def init(self, args: dict[str, Any]) -> None:
-        self.args = {**args, "counts": group_sizes(size for _, size, _ in files(args["listing"]))}
+        self.args = args
         self.served: list[str] = []  # live clients that have the copies
         self.pending: dict[str, Task | None] = {}  # the other live clients, each with its current task
+        self.lacking: list[str] = []  # those of them that wait for the pieces
         self.packed: Task | None = None
+        self.counts: list[int] | None = None  # files in each piece, once `packed` is done
         self.pack()
 
     def pack(self) -> None:
+        self.discard_pieces()
+        self.packed = self.start_task("pack", self.args, keys=["counts"], cores=0)
+
+    def discard_pieces(self) -> None:
         if self.packed is not None:
             self.release(self.packed)
-        self.packed = self.start_task("pack", self.args, cores=0)
+        self.packed = self.counts = None
 
     def client_joined(self, client: str) -> None:
-        asked = {"name": self.args["name"]}
-        self.pending[client] = self.start_task("has", asked, keys=["answer"], cores=0, labels=[client])
+        self.pending[client] = self.start_task("has", self.args, keys=["answer"], cores=0, labels=[client])
 
     def client_dead(self, client: str) -> None:
         if (current := self.pending.pop(client, None)) is not None:
             self.kill_task(current)
-        if client in self.served:
-            self.served.remove(client)
-        if 0 < len(self.served) <= FEW_COPIES:
+        self.served = [other for other in self.served if other != client]
+        self.lacking = [other for other in self.lacking if other != client]
+        if 0 < len(self.served) <= FEW_COPIES and self.counts is not None:
             self.pack()  # the dead client may have held the pieces, and a client that is drained later packs nothing
 
     def task_done(self, task: Task, values: dict[str, Any]) -> None:
         client = self.finished(task)
-        if client and values["answer"]:
+        if task == self.packed:
+            self.counts = values["counts"]
+        elif client and values["answer"]:
             del self.pending[client]
             self.served.append(client)
         elif client:
-            if self.packed is None:
-                self.pack()
-            assert self.packed is not None
-            pieces = [self.packed[str(number)] for number in range(len(self.args["counts"]))]
+            self.lacking.append(client)
+        self.serve()
+
+    def serve(self) -> None:
+        if self.packed is None and self.lacking:
+            self.pack()
+        if self.packed is None or self.counts is None:
+            return
+        args = {**self.args, "listing": None, "counts": self.counts}
+        pieces = [self.packed[key] for key in ("listing", *map(str, range(len(self.counts))))]
+        for client in self.lacking:
             self.pending[client] = self.start_task(
-                "keep", self.args, prerequisites=pieces, keys=["answer"], cores=0, labels=[client]
+                "keep", args, prerequisites=pieces, keys=["answer"], cores=0, labels=[client]
             )
+        self.lacking = []
 
     def task_failed(self, task: Task, error: str) -> None:
         print(f"task {task.number} ({task.name}) failed: {error}")
-        if task == self.packed or (self.packed is not None and error.startswith("prerequisite_failed")):
-            self.release(self.packed)
-            self.packed = None
-        if client := self.finished(task):
+        unserved = [client] if (client := self.finished(task)) else []
+        if task == self.packed or (self.counts is not None and error.startswith("prerequisite_failed")):
+            self.discard_pieces()
+            unserved, self.lacking = unserved + self.lacking, []
+        for client in unserved:
             self.set_timer(client, RETRY_S)
 
     def timer(self, name: str) -> None:
-        if name in self.pending and self.pending[name] is None:
+        if name in self.pending and self.pending[name] is None and name not in self.lacking:
             self.client_joined(name)
 
     def finished(self, task: Task) -> str:
@@ -100,15 +116,19 @@ class Replication(Scheduler):
 
 class Packer(Files):
     @task
-    def pack(self, name: str, listing: Any, counts: list[int]) -> dict[str, File]:
+    def pack(self, name: str) -> dict[str, Any]:
         """Turn this client's copies into the pieces that `keep` takes."""
         if not self.has(name)["answer"]:
             self.mark_unfit("it has no copy of the input files")
             raise TaskFailed("no client has a copy of the input files any more")
-        paths = (f"{KEPT}/{name}{os.fsdecode(decoded(path))}" for path, _, _ in files(listing))
+        root = f"{KEPT}/{name}"
+        paths = sorted(os.path.join(folder, file) for folder, _, files in os.walk(root) for file in files)
+        rows = [(encoded(path.removeprefix(root)), os.path.getsize(path), "") for path in paths]
+        (self.folder / "listing").write_text(json.dumps([["", rows]]))
+        counts, rest = group_sizes(size for _, size, _ in rows), iter(paths)
         for number, count in enumerate(counts):
-            _join(list(islice(paths, count)), self.folder / str(number))
-        return {str(number): File(str(number)) for number in range(len(counts))}
+            _join(list(islice(rest, count)), self.folder / str(number))
+        return {"counts": counts, **{key: File(key) for key in ("listing", *map(str, range(len(counts))))}}
 
 
 def _join(paths: list[str], target: os.PathLike[str]) -> None:
