@@ -142,6 +142,8 @@ def skeleton_of(value: type) -> tuple[Callable[..., type], tuple[Any, ...]]:
         return internals._make_skeleton_enum, arguments
     meta, name, bases, namespace, *_ = internals._class_getnewargs(value)
     namespace["__qualname__"] = value.__qualname__
+    if issubclass(value, tuple) and bases != value.__bases__:  # typing.NamedTuple would write the whole class again
+        bases, namespace["__orig_bases__"] = value.__bases__, bases
     if "__slots__" in vars(value):  # otherwise its instances would get a __dict__
         namespace["__slots__"] = vars(value)["__slots__"]
     return skeleton, (meta, name, bases, namespace)
