@@ -1,0 +1,161 @@
+"""A worker process has one `__main__`, as in a process pool."""
+
+import dataclasses
+import functools
+import multiprocessing
+import os
+import pickle
+import sqlite3
+import threading
+import typing
+
+import checks
+import numpy
+
+MODEL = CONNECTION = None
+STATE = {}
+RATE = 1
+COUNT = 0
+LOOKED_UP = "found"
+RUNS = []
+UNSENDABLE = (number for number in range(3))
+NAMES = {number: str(number) for number in range(50_000)}
+UserId = typing.NewType("UserId", int)
+
+
+class Registering(type):
+    known: typing.ClassVar = []
+
+    def __init__(cls, name, bases, body):
+        Registering.known.append(body["key"])
+
+
+class Plugin(metaclass=Registering):
+    key = "plugin"
+
+
+class Model:
+    limit = 10
+    weights = None
+
+    def rate(self):
+        return RATE, MODEL
+
+
+@dataclasses.dataclass
+class OnlyInPickles:
+    user: UserId
+
+
+def prepare(value, large):
+    global MODEL, CONNECTION
+    MODEL = STATE["model"] = Model.weights = value
+    STATE["large"] = len(large)
+    CONNECTION = sqlite3.connect(":memory:")
+
+
+def count():
+    global COUNT
+    COUNT += 1
+    return COUNT
+
+
+@functools.cache
+def once(key):
+    RUNS.append(key)
+
+
+def rate_of(_):
+    return RATE, MODEL
+
+
+def check_calls_see_what_the_initializer_has_set(ex):
+    assert ex.submit(lambda: (MODEL, STATE)).result() == (7, {"model": 7, "large": 200_000})
+    assert ex.submit(lambda model: model.rate()[1], Model()).result() == 7
+
+
+def check_a_global_that_the_caller_changes_reaches_later_calls(ex):
+    global RATE
+    first = ex.submit(rate_of, 0)
+    RATE = 2
+    assert (first.result(), ex.submit(rate_of, 0).result()) == ((1, 7), (2, 7))
+    NAMES[0] = "changed in place"
+    assert ex.submit(lambda: NAMES[0]).result() == "changed in place"
+    NAMES[0] = "again"
+    assert ex.submit(lambda: NAMES[0]).result() == "again"
+
+
+def check_a_changed_class_keeps_the_attributes_that_the_initializer_has_set(ex):
+    Model.limit = 11
+    assert ex.submit(lambda: (Model.limit, Model.weights)).result() == (11, 7)
+
+
+def check_a_worker_keeps_its_globals_and_caches_between_calls(ex):
+    assert [ex.submit(count).result() for _ in range(3)] == [1, 2, 3]
+    for _ in range(2):
+        ex.submit(once, "a").result()
+        ex.submit(lambda: once("a")).result()
+    assert ex.submit(lambda: RUNS).result() == ["a"]
+
+
+def check_a_result_changes_no_class_of_the_caller(ex):
+    class Local:
+        limit = 1
+
+    futures = [ex.submit(lambda each: each, kind()) for kind in (Model, Local)]
+    Model.limit = Local.limit = 20
+    assert [type(future.result()) for future in futures] == [Model, Local]
+    assert (Model.limit, Local.limit, Model.weights, Model().rate()[1]) == (20, 20, None, None)
+
+
+def check_a_result_passes_through_a_call_that_does_not_name_its_class(ex):
+    made = ex.submit(Model)
+    other = ex.options(labels=[] if checks.IS_LOCAL else ["client-2"])
+    assert type(other.submit(list, [made]).result()[0]) is Model
+
+
+def check_a_metaclass_does_not_run_again(ex):
+    assert ex.submit(lambda: (Plugin.key, Registering.known)).result() == ("plugin", ["plugin"])
+
+
+def check_pickle_finds_a_class_that_the_call_does_not_name(ex):
+    data = pickle.dumps(OnlyInPickles(UserId(3)))
+    assert ex.submit(lambda: pickle.loads(data).user).result() == 3
+
+
+def check_globals_are_found_by_computed_names(ex):
+    assert ex.submit(lambda name: globals()[name], "LOOKED_UP").result() == "found"
+
+
+def check_multiprocessing_works_inside_of_a_call(ex):
+    def outer():
+        with multiprocessing.get_context("fork").Pool(1) as pool:
+            return pool.map(rate_of, range(2))
+
+    assert ex.submit(outer).result() == [(RATE, 7)] * 2
+
+
+def check_a_global_that_the_initializer_sets_need_not_be_picklable(ex):
+    global CONNECTION
+    CONNECTION = sqlite3.connect(":memory:")
+    assert ex.submit(lambda: CONNECTION.execute("select 5").fetchone()).result() == (5,)
+
+
+def check_a_global_that_cannot_be_pickled_is_named(ex):
+    error = ex.submit(lambda: next(UNSENDABLE)).exception()
+    assert isinstance(error, pickle.PicklingError) and "the global 'UNSENDABLE'" in str(error)
+    assert isinstance(ex.submit(id, threading.Lock()).exception(), TypeError), "as from a process pool"
+
+
+def check_a_worker_holds_one_copy_of_a_large_global(ex):
+    assert len({ex.submit(lambda: (os.getpid(), id(NAMES))).result() for _ in range(4)}) == 1
+
+
+def check_data_of_put_can_be_a_global(ex):
+    global TABLE
+    TABLE = ex.put(numpy.arange(50_000))
+    assert ex.submit(lambda: int(TABLE[-1])).result() == 49_999
+
+
+if __name__ == "__main__":
+    checks.run(checks.executor(initializer=prepare, initargs=(7, numpy.ones(200_000))))

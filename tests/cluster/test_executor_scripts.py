@@ -1,0 +1,154 @@
+"""Scripts as users write them, on a local cluster and on clients that share no files with the caller."""
+
+import functools
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import textwrap
+import zipfile
+from pathlib import Path
+
+import pytest
+from tests.cluster.isolated import isolated_cluster
+
+pytestmark = pytest.mark.cluster
+
+SCRIPTS = Path(__file__).with_name("scripts")
+CHECKS = [
+    (path.name, check)
+    for path in sorted(SCRIPTS.glob("*.py"))
+    for check in re.findall(r"^def (check_\w+)", path.read_text(), re.MULTILINE)
+]
+PATIENCE_S = 280
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with isolated_cluster(tmp_path_factory.mktemp("scripts")) as cluster:
+        yield cluster
+
+
+def python(folder, *words, **variables):
+    options = {"cwd": folder, "env": os.environ | variables, "timeout": PATIENCE_S}
+    done = subprocess.run([sys.executable, *words], capture_output=True, text=True, check=False, **options)
+    assert done.returncode == 0, done.stderr
+    return done
+
+
+def script(folder, text, *arguments, **variables):
+    (folder / "script.py").write_text(textwrap.dedent(text))
+    return python(folder, "script.py", *arguments, **variables)
+
+
+@pytest.mark.parametrize("where", ["local", "remote"])
+@pytest.mark.parametrize("name", sorted({name for name, _ in CHECKS}))
+def test_the_checks_of_a_script_pass(cluster, tmp_path, name, where):
+    shutil.copytree(SCRIPTS, tmp_path, dirs_exist_ok=True)
+    variables = {"SHARED_FOLDER": str(cluster.shared), "HIDES_FILES": "1" * cluster.hides_files, **cluster.environment}
+    done = python(tmp_path, name, cluster.address if where == "remote" else where, "report.json", **variables)
+    report = json.loads((tmp_path / "report.json").read_text())
+    assert list(report) == [check for each, check in CHECKS if each == name]
+    assert not any(report.values()), "\n".join(filter(None, report.values()))
+    assert done.stderr == ""
+
+
+def test_a_package_that_runs_with_dash_m_travels(cluster, tmp_path):
+    (tmp_path / "study").mkdir()
+    run = """
+        import sys
+        from tasksprint import Executor
+        def relative():
+            from .numbers import FIVE
+            return FIVE
+        with Executor(sys.argv[1]) as ex:
+            print(ex.submit(relative).result())
+    """
+    for name, text in {"__init__": "", "run": textwrap.dedent(run), "numbers": "FIVE = 5"}.items():
+        (tmp_path / "study" / f"{name}.py").write_text(text)
+    assert python(tmp_path, "-m", "study.run", cluster.address, **cluster.environment).stdout == "5\n"
+
+
+def test_output_warnings_and_log_records_are_those_of_a_process_pool(tmp_path):
+    text = """
+        import concurrent.futures, logging, multiprocessing, os, sys, warnings
+        import tasksprint
+
+        class Own(UserWarning): ...
+
+        def talk():
+            print("to stdout", flush=True)
+            os.system("echo from a program")
+            warnings.warn("shown")
+            warnings.warn("hidden", Own)
+            logging.getLogger("study").info("step %d", 1)
+            logging.getLogger("study").debug("too detailed")
+            try:
+                warnings.warn("fatal", FutureWarning)
+            except FutureWarning:
+                print("raised", end="")
+
+        logging.basicConfig(level=logging.INFO, filename=sys.argv[1], format="%(levelname)s %(name)s %(message)s")
+        warnings.simplefilter("ignore", Own)
+        warnings.simplefilter("error", FutureWarning)
+        is_pool = sys.argv[1] == "pool"
+        fork = multiprocessing.get_context("fork")
+        with concurrent.futures.ProcessPoolExecutor(1, fork) if is_pool else tasksprint.Executor(1) as ex:
+            ex.submit(talk).result()
+    """
+    pool, ours = (script(tmp_path, text, where) for where in ("pool", "ours"))
+    assert pool.stdout == "to stdout\nfrom a program\nraised" and "shown" in pool.stderr
+    assert (ours.stdout, ours.stderr) == (pool.stdout, pool.stderr)
+    assert (tmp_path / "ours").read_text() == (tmp_path / "pool").read_text() == "INFO study step 1\n"
+
+
+def test_another_script_reads_results_of_classes_that_it_has_or_lacks(cluster, tmp_path):
+    run = functools.partial(script, tmp_path, **cluster.environment)
+    text = """
+        import dataclasses, sys
+        from tasksprint import Executor
+        {}
+        with Executor(sys.argv[1], name="classes") as ex:
+            {}
+    """
+    point = "Point = dataclasses.make_dataclass('Point', ['x']); Point.__module__ = '__main__'"
+    run(text.format(point, "ex.submit(Point, 3).result()"), cluster.address)
+    assert run(text.format(point, "print(ex.futures()[0].result() == Point(3))"), cluster.address).stdout == "True\n"
+    assert run(text.format("", "print(ex.futures()[0].result()); ex.end()"), cluster.address).stdout == "Point(x=3)\n"
+
+
+def test_the_cache_keeps_no_exception_and_tells_preparations_apart(cluster):
+    def read(path):
+        return path.read_text() + os.environ.get("SUFFIX", "")
+
+    def call(**options):
+        with cluster.executor(**options) as ex:
+            future = ex.options(cache="v1").submit(read, path)
+            return future.exception() or future.result()
+
+    path = cluster.shared / "cached.txt"
+    assert isinstance(call(), FileNotFoundError)
+    path.write_text("first")
+    assert call() == "first"
+    path.write_text("second")
+    assert call() == "first"
+    assert call(environment={"SUFFIX": "!"}) == "second!"
+    assert call(initializer=int) == "second"
+
+
+@pytest.mark.slow
+def test_requirements_are_installed_once_and_read_only(cluster, tmp_path):
+    wheel = tmp_path / "tiny-1-py3-none-any.whl"
+    with zipfile.ZipFile(wheel, "w") as archive:
+        archive.writestr("tiny.py", "")
+        archive.writestr("tiny-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: tiny\nVersion: 1\n")
+        archive.writestr("tiny-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+        archive.writestr("tiny-1.dist-info/RECORD", "")
+    found = set()
+    for _ in range(2):
+        with cluster.executor(files=[wheel], requirements=[wheel.name]) as ex:
+            stat = ex.options(labels=["client-1"]).submit(lambda: os.stat(__import__("tiny").__file__)).result()
+            found.add((stat.st_ino, stat.st_mtime_ns, stat.st_mode & 0o222))
+    assert [writable for _, _, writable in found] == [0]

@@ -1,0 +1,111 @@
+"""An exception arrives with its class, text, attributes, cause and group members."""
+
+import builtins
+import json
+import pickle
+import subprocess
+import threading
+import urllib.error
+from dataclasses import dataclass
+
+import pytest
+
+from tasksprint.apps.calls.script import dumps_error
+from tasksprint.executor import outcomes
+
+
+class FormatsItsText(Exception):
+    def __init__(self, name):
+        super().__init__(f"unknown user {name}")
+
+
+class Gone(OSError):
+    def __init__(self, path):
+        super().__init__(2, "gone", path)
+
+
+class KeywordsOnly(ValueError):
+    __slots__ = ("code",)
+
+    def __init__(self, *, code):
+        self.code = code
+
+    def __str__(self):
+        return f"code {self.code}"
+
+
+class WrongReduce(Exception):
+    def __reduce__(self):
+        return WrongReduce.missing, ()
+
+
+@dataclass(frozen=True)
+class Refused(Exception):
+    code: int
+
+
+def raised(function):
+    with pytest.raises(Exception) as caught:
+        function()
+    return caught.value
+
+
+def sent(error):
+    return outcomes.exception((dumps_error(error), "what", "trace"))
+
+
+SIMPLE = [kind("text") for kind in (KeyError, StopIteration, SystemExit, KeyboardInterrupt, OSError, SyntaxError)]
+ERRORS = [
+    *SIMPLE, FormatsItsText("x"), Gone("table.csv"), KeywordsOnly(code=5), WrongReduce("text"), Refused(3),
+    ImportError("no", name="a", path="b"), OSError(2, "gone", "a", None, "b"), BlockingIOError(11, "later", 5),
+    subprocess.CalledProcessError(1, ["ls"], b"out"), urllib.error.HTTPError("http://a", 404, "gone", {}, None),
+    raised(lambda: json.loads("[1,")), raised(b"\xff".decode), raised(lambda: compile("1 +", "a.py", "exec")),
+    raised(lambda: builtins.missing),
+]  # fmt: skip
+FIELDS = (
+    "args",
+    "errno",
+    "filename",
+    "filename2",
+    "name",
+    "path",
+    "code",
+    "value",
+    "lineno",
+    "pos",
+    "output",
+    "reason",
+)
+
+
+@pytest.mark.parametrize("error", ERRORS, ids=lambda error: type(error).__name__)
+def test_an_exception_keeps_its_class_text_and_attributes(error):
+    there = sent(error)
+    assert (type(there), str(there)) == (type(error), str(error))
+    assert [getattr(there, name, None) for name in FIELDS] == [getattr(error, name, None) for name in FIELDS]
+    assert "trace" in str(there.__cause__)
+
+
+def test_causes_members_and_notes_arrive():
+    group = ExceptionGroup("several", [FormatsItsText("x"), ExceptionGroup("inner", [Gone("a")])])
+    group.__cause__ = KeywordsOnly(code=1)
+    group.add_note("a note")
+    there = sent(group)
+    assert [str(there.exceptions[0]), there.exceptions[1].exceptions[0].filename] == ["unknown user x", "a"]
+    assert (there.__notes__, there.__cause__.code) == (["a note"], 1)
+    assert "trace" in str(there.__cause__.__cause__)
+
+
+def test_what_cannot_be_pickled_in_an_exception_is_replaced_by_its_text():
+    lock = threading.Lock()
+    error = ValueError("busy", lock)
+    error.lock, error.count, error.__cause__ = lock, 3, KeyError(lock)
+    there = sent(error)
+    assert (type(there), str(there), there.count, repr(there.lock)) == (ValueError, str(error), 3, repr(lock))
+    assert type(there.__cause__) is KeyError
+
+
+def test_an_exception_whose_class_is_missing_here_is_described():
+    pickled = pickle.dumps(Refused).replace(b"Refused", b"Unknown")
+    error = outcomes.exception((pickled, "Unknown: why", ""))
+    assert isinstance(error, outcomes.CallFailed) and "Unknown: why" in str(error)
