@@ -201,6 +201,15 @@ def test_an_initializer_sets_globals_for_the_calls(alone):
     assert alone.submit(remembered).result() == 5
 
 
+def test_a_worker_is_replaced_after_max_tasks_per_child():
+    def count():
+        os.environ["CALLS"] = os.environ.get("CALLS", "") + "x"
+        return os.environ["CALLS"], remembered()
+
+    with Executor(1, max_tasks_per_child=2, initializer=remember, initargs=(5,)) as executor:
+        assert [executor.submit(count).result() for _ in range(3)] == [("x", 5), ("xx", 5), ("x", 5)]
+
+
 def test_an_executor_inside_of_a_call_does_not_wait_for_a_place(executor):
     def outer(number):
         with Executor() as inner:

@@ -19,6 +19,7 @@ from tasksprint.apps.calls import blobs
 from tasksprint.apps.calls.context import Blob, Context, Setup, describe_filters
 from tasksprint.apps.calls.user_code import Archive
 from tasksprint.executor import archives, pickling
+from tasksprint.executor.options import whole
 from tasksprint.executor.own_modules import OwnModules
 from tasksprint.executor.pickling import Pickled, Shared, plain
 from tasksprint.executor.script import Table
@@ -39,14 +40,18 @@ class Owner(pickling.Owner, Protocol):
 
 
 class Preparation:
-    """The arguments of `Executor` that say how its worker processes are prepared.  Raises TypeError and OSError."""
+    """The arguments of `Executor` that say how its worker processes are prepared.  They are checked at once."""
 
     def __init__(
         self,
         environment: Mapping[str, str] | None,
         requirements: Sequence[str],
         files: Sequence[str | os.PathLike[str]],
+        max_tasks_per_child: int | None,
     ) -> None:
+        self.calls_per_process = 0 if max_tasks_per_child is None else whole("max_tasks_per_child", max_tasks_per_child)
+        if max_tasks_per_child is not None and max_tasks_per_child < 1:
+            raise ValueError("max_tasks_per_child must be >= 1")
         if isinstance(requirements, str):
             raise TypeError(f"requirements is a list of packages: requirements=[{requirements!r}]")
         self.environment = dict(environment or {})
@@ -121,6 +126,7 @@ class Contexts:
             initializer=self._initializer and (self._initializer[0].blob, self._initializer[1].blob),
             main={**attributes, "__spec__": getattr(main.get("__spec__"), "name", None)},
             argv=list(sys.argv) if self._owner.is_local else sys.argv[:1],
+            calls_per_process=self._preparation.calls_per_process,
             warning_filters=describe_filters() if self.sends_warning_filters else None,
         )
         if not self._owner.is_local:

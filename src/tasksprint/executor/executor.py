@@ -20,6 +20,7 @@ from tasksprint.apps.calls import given
 from tasksprint.executor import mapping
 from tasksprint.executor.context import Preparation
 from tasksprint.executor.futures import Call
+from tasksprint.executor.libraries import require
 from tasksprint.executor.options import CallOptions, Options
 from tasksprint.executor.pickling import LARGE_ARRAY_BYTES, Arrays, pickled
 from tasksprint.executor.places import Here, Place, standing
@@ -50,6 +51,8 @@ class Executor(futures.Executor):
         max_workers: How many calls run at a time.  The default is the number of cores, or of the cluster's slots.
         seed: Determines the random numbers of all calls.
         initializer: Called with `initargs` in each worker process before its first call.
+        max_tasks_per_child: After how many calls a worker process is replaced by a new one.
+        mp_context: Accepted as by `ProcessPoolExecutor`, and ignored.
         environment: Environment variables that the worker processes start with.
         requirements: Packages to install for the calls, as pip names them.
         files: Files and directories that a remote cluster gets in the working directory of the calls.
@@ -76,6 +79,8 @@ class Executor(futures.Executor):
         seed: int = 0,
         initializer: Callable[..., object] | None = None,
         initargs: tuple[Any, ...] = (),
+        max_tasks_per_child: int | None = None,
+        mp_context: object = None,
         environment: Mapping[str, str] | None = None,
         requirements: Sequence[str] = (),
         files: Sequence[str | os.PathLike[str]] = (),
@@ -91,7 +96,7 @@ class Executor(futures.Executor):
             raise ValueError("max_workers must be greater than 0")
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be a callable")
-        preparation = Preparation(environment, requirements, files)
+        preparation = Preparation(environment, requirements, files, max_tasks_per_child)
         self._max_workers = max_workers or available_cores()
         self._options = Options()
         self._unread = mapping.UnreadMaps()
@@ -302,9 +307,10 @@ class Executor(futures.Executor):
 
     def __call__(self, graph: Any, keys: Any, **options: Any) -> Any:
         """Compute keys of a Dask graph, so that `dask.compute(..., scheduler=executor)` works."""
-        from tasksprint.executor.dask_graph import compute
+        require("dask")
+        from tasksprint.executor.dask_scheduler import compute
 
-        return compute(self, graph, keys)
+        return compute(self, graph, keys, **options)
 
     def _before_calls(self) -> None:
         self._session.check_open()

@@ -22,6 +22,7 @@ class Setup(NamedTuple):
     initializer: tuple[Blob, Blob] | None  # the function with its arguments, and their table of the script's globals
     main: Mapping[str, Any]  # attributes of the script's module
     argv: Sequence[str]
+    calls_per_process: int  # 0: no limit
     warning_filters: Sequence[Filter] | None
     # The rest is for a local cluster only.
     folder: str = ""

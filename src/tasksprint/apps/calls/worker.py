@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import pickle
 import sys
@@ -38,7 +39,7 @@ class Worker:
         self._folder = os.getcwd()
         # The environment in which the client started this process, and the caller's variables that are in effect.
         self._base_environment: dict[str, str] = work.carried[0] if work.carried else dict(os.environ)
-        self._environment: dict[str, str | None] = work.carried[1] if work.carried else {}
+        self._environment: Mapping[str, str | None] = work.carried[1] if work.carried else {}
         self.local = LocalCaller.inherited()
         for name in (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS):  # they are not for programs that a call starts
             os.environ.pop(name, None)
@@ -49,10 +50,14 @@ class Worker:
         self._table: Blob = ""
         self._packages: list[str] = []  # the directory of the requirements, if there are any
         self._filters_warnings = False
+        self._calls, self._calls_limit = 0, math.inf
         self._failure: Exception | None = None  # of the installation or the initializer; all later calls get it too
 
     def prepare(self, blob: Blob, table: Blob) -> None:
         """Apply a call's context and load its table of the script's globals.  This may restart the process."""
+        self._calls += 1
+        if self._calls > self._calls_limit:
+            self._restart(self._environment)
         if blob == self._context and table in ("", self._table) and self._failure is None:
             return
         if blob != self._context:
@@ -165,7 +170,8 @@ class Worker:
             os.chdir(folder)
 
     def _set_up(self, setup: Setup) -> None:
-        self._caller = setup.caller
+        self._caller, self._environment = setup.caller, setup.environment
+        self._calls_limit = setup.calls_per_process or math.inf
         for name, value in setup.environment.items():
             if value is not None:
                 os.environ[name] = value
