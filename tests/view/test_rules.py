@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
+from tests.view.stage import ViewHarness, task
 
 from tasksprint.view import RULES, Machine, Rulebook, UnknownRules
 from tasksprint.view.operations import NewRules, pack_entry, unpack_entry
@@ -27,6 +30,21 @@ def test_each_release_has_one_version_and_the_others_are_refused() -> None:
     assert RULES.versions == [1, 5, 6]
     with pytest.raises(UnknownRules, match="version 3 of its rules, which belongs to no release"):
         Machine().apply(1, pack_entry([NewRules(3)]))
+
+
+def test_new_fields_leave_no_trace_in_a_state_that_the_last_release_shares() -> None:
+    """One of its coordinators may restart from its own snapshot, which lacks them, and then apply the new rules."""
+
+    def state(job: dict[str, Any], report: dict[str, Any]) -> tuple[Any, ...]:
+        stage = ViewHarness(rules=5)
+        client = stage.join("a")
+        stage.start(stage.submit(**job), task(1), task(2, 1))
+        client.done(2, **report)  # parked, because its input is not done
+        assert stage.job().parked_count == 1
+        return stage.job().spec, stage.job().tasks, stage.machine.client("a")
+
+    marked = state({"privileged": True, "grace_ms": 9, "serves": "other"}, {"unfit": "why", "cacheable": False})
+    assert marked == state({}, {})
 
 
 def test_what_a_later_release_adds_to_an_operation_is_ignored() -> None:

@@ -78,7 +78,7 @@ def may_use_unowned(world: World, job: JobState, task: Task) -> bool:
 def keep(world: World, job: JobState, task: Task, report: Done) -> None:
     if any(key not in report.values for key in task.spec.keys):
         return  # a value was too large for the log
-    if world.rules.since_6 and (report.unfit or not report.cacheable):
+    if report.unfit or not report.cacheable:
         return
     key = key_of(world, job, task)
     before = world.known.pop(key, None)

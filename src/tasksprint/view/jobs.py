@@ -21,7 +21,7 @@ from tasksprint.limits import (
     PROGRAMS_SPARE,
 )
 from tasksprint.names import is_id
-from tasksprint.view import attempts, companions, copying, draining, events, kept, supply, tasks
+from tasksprint.view import attempts, companions, copying, draining, events, kept, legacy, supply, tasks
 from tasksprint.view.lanes import FEW, drop_lanes, place_again, renew_lanes
 from tasksprint.view.numbers import Numbers
 from tasksprint.view.operations import (
@@ -121,14 +121,15 @@ def submit(world: World, operation: Submit) -> None:
         return  # the submitter tries again: it is the same job
     number = world.next_job
     world.next_job += 1
-    job = JobState(number, operation.job_id, operation.spec, started_ms=world.time_ms, answers=[(0, b"")])
+    spec = operation.spec if world.rules.since_6 else legacy.spec_of_version_5(operation.spec)
+    job = JobState(number, operation.job_id, spec, started_ms=world.time_ms, answers=[(0, b"")])
     job.began_s = world.utc_s
     world.jobs[number] = job
     world.numbers[operation.job_id] = number
     world.touch(job)
     world.note("job", number)
     wrong = refuse_spec(world, operation.spec) if is_id(operation.job_id) else "its id is none"
-    if not wrong and operation.spec.serves and world.rules.since_6:
+    if not wrong and spec.serves:
         wrong = companions.attach(world, job)
     if wrong:
         job.state, job.error = "failed", wrong

@@ -26,9 +26,11 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
+from msgspec.structs import replace
+
 from tasksprint.view import pauses, placement, retiring, tasks
 from tasksprint.view.lanes import first_of
-from tasksprint.view.operations import Failed
+from tasksprint.view.operations import Done, Failed, JobSpec
 from tasksprint.view.records import Attempt, Client, JobState, Lane, Task
 from tasksprint.view.rules import Rules
 from tasksprint.view.world import World
@@ -66,6 +68,16 @@ def place_first(world: World, key: Lane) -> bool:
 
 
 # --- version 5 --------------------------------------------------------------------------------------
+
+
+def spec_of_version_5(spec: JobSpec) -> JobSpec:
+    """Drop the fields that release 0.2 ignores.  A replica that starts from its snapshot would not have them either."""
+    return replace(spec, grace_ms=0, privileged=False, serves="")
+
+
+def done_of_version_5(report: Done) -> Done:
+    """The same for a report, which becomes part of the state if it is parked."""
+    return replace(report, unfit="", cacheable=True)
 
 
 def client_failed(world: World, job: JobState, task: Task, attempt: Attempt, client: Client, report: Failed) -> bool:

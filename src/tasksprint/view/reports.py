@@ -195,7 +195,9 @@ def done(world: World, job: JobState, task: Task, client: Client, report: Done) 
     if attempt is None or not may_end(task):
         world.refuse("stale done", job)
         return
-    if not report.unfit or not world.rules.since_6:
+    if not world.rules.since_6:
+        report = legacy.done_of_version_5(report)
+    if not report.unfit:
         succeeded(world, job, client)
     elif tasks.fail_over(world, job, task, attempt, client, "unfit", report.unfit):
         world.tell(client, Drop(job.number, task.number, attempt.number))
