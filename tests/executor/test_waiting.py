@@ -46,9 +46,10 @@ def test_why_calls_wait_is_told_once(monkeypatch: pytest.MonkeyPatch, caplog: py
     assert sorted(record.getMessage() for record in caplog.records) == told
 
 
-def test_where_no_machine_will_come_a_call_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_where_no_machine_will_come_a_call_fails(monkeypatch, caplog) -> None:
     """Not while the only machine starts again."""
     monkeypatch.setattr(waiting, "LOOK_S", 0)
     failed: list[tuple[Any, str]] = []
     looked(3, lambda call, why: failed.append((call, why)))
     assert failed == [("call 1 (f)", NEEDS)]
+    assert not caplog.records

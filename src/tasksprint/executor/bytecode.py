@@ -39,7 +39,7 @@ def globals_used(code: CodeType) -> frozenset[str]:
     if names & {"globals", "eval", "exec"} or {"sys", "modules"} <= mentioned or "__main__" in mentioned:
         return names | {ANY_GLOBAL}
     unpickles = names & _PICKLE_LOADERS or (mentioned & _PICKLE_LOADERS and mentioned & _PICKLE_LIBRARIES)
-    if unpickles or mentioned & {"read_pickle", "get_type_hints"}:
+    if unpickles or mentioned & {"read_pickle", "get_type_hints", "__subclasses__"}:
         return names | {ANY_CLASS}
     return names
 

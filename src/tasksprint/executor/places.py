@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from tasksprint import limits
 from tasksprint.apps.calls import given
@@ -26,6 +28,8 @@ from tasksprint.transport.secret import read_secret
 class Opened:
     asking: Asking
     folder: Path  # for large data on its way; gone afterwards
+    # Awaits a task.  Raises LocalError if a daemon of a local cluster cannot run.
+    unless_failed: Callable[[asyncio.Task[Any]], Awaitable[Any]] = lambda task: task
 
 
 class Here:
@@ -61,7 +65,7 @@ class Here:
             shutil.rmtree(folder, ignore_errors=True)
             folder.mkdir()
             try:
-                yield Opened(asking, folder)
+                yield Opened(asking, folder, cluster.unless_failed)
             finally:
                 await asking.close()
 

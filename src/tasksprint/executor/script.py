@@ -82,19 +82,20 @@ class Script:
             return self._table(needed, {name: found for name, found in optional.items() if name not in needed})
 
     def _table(self, needed: Checked, optional: Checked) -> Table:
-        everything = dict(sorted({**needed, **optional}.items()))
+        everything = {**needed, **optional}
         key = (frozenset(needed), frozenset(optional))
         is_current = all(self._globals[name] is found for name, found in everything.items())
         if is_current and key in self._tables:
             return self._tables[key]
         if not everything:
             return _EMPTY
+        everything = {name: everything[name] for name in list(_namespace()) if name in everything}  # in their order
         made = plain({
             name: script.Definition(found.digest, _blob(found.pickled), name in optional)
             for name, found in everything.items()
         })  # fmt: skip
         digest = xxhash.xxh3_128()
-        for name, found in everything.items():
+        for name, found in sorted(everything.items()):
             made.given |= found.pickled.given
             made.modules |= found.pickled.modules
             made.maps_files |= found.pickled.maps_files

@@ -272,7 +272,7 @@ class Session:
                 self._loop.add_reader(self._local.records.fileno(), self._local.handle_records)
             async with self._place.open() as opened:
                 self._place_opened.set_result(opened)
-                await self._serve(opened.asking)
+                await opened.unless_failed(asyncio.create_task(self._serve(opened.asking)))
         except (SubmitterError, LocalError, SecretError, OSError) as error:
             reason = str(error)
         except asyncio.CancelledError:

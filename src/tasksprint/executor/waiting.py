@@ -13,7 +13,7 @@ from typing import Any
 from tasksprint.executor.futures import Call
 from tasksprint.submitter.asking import Asking
 from tasksprint.submitter.errors import SubmitterError
-from tasksprint.view.status import NOBODY_FITS
+from tasksprint.view.status import NO_CLIENT, NOBODY_FITS
 from tasksprint.wire.messages import StatusRequest
 
 LOOK_S, LOOK_MAX_S = 1.0, 30.0  # when nothing has ended for so long; the next look comes twice as late
@@ -51,7 +51,7 @@ async def explain(
                 call, reason = _divided(why, calls)
                 if call is not None and fail is not None and NOBODY_FITS in reason:
                     fail(call, reason)
-                else:
+                elif fail is None or NO_CLIENT not in reason:  # the client of a local cluster is starting
                     _logger.warning("%s", f"{call} {reason}" if call is not None else why)
 
 

@@ -33,6 +33,7 @@ from tasksprint.view.world import World
 PAUSES_SHOWN = 3  # in one sentence
 NEEDS_SHOWN = 20  # that no client meets
 INPUTS_READ = 1_000  # of a task, to name one that it waits for
+NO_CLIENT = "no client is alive"
 NOBODY_FITS = "no live client has what it needs"
 
 
@@ -265,7 +266,7 @@ def obstacle(world: World, job: JobState, task: Task) -> str:
         names = ", ".join(client.id for client in checkpoints.gone(world, job.checkpoints[task.number]))
         return f"its last checkpoint went with client {names}, which may come back; else it soon begins anew"
     if not world.silence:
-        return "no client is alive"
+        return NO_CLIENT
     if not any(eligible(world.clients[name], lanes.need_of(task)) for name in world.silence):
         drained = [name for name in world.draining if fits(world.clients[name], lanes.need_of(task))]
         if drained:

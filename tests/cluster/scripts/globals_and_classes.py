@@ -1,6 +1,8 @@
 """A worker process has one `__main__`, as in a process pool."""
 
+import ctypes
 import dataclasses
+import enum
 import functools
 import multiprocessing
 import os
@@ -45,6 +47,28 @@ class Model:
 @dataclasses.dataclass
 class OnlyInPickles:
     user: UserId
+
+
+class Unit(bytes, enum.Enum):
+    def __new__(cls, value, label):
+        member = bytes.__new__(cls, [value])
+        member._value_, member.label = value, label
+        return member
+
+    METRE = (1, "m")
+
+
+class Packed(ctypes.Structure):
+    _fields_ = (("count", ctypes.c_int),)
+
+
+class Step: ...
+
+
+class Second(Step): ...
+
+
+class First(Step): ...
 
 
 def prepare(value, large):
@@ -116,6 +140,15 @@ def check_a_result_passes_through_a_call_that_does_not_name_its_class(ex):
 
 def check_a_metaclass_does_not_run_again(ex):
     assert ex.submit(lambda: (Plugin.key, Registering.known)).result() == ("plugin", ["plugin"])
+
+
+def check_classes_that_their_metaclass_has_built(ex):
+    found = ex.submit(lambda: (Unit(1), Unit.METRE.label, Unit.METRE.hex(), Packed(4).count)).result()
+    assert found == (Unit.METRE, "m", "01", 4)
+
+
+def check_subclasses_that_the_call_does_not_name(ex):
+    assert ex.submit(lambda: Step.__subclasses__()).result() == [Second, First]
 
 
 def check_pickle_finds_a_class_that_the_call_does_not_name(ex):

@@ -26,6 +26,7 @@ from tasksprint.apps.calls import blobs, exceptions
 CachedFunction = type(functools.lru_cache(id))
 _DISPATCHER_CODE = functools.singledispatch(id).__code__  # type: ignore[attr-defined]
 _SENTINELS = {id(getattr(dataclasses, name)): name for name in ("MISSING", "_HAS_DEFAULT_FACTORY", "KW_ONLY")}
+_MIXINS = (object, int, float, str, bytes, tuple)  # the data types of an Enum that `custom_enum` can create
 _MEMBERS = "__members__"  # in the state of an Enum: the attributes of its members
 
 _rebuilt: weakref.WeakSet[type] = weakref.WeakSet()  # classes that this process has built from pickles
@@ -137,8 +138,12 @@ _LOCKS = {type(make()): make for make in (threading.Lock, threading.RLock, threa
 def skeleton_of(value: type) -> tuple[Callable[..., type], tuple[Any, ...]]:
     """Return the function that builds the empty class, and its arguments."""
     if isinstance(value, EnumType):
-        members = {name: member.value for name, member in value.__members__.items()}  # type: ignore[var-annotated]
-        arguments = (value.__bases__, value.__name__, value.__qualname__, members, value.__module__, None, None)
+        enum: Any = value
+        members = {name: member.value for name, member in enum.__members__.items()}
+        if type(enum._new_member_) is types.FunctionType and enum._member_type_ in _MIXINS:
+            data = [getattr(enum._member_type_, "__getnewargs__", _nothing)(each) for each in enum.__members__.values()]
+            return custom_enum, (enum.__bases__, enum.__name__, enum.__qualname__, members, enum.__module__, data)
+        arguments = (enum.__bases__, enum.__name__, enum.__qualname__, members, enum.__module__, None, None)
         return internals._make_skeleton_enum, arguments
     meta, name, bases, namespace, *_ = internals._class_getnewargs(value)
     namespace["__qualname__"] = value.__qualname__
@@ -147,6 +152,33 @@ def skeleton_of(value: type) -> tuple[Callable[..., type], tuple[Any, ...]]:
     if "__slots__" in vars(value):  # otherwise its instances would get a __dict__
         namespace["__slots__"] = vars(value)["__slots__"]
     return skeleton, (meta, name, bases, namespace)
+
+
+def _nothing(*_: Any) -> tuple[()]:
+    return ()
+
+
+def custom_enum(
+    bases: tuple[type, ...], name: str, qualname: str, members: dict[str, Any], module: str, data: list[tuple[Any, ...]]
+) -> type:
+    """Build an Enum whose own `__new__` has given its members other values than those that they were defined with.
+
+    `data` has, for each member, the arguments that create it as an instance of the Enum's data type.
+    """
+    remaining = iter(zip(members.values(), data, strict=True))
+
+    def create(cls: Any, *_: Any) -> Any:
+        value, arguments = next(remaining)
+        member = cls._member_type_.__new__(cls, *arguments)
+        member._value_ = value
+        return member
+
+    meta: Any = type(bases[-1])
+    body = meta.__prepare__(name, bases)
+    body.update({"__module__": module, "__qualname__": qualname, "__new__": create, "__init__": lambda *_: None})
+    body.update(members)
+    made: type = meta.__new__(meta, name, bases, body)
+    return made
 
 
 def skeleton(meta: type[type], name: str, bases: tuple[Any, ...], namespace: dict[str, Any]) -> type:
@@ -198,6 +230,8 @@ def class_state(value: type) -> dict[str, Any]:
     """Return the attributes to set on the skeleton of a class."""
     state: dict[str, Any] = internals._class_getstate(value)[0]
     state.pop("__slotnames__", None)  # a cache that pickle adds to the class
+    if "_fields_" in state:  # ctypes creates the descriptors of a structure from this list
+        state = {name: each for name, each in state.items() if type(each).__name__ != "CField"}
     if isinstance(value, EnumType):
         members: Any = value.__members__
         made_by_enum = (
