@@ -1,0 +1,43 @@
+"""Compare generated programs for some minutes.  The files of a program that differs are kept."""
+
+import argparse
+import itertools
+import secrets
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from tests.cluster.isolated import isolated_cluster
+from tests.differential.comparison import differences, generate
+
+CASES = 20
+PATIENCE_S = 900
+
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("--minutes", type=float, default=10)
+parser.add_argument("--from-seed", type=int, default=secrets.randbelow(1 << 32))
+arguments = parser.parse_args()
+
+root = Path(tempfile.mkdtemp(prefix="tasksprint-differential-"))
+end_s = time.monotonic() + 60 * arguments.minutes
+failed = 0
+with isolated_cluster(root) as cluster:
+    for count, number in enumerate(itertools.count(arguments.from_seed), 1):  # noqa: B007
+        folder = root / str(number)
+        try:
+            found = differences(generate(number, CASES, is_large=True), folder, cluster, PATIENCE_S)
+        except (AssertionError, subprocess.TimeoutExpired) as error:
+            found = [str(error)]
+        print(f"seed {number}:", *found or ["equal"], sep="\n" if found else " ", flush=True)
+        failed += bool(found)
+        if not found:
+            shutil.rmtree(folder)
+        if time.monotonic() > end_s:
+            break
+print(f"{count} programs with {count * CASES} cases, {failed} differ" + f"; they are in {root}" * bool(failed))
+if not failed:
+    shutil.rmtree(root)
+sys.exit(bool(failed))
