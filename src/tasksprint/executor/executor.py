@@ -239,11 +239,16 @@ class Executor(futures.Executor):
         output: str | os.PathLike[str] | None = None,
         **options: Any,
     ) -> list[Any]:
-        """MapReduce over files, folders or URLs that all machines see; docs/mapreduce.md says what the functions get.
+        """Run a MapReduce job over files, directories or URLs that all machines see, and wait for it.
 
-        Returns all pairs; with `output`, a folder for them, the paths of the files in it.  Options: all names that a
-        job's file may have (`combine`, `sort_values`, `stages`, ...), and `input_format`, `output_format`,
-        `compression`, `parts`, `memory_mib`, `skip`.
+        Returns all pairs, or with `output`, a directory for them, the paths of the files in it.  The options are all
+        names that a job's file may define (`combine`, `sort_values`, `stages` and others; see docs/mapreduce.md), and
+        `input_format`, `encoding`, `delimiter`, `quoting`, `header`, `include_hidden`, `output_format`, `compression`,
+        `output_header`, `escape_formulas`, `parts`, `memory_mib` and `skip` (see docs/formats.md).
+
+        Raises:
+            MapReduceFailed: The job has failed.
+            ValueError: An input does not exist, or an option is wrong.
         """
         from tasksprint.apps.mapreduce.functions import NAMES
         from tasksprint.executor.mapreduce import MapReduce
