@@ -82,6 +82,8 @@ def in_process(capfd, monkeypatch, tmp_path):
         ("--pipe", "needs a command"),
         ("--pipe -X wc", "-X applies to arguments"),
         ("--dry-run --link echo ::: a :::", "one of them is empty"),
+        pytest.param(f"--dry-run -C , echo ::: {',' * 50_000}", "more than 50,000 columns", id="columns"),
+        pytest.param(f"{'$(' * 1000} ::: a", "nested too deeply", id="nesting"),
         ("echo :::+ a", "begin with one without +"),
         ("echo ::::", "names of files"),
         ("echo :::: .", "cannot read arguments from .: Is a directory"),

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from tasksprint.apps.commands.placeholders import Syntax, Values
-from tasksprint.apps.commands.quoting import UnsafeArgument, leaves_background, quote, split
+from tasksprint.apps.commands.quoting import BadArgument, leaves_background, quote, split
 from tasksprint.apps.commands.template import Template
 
 SHELLS = [name for name in ("bash", "dash") if shutil.which(name)]
@@ -95,7 +95,7 @@ def test_repeated_words_are_quoted_for_where_they_end_up(tmp_path):
 )
 def test_where_no_quoting_works_only_harmless_arguments_are_accepted(template):
     assert commands([template], ["12"]) == [template.replace("{}", "12")]
-    with pytest.raises(UnsafeArgument, match="assign it to a variable"):
+    with pytest.raises(BadArgument, match="assign it to a variable"):
         commands([template], ["a\n$(b)"])
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from tasksprint.apps.commands.placeholders import Unsupported
-from tasksprint.apps.commands.quoting import UnsafeArgument
+from tasksprint.apps.commands.quoting import BadArgument
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.mapping import caller
 from tasksprint.cli.mapping import options as parse
@@ -158,7 +158,7 @@ def map_command(words: tuple[str, ...], **options: Any) -> int:
         output = Output(planned.template.syntax, _tag(options), files, verbose=options["prints_commands"])
         jobs = _unfinished_jobs(planned, files, options)
         return _dry_run(planned, jobs, output, options) if options["dry_run"] else _run(planned, jobs, output, options)
-    except (Unsupported, UnsafeArgument) as error:
+    except (Unsupported, BadArgument) as error:
         raise Failure(str(error), 2) from None
 
 

@@ -13,6 +13,8 @@ from typing import NamedTuple
 WHITESPACE = " \t\n\r\f\v"
 NUMBER, SLOT = "{#}", "{%}"
 
+_PERL = re.compile(r"\{=.*?=\}", re.DOTALL)
+_NUMBERED_COUNTER = re.compile(r"\{-?\d+\s*[#%]\}")
 _EXTENSION = re.compile(r"\.[^/.]+\Z")
 
 
@@ -32,7 +34,7 @@ _FORMS: dict[str, Callable[[str], str]] = {
 
 
 class Unsupported(ValueError):
-    """The text has a replacement string of GNU parallel that is not implemented."""
+    """The text cannot be used as a template, for example because it has a Perl expression."""
 
 
 class Values(NamedTuple):
@@ -67,9 +69,11 @@ class Syntax:
 
     def parse(self, text: str) -> list[Part]:
         """Split `text` into literal text and placeholders.  Raises Unsupported."""
-        if found := re.search(r"\{=.*=\}|\{-?\d+\s*[#%]\}", text, re.DOTALL):
+        if found := _PERL.match(text, max(0, text.find("{="))) or _NUMBERED_COUNTER.search(text):
             raise Unsupported(f"{found[0][:60]} is not supported: compute the value in the command, with the shell")
         for name, position in self.columns.items():
+            if "{" + name not in text:
+                continue
             text = re.sub(rf"\{{{re.escape(name)}(|/|//|\.|/\.)\}}", rf"{{{position}\1}}", text)
         forms = {self.renamed.get(form, form): form for form in (*_FORMS, NUMBER, SLOT)}
         spellings = sorted(forms, key=len, reverse=True)

@@ -30,8 +30,8 @@ _QUOTED = re.compile(r"""'([^']*+)'|"((?:[^"\\]++|\\.)*+)"|\\(.)""", re.DOTALL)
 _ESCAPED_IN_QUOTES = re.compile(r'\\([\\$`"])')
 
 
-class UnsafeArgument(ValueError):
-    """No quoting keeps this argument from being interpreted at the place of its placeholder."""
+class BadArgument(ValueError):
+    """No command can be made with this argument, for example because no quoting keeps it from being interpreted."""
 
 
 def quote(text: str) -> str:
@@ -43,7 +43,7 @@ def quote(text: str) -> str:
 
 
 def escape(argument: str, layers: Layers) -> str:
-    """Return `argument` as it must be written inside these layers.  Raises UnsafeArgument."""
+    """Return `argument` as it must be written inside these layers.  Raises BadArgument."""
     if layers != [quote] and _HARMLESS.fullmatch(argument):
         return argument
     for layer in layers:
@@ -100,7 +100,7 @@ def _in_here_document(delimiter: str, special: str, text: str) -> str:
 
 
 def _refuse(place: str, text: str) -> str:
-    raise UnsafeArgument(f"the argument {text[:60]!r} cannot be quoted {place}: assign it to a variable first (v={{}})")
+    raise BadArgument(f"the argument {text[:60]!r} cannot be quoted {place}: assign it to a variable first (v={{}})")
 
 
 @dataclass(slots=True)

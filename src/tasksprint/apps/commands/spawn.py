@@ -27,7 +27,8 @@ Sink = Callable[[bytes], object]
 
 ENDING_S = (0.2, 0.1, 0.05)  # the waits after each SIGTERM to a command that timed out; then it is killed
 POLL_MIN_S, POLL_MAX_S = 0.0001, 0.05  # between two checks of whether a command has exited
-READ_BYTES = 1 << 20  # at least the capacity of a pipe
+READ_BYTES = 1 << 16
+DRAIN_READS = 16  # after a command's exit: enough for the largest pipe, but not for what a survivor writes for ever
 NOT_STARTED = 126  # the exit code that shells use for this
 BUILTINS = ("cd", "kill", "printf", "pwd", "test", "time")  # programs of these names behave unlike the shell's own
 _RESET = [signal.SIGPIPE, signal.SIGXFSZ]  # Python ignores these, and a child would inherit that
@@ -78,7 +79,7 @@ class Spawner:
                 if not in_time:
                     _end(pid)
                 status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-            pipes.read(0)
+            pipes.drain()
         code = max(status, 0) if in_time else -1
         return Ended(code, max(-status, 0), round(began, 3), round(time.monotonic() - since, 6))
 
@@ -130,26 +131,33 @@ class _Pipes:
         """
         while self._sinks:
             left_s = deadline_s - time.monotonic()
-            self.read(max(0, min(left_s, POLL_MAX_S)))
+            self._read(max(0, min(left_s, POLL_MAX_S)))
             if self._sinks and not to_the_end and _has_exited(pid):  # a background process may keep the pipes open
                 return True
             if left_s <= 0:
                 return False
         return deadline_s == math.inf or _ends_by(pid, deadline_s)
 
-    def read(self, wait_s: float) -> None:
-        for descriptor, _ in self._poll.poll(wait_s * 1000):
+    def drain(self) -> None:
+        for _ in range(DRAIN_READS):
+            if not self._sinks or not self._read(0):
+                break
+
+    def _read(self, wait_s: float) -> bool:
+        ready = self._poll.poll(wait_s * 1000)
+        for descriptor, _ in ready:
             if data := os.read(descriptor, READ_BYTES):
                 self._sinks[descriptor](data)
             else:
                 self._poll.unregister(descriptor)
                 del self._sinks[descriptor]
                 os.close(descriptor)
+        return bool(ready)
 
     def close(self) -> None:
         """Keep reading pipes that a background process still holds, or SIGPIPE would end it."""
         self._sinks = dict.fromkeys(self._sinks, len)
-        self.read(0)
+        self.drain()
         for descriptor in self._sinks:
             threading.Thread(target=_discard, args=(descriptor,), daemon=True).start()
 

@@ -2,13 +2,25 @@
 
 from __future__ import annotations
 
+import errno
 import functools
 import os
 import re
 from collections.abc import Sequence
 
-from tasksprint.apps.commands.placeholders import SLOT, Part, Placeholder, Syntax, Values, has_placeholder, repeats
-from tasksprint.apps.commands.quoting import GAP, Layers, escape, escapers, leaves_background, quote
+from tasksprint.apps.commands.placeholders import (
+    SLOT,
+    Part,
+    Placeholder,
+    Syntax,
+    Unsupported,
+    Values,
+    has_placeholder,
+    repeats,
+)
+from tasksprint.apps.commands.quoting import GAP, BadArgument, Layers, escape, escapers, leaves_background, quote
+
+COMMAND_MAX_CHARS = 2 << 20  # what Linux allows all words together; longer lines are not even sent to a node
 
 _SHELL_SYNTAX = re.compile(r"[|&;<>()$`\\\"'*?\[\]#~!{}^\n]")
 _PLAIN_WORDS = re.compile(r"[-_.+/a-zA-Z0-9][-_.+/a-zA-Z0-9@%=:, ]*")
@@ -21,13 +33,13 @@ class Template:
     """A command with placeholders for its arguments."""
 
     def __init__(self, words: Sequence[str], syntax: Syntax, *, quoted: bool = False, appends: bool = True) -> None:
-        """Parse a command.  Raises `placeholders.Unsupported`.
+        """Parse a command.  Raises Unsupported.
 
         With `quoted` (-q), each of `words` stays one word; otherwise they are joined and read by the shell.
         With `appends`, a command without placeholders gets `{}` at its end.
         """
         self.syntax, self._quoted = syntax, quoted
-        joined = syntax.parse(" ".join(words).strip() and " ".join(words))
+        joined = syntax.parse(" ".join(words)) if any(map(str.strip, words)) else []
         self._words = [syntax.parse(word) for word in words] if quoted else [joined]
         if appends and not has_placeholder(joined):
             self._words = [*self._words, [_ALL]] if quoted else [[*joined, " ", _ALL] if joined else [_ALL]]
@@ -35,18 +47,26 @@ class Template:
         self.uses_slot = Placeholder(SLOT) in joined
         outline = _outline(joined)
         self.needs_shell = not quoted and (
-            self._runs_arguments or bool(_SHELL_SYNTAX.search(outline) or re.match(r"\s*\S*=", outline))
+            self._runs_arguments or bool(_SHELL_SYNTAX.search(outline) or re.match(r"\s*+[^\s=]*=", outline))
         )
         self.leaves_background = self.needs_shell and leaves_background(outline)
         self._repeated = [unit for word in self._words for unit in syntax.units(word) if any(map(repeats, unit))]
         self._layout = functools.lru_cache(maxsize=16)(self._lay_out)
+        try:
+            self._layout(1)
+        except RecursionError:
+            raise Unsupported("the command is nested too deeply: move it into a script") from None
 
     def command(self, values: Values) -> str:
-        """Return the command line for these values.  Raises `quoting.UnsafeArgument`."""
+        """Return the command line for these values.  Raises BadArgument."""
         if self._runs_arguments:
-            return " ".join(self.syntax.formed(_ALL, argument) for argument in values.arguments)
-        words = [self._fill(word, values) for word in self._layout(len(values.arguments))]
-        return " ".join(map(quote, words)) if self._quoted else words[0]
+            line = " ".join(self.syntax.formed(_ALL, argument) for argument in values.arguments)
+        else:
+            words = [self._fill(word, values) for word in self._layout(len(values.arguments))]
+            line = " ".join(map(quote, words)) if self._quoted else words[0]
+        if len(line) > COMMAND_MAX_CHARS:
+            raise BadArgument(os.strerror(errno.E2BIG))
+        return line
 
     def length(self, arguments: Sequence[str]) -> int:
         """Return the bytes that these arguments add to a command line, as GNU parallel estimates them."""

@@ -10,7 +10,7 @@ import os
 import re
 from collections import Counter
 
-from tasksprint.apps.commands.quoting import UnsafeArgument, split
+from tasksprint.apps.commands.quoting import BadArgument, split
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.mapping.ended import STDOUT, Ended
 from tasksprint.cli.mapping.output import warn
@@ -83,7 +83,7 @@ class Finished:
         """Return whether the log has this job.  Each line of the log stands for one job."""
         try:
             key = self._key(job.number, self._plan.template.command(job.values(_ANY_SLOT)))
-        except UnsafeArgument:
+        except BadArgument:
             return False
         logged = self._by_number.get(job.number)
         candidates = [key]

@@ -14,6 +14,8 @@ from tasksprint.cli.mapping.words import Source
 
 Record = tuple[str, ...]
 
+COLUMNS_MAX = 50_000  # of one line; more would not fit into a command
+
 
 @dataclass(frozen=True)
 class Format:
@@ -39,7 +41,7 @@ class Table:
             next(self._values[0], None)
         self.names: list[str] = []  # of the columns
         for values in self._values if format.has_header else ():
-            names = list(self._columns(next(values, "").removesuffix("\r")))
+            names = self._columns(next(values, "").removesuffix("\r"))
             while names and not names[-1]:
                 names.pop()
             self.names += names
@@ -50,9 +52,12 @@ class Table:
             return records
         return (tuple(itertools.chain.from_iterable(map(self._columns, record))) for record in records)
 
-    def _columns(self, line: str) -> Iterator[str]:
+    def _columns(self, line: str) -> list[str]:
         assert self._format.column_separator is not None
-        return (column or "" for column in self._format.column_separator.split(line))  # a group may give None
+        columns = self._format.column_separator.split(line, COLUMNS_MAX)
+        if len(columns) > COLUMNS_MAX:
+            raise Failure(f"the line {line[:40]!r}... has more than {COLUMNS_MAX:,} columns: check --colsep", 2)
+        return [column or "" for column in columns]  # a group of the separator may give None
 
     def _filtered(self, values: Iterable[str]) -> Iterator[str]:
         continued: list[str] = []

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Protocol, Self
 
-from tasksprint.apps.commands.quoting import UnsafeArgument
+from tasksprint.apps.commands.quoting import BadArgument
 from tasksprint.apps.commands.request import Request
 from tasksprint.apps.commands.spawn import NOT_STARTED
 from tasksprint.apps.commands.template import Template
@@ -123,7 +123,7 @@ class Runner:
                 self._results.progress.hide()
                 write(STDERR, os.fsencode(f"{requests[0].line}\n"))
             answer = await machines.run(slot, jobs, requests)
-        except (Lost, UnsafeArgument) as error:
+        except (Lost, BadArgument) as error:
             if len(jobs) > 1:  # one of them is the cause: run alone, only that one fails
                 for job in jobs:
                     await self._run_group(machines, slot, [job])
@@ -148,5 +148,5 @@ class Runner:
 
 
 def request(template: Template, job: Job, slot: int) -> Request:
-    """Raises UnsafeArgument."""
+    """Raises BadArgument."""
     return Request(template.command(job.values(slot)), template.needs_shell, job.number, slot)
