@@ -9,6 +9,7 @@ import click
 import pytest
 
 from tasksprint.cli.commands import COMMANDS, program
+from tasksprint.cli.manual import every_command
 from tasksprint.cli.roots import roots
 
 DOCS = (Path(__file__).parents[2] / "docs" / "cli.md").read_text()
@@ -29,14 +30,7 @@ def test_every_command_and_option_is_described(name: str) -> None:
 
 
 def test_every_option_that_is_described_is_there() -> None:
-    known = {"--help"}
-    for name in COMMANDS:
-        context = click.Context(program)
-        command = program.get_command(context, name)
-        assert command is not None
-        names = command.list_commands(context) if isinstance(command, click.Group) else ()
-        commands = [command, *(command.get_command(context, each) for each in names)]  # type: ignore[attr-defined]
-        known.update(word for one in commands for option in one.params for word in option.opts)
+    known = {"--help", *(word for _, command in every_command() for option in command.params for word in option.opts)}
     assert set(re.findall(r"--[a-z][a-z-]+", DOCS + MAP)) <= known
 
 
