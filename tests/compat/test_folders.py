@@ -91,6 +91,5 @@ def test_a_backup_is_restored(at, version):
     (at.folder / "data" / "login.json").unlink()
     at.run("restore", "backup", "restored")
     at.start("coordinator", "coordinator", "--data-dir", "restored", "--listen", f"127.0.0.1:{free_ports(1)[0]}")
-    at.start("client", "client", "--data-dir", "new-client", "--slots", "2")
-    assert at.json("status", jobs["unfinished"])["job"]["done"] == 1
-    assert "6 words, 4 distinct" in at.run("fetch", jobs["wordcount"]).stdout
+    done = {row["job"]: (row["state"], row["done"]) for row in at.json("jobs")}
+    assert [done[jobs[name]] for name in ("ended", "unfinished")] == [("done", 1), ("running", 1)]

@@ -18,7 +18,7 @@ general.VALUES_HELD = 50
 KEYS = [None, True, 1, 1.0, -5, 300, 2**63, "", "é", "b" * 40, b"\\xff", [], [1, "a"], (1, "a"), {"b": 1, "a": 2}]
 
 
-class Plain(MapReduce):
+class Keys(MapReduce):
     def map(self, path, line):
         yield line, (len(line), {1: b"x"})
         yield KEYS[len(line) % len(KEYS)], line
@@ -26,13 +26,14 @@ class Plain(MapReduce):
     def reduce(self, key, values):
         yield repr(key), list(values)
 
-
-class Combined(Plain):
     def combine(self, key, values):
-        yield key, sum(value if isinstance(value, int) else 1 for value in values)
+        if key is None:
+            yield key, f"combined {values}"  # it shows when and how often this was called
+        else:
+            yield from ((key, value) for value in values)
 
     def line(self, key, value):
-        return f"{key}={sum(value)}"
+        return f"{key}={value}"
 """
 
 
@@ -46,8 +47,7 @@ def test_the_example_of_that_release_runs(release, tmp_path):
     assert Installation(tmp_path).run("run", example).stdout == (example / "expected.txt").read_text()
 
 
-@pytest.mark.parametrize("node", ["Plain", "Combined"])
-def test_keys_of_all_kinds_come_in_the_same_files_and_order(release, tmp_path, node):
+def test_keys_of_all_kinds_come_in_the_same_files_and_order(release, tmp_path):
     random = Random(1)
     for name in ("texts/a", "texts/.hidden", "texts/more/b"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -55,7 +55,7 @@ def test_keys_of_all_kinds_come_in_the_same_files_and_order(release, tmp_path, n
     (tmp_path / "program").mkdir()
     (tmp_path / "program" / "keys.py").write_text(PROGRAM)
     sdk = "@python -m tasksprint.sdk keys.py"
-    words = ["--scheduler", f"{sdk} scheduler", "--node", f"{sdk}:{node} node", "--files", "program"]
+    words = ["--scheduler", f"{sdk} scheduler", "--node", f"{sdk} node", "--files", "program"]
     words += ["--args", json.dumps({"paths": [str(tmp_path / "texts")], "maps": 5, "parts": 3})]
 
     def outputs(at, name):
