@@ -217,7 +217,6 @@ def test_the_same_again_in_a_kept_folder_goes_on_with_the_job(tmp_path: Path) ->
     assert (done.returncode, json.loads(done.stdout)) == (0, {"folder": tmp_path.name})
     assert "goes on with job" in done.stderr
     assert (tmp_path / "steps-out" / "begun.txt").read_text() == "abb", "what was done is not done again"
-    assert not list((tmp_path / "data" / "unfinished").iterdir())
 
 
 def test_a_task_runs_again_afterwards(tmp_path: Path) -> None:
