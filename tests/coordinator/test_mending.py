@@ -115,10 +115,10 @@ def test_what_no_job_explains_ends_all_rather_than_the_cluster(monkeypatch: pyte
     trio.join(leader)
     old = placement.place
 
-    def place(world: Any) -> None:
+    def place(world: Any, fill: Any) -> None:
         if any(one.state == "running" and one.started for one in world.jobs.values()):
             raise ZeroDivisionError
-        old(world)
+        old(world, fill)
 
     monkeypatch.setattr(placement, "place", place)
     trio.submit(leader)

@@ -369,6 +369,7 @@ class JobState(Struct, array_like=True):
     proven: dict[str, None] = {}  # clients that have completed one of its tasks (failover.py)
     recovery_ms: int = 0  # cluster time until which it waits for a client with a transient fault
     companion: int = 0  # the job that prepares clients for this one (companions.py)
+    old_digests: Numbers = msgspec.field(default_factory=Numbers)  # results that release 0.1 hashed differently
 
     def counting(self, task: Task) -> Task:
         """The task that counts which of this one's inputs are missing."""

@@ -245,8 +245,10 @@ def record_again(world: World, job: JobState, task: Task, report: Done) -> bool:
     world.touch(job)
     if same_result(task, report):
         return False
-    job.nondeterministic = True
-    if job.spec.strict:
+    is_comparable = task.number not in job.old_digests
+    job.old_digests.discard(task.number)
+    job.nondeterministic |= is_comparable
+    if job.spec.strict and is_comparable:
         name = f"task {task.number} ({task.spec.name})"
         world.doom(job, f"{name} was run again and gave another result: it is not deterministic")
     task.digest, task.size = report.digest, report.size
