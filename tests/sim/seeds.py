@@ -10,10 +10,11 @@ import sys
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from pathlib import Path
 
-from tasksprint.sim.campaign import Outcome, found_by, run_seed
-from tasksprint.sim.planting import PLANTS
+from tasksprint.sim.campaign import Build, Outcome, found_by, run_seed
+from tasksprint.sim.counters import Counters
+from tasksprint.sim.planting import ABOUT, AGREEMENT, PLANTS
 
-MORE = 100  # other seeds are tried, before a plant counts as hard to find
+MORE = 100  # other seeds are tried, before a plant counts as hard to find; four times as many of the cheap ones
 FILE = Path(__file__).with_suffix(".txt")
 
 
@@ -26,7 +27,19 @@ def known() -> dict[str, int]:
 def find(plant: str) -> Outcome | None:
     """The seed that finds it now: the known one, if it still does."""
     outcome = run_seed(known().get(plant, 0), plant=plant)
-    return found_by(plant, 0, MORE) if outcome.ok else outcome
+    return found_by(plant, 0, MORE * (4 if AGREEMENT in ABOUT[plant] else 1)) if outcome.ok else outcome
+
+
+def run_until(build: Build, *situations: str, most: int = 30) -> Counters:
+    """Run seeds, which must all pass, until each situation has come up.  No test should count on a particular seed."""
+    counters = Counters()
+    for seed in range(most):
+        outcome = run_seed(seed, build=build)
+        assert outcome.ok, f"seed {seed}: {outcome.failure}"
+        counters.update(outcome.counters)
+        if all(counters[name] for name in situations):
+            return counters
+    raise AssertionError(f"not in {most} seeds: {[name for name in situations if not counters[name]]}")
 
 
 def main(names: list[str]) -> int:
@@ -38,7 +51,7 @@ def main(names: list[str]) -> int:
             if found is None:
                 missing.append(name)
                 seeds.pop(name, None)
-                print(f"{name}: not found in {MORE} seeds", flush=True)
+                print(f"{name}: not found", flush=True)
                 continue
             if seeds.get(name) != found.seed:
                 print(f"{name}: {seeds.get(name)} -> {found.seed}", flush=True)

@@ -9,7 +9,7 @@ from tasksprint.sim.counters import OF_AGREEMENT, Counters
 pytestmark = pytest.mark.slow
 
 SEEDS = 30  # and as many more as it takes, until every rare situation has come up
-MOST = 90
+MOST = 400
 
 
 def test_some_seeds_hold_every_promise_and_meet_every_rare_situation() -> None:

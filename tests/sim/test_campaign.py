@@ -6,10 +6,9 @@ import sys
 
 from tests.peers.fetching import SWITCH
 
-from tasksprint.sim.campaign import run_seed, run_seeds
+from tasksprint.sim.campaign import WORLDS, run_seed, run_seeds
 
-SEEDS = 12 if os.environ.get(SWITCH) == "1" else 6  # of both worlds
-TRACED = (4, 6)
+SEEDS = 30 if os.environ.get(SWITCH) == "1" else 12  # of all worlds
 
 
 def test_some_seeds_hold_every_promise() -> None:
@@ -18,21 +17,20 @@ def test_some_seeds_hold_every_promise() -> None:
     assert totals.seeds == SEEDS
     assert totals.counters["election"] > SEEDS
     assert totals.counters["attempt run"] > 50
-    assert totals.virtual_ms > SEEDS * 12_000
+    assert totals.virtual_ms > SEEDS * 2_000
 
 
 def test_the_same_seed_gives_the_same_trace_in_every_process() -> None:
     """Whatever the hash seed of the process, and whether anybody looks."""
-    say = "print(run_seed(seed).trace_hash)"
-    code = f"from tasksprint.sim.campaign import run_seed\nfor seed in {TRACED}: {say}"
+    code = "from tasksprint.sim.campaign import *\nfor world in WORLDS: print(run_seed(6, build=world).trace_hash)"
     elsewhere = subprocess.run(
         [sys.executable, "-c", code],
         env={**os.environ, "PYTHONHASHSEED": "1", "PYTHONPATH": os.pathsep.join(sys.path)},
         capture_output=True, text=True, check=True, timeout=250,
     )  # fmt: skip
-    here = [run_seed(seed, trace=True) for seed in TRACED]
+    here = [run_seed(6, build=world, trace=True) for world in WORLDS]
     assert elsewhere.stdout.split() == [outcome.trace_hash for outcome in here]
-    assert len({outcome.trace_hash for outcome in here}) == len(TRACED), "different seeds give different worlds"
+    assert len({outcome.trace_hash for outcome in here}) == len(WORLDS)
     assert all(len(outcome.trace) > 100 for outcome in here)
 
 
@@ -45,4 +43,9 @@ def test_a_failure_says_which_checker_found_it_and_repeats() -> None:
 
 
 def test_a_campaign_names_what_never_came_up() -> None:
-    assert "leader crashed" in run_seeds(4, 1).silent
+    assert "leader crashed" in run_seeds(4, 0).silent
+    assert "election" not in run_seeds(4, 3).silent
+
+
+def test_a_campaign_ends_when_its_cpu_time_is_used_up() -> None:
+    assert run_seeds(0, 1_000, cpu_s=0).seeds == 1

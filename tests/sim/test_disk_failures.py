@@ -1,10 +1,11 @@
 """Disks of coordinators that go wrong: each fault lands, and the cluster keeps its promises."""
 
 import pytest
+from tests.sim.seeds import run_until
 
 from tasksprint import limits
 from tasksprint.coordinator.core import Coordinator
-from tasksprint.sim.campaign import run_seeds
+from tasksprint.sim.campaign import run_seed
 from tasksprint.sim.cluster import Cluster
 from tasksprint.sim.patch import Patch
 from tasksprint.sim.world import World
@@ -41,9 +42,7 @@ class FailingDisks(Cluster):
 
 
 def test_each_fault_of_a_disk_lands_and_every_promise_holds() -> None:
-    totals = run_seeds(0, 4, build=FailingDisks)
-    assert [f"seed {failed.seed}: {failed.failure}" for failed in totals.failures] == []
-    assert FAULTS - set(totals.counters) == set()
+    run_until(FailingDisks, *FAULTS)
 
 
 class ShortDisks(FailingDisks):
@@ -56,13 +55,11 @@ class ShortDisks(FailingDisks):
 
 
 def test_a_leader_whose_disk_is_nearly_full_leaves_the_lead_to_others() -> None:
-    totals = run_seeds(0, 2, build=ShortDisks)
-    assert [f"seed {failed.seed}: {failed.failure}" for failed in totals.failures] == []
-    assert totals.counters["leader short of room"]
+    run_until(ShortDisks, "leader short of room")
     with Patch() as patch:
         patch.set(Coordinator, "slow_disk", lambda self, now_ms: None)
-        failed = run_seeds(0, 2, build=ShortDisks).failures
-    assert failed and "nearly full" in str(failed[0].failure)
+        failures = (run_seed(seed, build=ShortDisks).failure for seed in range(20))
+        assert "nearly full" in next(filter(None, failures))
 
 
 class AloneAndShort(ShortDisks):
@@ -71,6 +68,4 @@ class AloneAndShort(ShortDisks):
 
 
 def test_one_that_is_alone_leads_on_with_a_disk_that_is_nearly_full() -> None:
-    totals = run_seeds(0, 2, build=AloneAndShort)
-    assert [f"seed {failed.seed}: {failed.failure}" for failed in totals.failures] == []
-    assert totals.counters["leader short of room"]
+    run_until(AloneAndShort, "leader short of room")

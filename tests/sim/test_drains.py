@@ -1,8 +1,7 @@
 """Clients are drained one after the other, and no job has to make anything again."""
 
-import pytest
+from tests.sim.seeds import run_until
 
-from tasksprint.sim.campaign import run_seeds
 from tasksprint.sim.cluster import Cluster
 from tasksprint.sim.world import World
 
@@ -18,9 +17,6 @@ class Drained(Cluster):
         self.drains.per_mille = 1_000
 
 
-@pytest.mark.parametrize("seed", [2, 4])
-def test_clients_that_are_drained_leave_their_results_to_others(seed: int) -> None:
-    """In seed 2 a coordinator goes on from a snapshot meanwhile, and must drain as the others do."""
-    totals = run_seeds(seed, 1, build=Drained)
-    assert [f"seed {failed.seed}: {failed.failure}" for failed in totals.failures] == []
-    assert totals.counters["client left"] and not totals.counters["task run again"]
+def test_clients_that_are_drained_leave_their_results_to_others() -> None:
+    """A coordinator that takes snapshots meanwhile must drain as the others do."""
+    assert not run_until(Drained, "client left", "snapshot taken")["task run again"]

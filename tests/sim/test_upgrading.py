@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from tasksprint.sim.campaign import run_seed, run_seeds, world_of
+from tests.sim.seeds import run_until
+
+from tasksprint.sim.campaign import run_seed, world_of
 from tasksprint.sim.upgrading import NEXT, UpgradedCluster
 from tasksprint.view import Rulebook
 
@@ -10,9 +12,7 @@ HASTY = Rulebook({**NEXT.changes, "window_per_slot": {1: 3, NEXT.newest: 3}})  #
 
 
 def test_a_cluster_is_upgraded_amid_faults() -> None:
-    totals = run_seeds(2, 1, build=UpgradedCluster)
-    assert not totals.failures, totals.failures[0].failure
-    assert totals.counters["new rules began"], "not when one is missing to the end"
+    run_until(UpgradedCluster, "new rules began")  # they do not when a coordinator is missing to the end
 
 
 def test_a_rule_that_begins_without_agreement_is_found() -> None:
@@ -22,5 +22,4 @@ def test_a_rule_that_begins_without_agreement_is_found() -> None:
 
 
 def test_sites_that_are_far_apart_agree() -> None:
-    totals = run_seeds(2, 1, build=world_of(apart_ms=200))
-    assert not totals.failures, totals.failures[0].failure
+    run_until(world_of(apart_ms=200), "attempt run", "leader crashed")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from tasksprint import limits
 from tasksprint.members import founders
+from tasksprint.paxos.election import NEVER
 from tasksprint.sim.checkers.acceptance import Acceptance
 from tasksprint.sim.checkers.acknowledged import Acknowledged
 from tasksprint.sim.checkers.base import Checker, Watch
@@ -24,6 +25,7 @@ from tasksprint.sim.checkers.quorum import Quorum
 from tasksprint.sim.checkers.reads import Reads
 from tasksprint.sim.checkers.synced import Synced
 from tasksprint.sim.disk_faults import PlatterFaults
+from tasksprint.sim.exemptions import Exemption
 from tasksprint.sim.faults import Faults
 from tasksprint.sim.member_changes import MemberChanges
 from tasksprint.sim.network import Network
@@ -34,6 +36,7 @@ from tasksprint.sim.truth import Truth
 from tasksprint.sim.world import MS_US, SECOND_US, Violation, World
 
 SAFETY_US = 20 * SECOND_US
+AIMED_US = 5 * SECOND_US  # the same for a run with aimed faults
 ENTRY_US = 3 * MS_US  # more for each entry that somebody lacks: messages may be tiny, and overtake one another
 
 
@@ -54,6 +57,7 @@ class Agreement:
         self.world = world
         count = (3, 3, 3, 5, 5, 1)[world.between(0, 5)]
         count = 4 if "changes in a split" in world.about else count  # two removals may leave two majorities of two
+        count = 5 if "five voters" in world.about else count
         members = founders(range(1, count + 1))
         self.truth = Truth(members.voters)
         self.watch = Watch(agreement_checkers(), world)
@@ -69,9 +73,12 @@ class Agreement:
         self.member_changes = MemberChanges(self)
         self._proposed = 0
         self._token = 0
-        self._mean_us = world.between(5, 100) * MS_US
-        self._elections = 0
-        self._leader_since: dict[int, int] = {}
+        # An entry costs more CPU time than an election, so most runs have few entries and many aimed faults.
+        self._is_aimed = world.chance(950)
+        self._mean_us = world.between(30 if self._is_aimed else 5, 100) * MS_US
+        self._read_us = (300 if self._is_aimed else 60) * MS_US
+        if self._is_aimed:
+            self.faults.per_mille, self.faults.rough_per_mille, self.faults.haste = 100, 200, 4
 
     def run(self) -> None:
         """Raises Violation."""
@@ -83,16 +90,43 @@ class Agreement:
         world = self.world
         self.faults.begin()
         self.disk_faults.begin()
-        self.member_changes.begin()
+        if not self.disk_faults.goes_beyond:
+            self.member_changes.begin()
+        if self._is_aimed:
+            aimed = {**self.faults.aimed, "disk lost": self.disk_faults.replace_now, "timeouts": self._time_out}
+            world.injector.aim(aimed, world.between(1_000, 5_000) * MS_US)
+            world.injector.repeat("depose", self._depose, world.between(100, 1_000) * MS_US)
         for seat in self.seats.values():
             seat.start()
         self._propose()
         self._read()
-        world.run(SAFETY_US)
-        self._converge()
+        world.run(AIMED_US if self._is_aimed else SAFETY_US)
+        if self.disk_faults.has_lost_majority:
+            self._wait_after_heal()
+        else:
+            self._converge()
         self.watch.tell("finish", self)
         world.counters["entries overwritten"] += self.truth.overwritten
         world.counters["commit after two elections"] += self.truth.late
+
+    # --- elections without waiting ---------------------------------------------------------------------
+
+    def _depose(self) -> None:
+        """Cut the leader off, let it propose entries that nobody gets, and start an election at once."""
+        for leader in self._leaders():
+            self.faults.isolate(leader)
+            leader.happen(leader.life, self._propose_at, (leader, self.world.between(0, 8)))
+        self._time_out(None)
+
+    def _time_out(self, _: Seat | None) -> None:
+        """Let the election timers of all followers expire, which a correct replica must tolerate at any time."""
+        within_ms = (0, 20)[self.world.between(0, 1)]
+        for seat in self.seats.values():
+            seat.happen(seat.life, self._expire, (seat, self.world.between(0, within_ms)))
+
+    def _expire(self, seat: Seat, delay_ms: int) -> None:
+        election = seat.replica.election
+        election.heard_ms, election.deadline_ms = NEVER, seat.now_ms() + delay_ms
 
     # --- members -------------------------------------------------------------------------------------
 
@@ -123,7 +157,8 @@ class Agreement:
             world.counters.hit("two leaders")
         if leaders:
             seat = leaders[world.between(0, len(leaders) - 1)]
-            seat.happen(seat.life, self._propose_at, (seat, world.between(1, 3) if world.chance(900) else 40))
+            is_burst = world.chance(10 if self._is_aimed else 100)
+            seat.happen(seat.life, self._propose_at, (seat, 40 if is_burst else world.between(1, 3)))
         world.after(world.exponential(self._mean_us), self._propose)
 
     def _propose_at(self, seat: Seat, count: int) -> None:
@@ -133,7 +168,7 @@ class Agreement:
                 return
             self._proposed += 1
             data = b"operation %d" % self._proposed
-            if self.world.chance(2):
+            if not self._is_aimed and self.world.chance(2):
                 data += bytes(400_000)
             index = seat.replica.propose(data)
             if index is not None:
@@ -146,7 +181,7 @@ class Agreement:
             self._token += 1
             self.watch.tell("read_asked", seat, self._token)
             seat.happen(seat.life, self._read_at, (seat, self._token))
-        self.world.after(self.world.exponential(60 * MS_US), self._read)
+        self.world.after(self.world.exponential(self._read_us), self._read)
 
     def _read_at(self, seat: Seat, token: int) -> None:
         seat.replica.read(token)
@@ -174,6 +209,12 @@ class Agreement:
         behind = len(self.truth.chosen) - min(seat.applied_index for seat in healed)
         self._until(lambda: self._is_equal(healed), "the healed replicas do not converge", behind * ENTRY_US)
         world.note("converged")
+
+    def _wait_after_heal(self) -> None:
+        """The replicas may never elect a leader again.  If they do, the checkers still apply."""
+        self.world.exempt(Exemption.MAJORITY_LOST)
+        self.disk_faults.heal(everybody=True)
+        self.world.run(self.world.now_us + self.converge_us // 2)
 
     def _is_equal(self, seats: list[Seat]) -> bool:
         """All of them that are still members have applied the same, and lead nothing that is undecided."""

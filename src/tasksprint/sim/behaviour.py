@@ -14,6 +14,7 @@ from typing import Any
 from tasksprint import limits
 from tasksprint.codec import digest
 from tasksprint.programs.child import StartError
+from tasksprint.sim.exemptions import Exemption
 from tasksprint.sim.world import Violation, World
 
 SLOW_MOST_US = 10_000_000  # of a task on a slow machine
@@ -42,8 +43,8 @@ class Behaviour:
         self.no_answer: set[str] = set()  # machines on which schedulers hang
         self.no_room: set[str] = set()  # machines whose disk is full
         self.others_write = False  # at this moment: who writes to a client's disk is not the client
-        self.spares: Callable[[str], bool] = lambda machine: True  # another machine could do its work now
-        self.forgives_crash: Callable[[str, int], bool] = lambda job_id, task: True  # one more crash of this task
+        self.has_spare: Callable[[str], bool] = lambda machine: True  # another machine could do its work now
+        self.has_retry: Callable[[str, int], bool] = lambda job_id, task: True  # uses up one retry of this task
         self.works: Callable[[tuple[str, int], object], None] = lambda task, node: None  # (job id, task) has begun
         self.rests: Callable[[tuple[str, int], object], None] = lambda task, node: None
         self.hangs: Callable[[str, Any], None] = lambda job_id, scheduler: None  # it answers no more
@@ -93,6 +94,19 @@ class Behaviour:
         return max(length_us, min(20 * length_us, slow_us + length_us, SLOW_MOST_US))
 
     # --- what goes wrong now? ------------------------------------------------------------------------
+
+    def spares(self, machine: str) -> bool:
+        """Return whether the machine may fail now without failing a job."""
+        return self._allows(self.has_spare(machine), Exemption.LAST_CLIENT)
+
+    def forgives_crash(self, job_id: str, task: int) -> bool:
+        """Return whether the task may crash once more without failing."""
+        return self._allows(self.has_retry(job_id, task), Exemption.NO_RETRIES)
+
+    def _allows(self, is_harmless: bool, exemption: Exemption) -> bool:
+        if not is_harmless:
+            self.world.exempt(exemption)
+        return is_harmless
 
     def check_start(self, machine: str, program: str) -> None:
         """Raises StartError."""
@@ -144,7 +158,7 @@ class Behaviour:
         if not self.world.chance(self.scheduler_crash):
             return False
         self._crashes[machine, job_id] += 1
-        return self._crashes[machine, job_id] < limits.SCHEDULER_CRASHES
+        return self._allows(self._crashes[machine, job_id] < limits.SCHEDULER_CRASHES, Exemption.SCHEDULER_CRASHES)
 
     # --- what schedulers are told ------------------------------------------------------------------------
 

@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+import math
 import time
 import traceback
+from collections import Counter
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
+from random import Random
 from typing import Protocol
 
 from msgspec.structs import replace
 
 from tasksprint.limits import ELECTION_MS
 from tasksprint.sim.agreement import Agreement
+from tasksprint.sim.busy_cluster import BusyCluster
 from tasksprint.sim.checkers.progress import Progress
 from tasksprint.sim.cluster import Cluster
 from tasksprint.sim.coordinators import SimulatedCoordinator
 from tasksprint.sim.counters import EXPECTED, Counters
+from tasksprint.sim.exemptions import Exemption
+from tasksprint.sim.injector import Fault
 from tasksprint.sim.planting import ABOUT, AGREEMENT
 from tasksprint.sim.plants import planted
 from tasksprint.sim.upgrading import UpgradedCluster
@@ -34,6 +40,8 @@ class Outcome:
     counters: Counters
     virtual_ms: int
     trace: list[str] = field(default_factory=list)
+    faults: list[Fault] = field(default_factory=list)
+    exemptions: Counter[Exemption] = field(default_factory=Counter)
 
 
 @dataclass(slots=True)
@@ -45,6 +53,7 @@ class Totals:
     counters: Counters = field(default_factory=Counters)
     virtual_ms: int = 0
     cpu_s: float = 0.0
+    exemptions: Counter[Exemption] = field(default_factory=Counter)
 
     @property
     def silent(self) -> list[str]:
@@ -53,6 +62,7 @@ class Totals:
     def add(self, outcome: Outcome) -> None:
         self.seeds += 1
         self.counters.update(outcome.counters)
+        self.exemptions.update(outcome.exemptions)
         self.virtual_ms += outcome.virtual_ms
         if not outcome.ok:
             self.failures.append(outcome)
@@ -66,12 +76,15 @@ class Arena(Protocol):
 
 
 Build = Callable[[World], Arena]
+WORLDS: dict[type[Agreement | Cluster], int] = {Agreement: 52, BusyCluster: 45, Cluster: 3}  # percent of the seeds
 WAYS = 10  # a leader may be silent for as long as so many messages take, one after another
 
 
 def build(world: World) -> Agreement | Cluster:
-    """Which of the worlds a seed means, where the run is not about one of them."""
-    return Agreement(world) if world.has(AGREEMENT, not world.about and world.seed % 4 == 0) else Cluster(world)
+    """Make the world that a seed stands for, unless the run is about one of them."""
+    if world.about:
+        return Agreement(world) if AGREEMENT in world.about else Cluster(world)
+    return Random(f"world {world.seed}").choices(list(WORLDS), list(WORLDS.values()))[0](world)
 
 
 def world_of(*, apart_ms: int = 0, upgrade: bool = False) -> Build:
@@ -107,13 +120,15 @@ def run_seed(
     plant: str | None = None,
     trace: bool = False,
     build: Build = build,
-    about: Collection[str] = (),
+    about: Collection[str] | None = None,
+    only: Collection[str] | None = None,
 ) -> Outcome:
     """Run one seed, with a planted bug if one is named.  The same arguments give the same outcome, for ever.
 
-    `about`: faults and jobs that it has whatever the seed says.
+    `about` names faults and jobs that the run has whatever the seed says; by default, those that the plant asks for.
+    `only` limits the run to the faults with these labels.
     """
-    world = World(seed, trace=trace, about=about or ABOUT.get(plant or "", ()))
+    world = World(seed, trace=trace, about=ABOUT.get(plant or "", ()) if about is None else about, only=only)
     failure = checker = ""
     with planted(plant):
         try:
@@ -124,8 +139,9 @@ def run_seed(
             checker = type(error).__name__
             failure = f"{checker}: {error}\n{traceback.format_exc(limit=-6)}"
     return Outcome(
-        not failure, seed, world.trace_hash(), failure, checker, world.counters, world.now_us // 1000, world.lines or []
-    )
+        not failure, seed, world.trace_hash(), failure, checker, world.counters, world.now_us // 1000,
+        world.lines or [], world.injector.injected, world.exemptions,
+    )  # fmt: skip
 
 
 def run_seeds(
@@ -135,8 +151,9 @@ def run_seeds(
     plant: str | None = None,
     report: Callable[[Outcome], None] | None = None,
     build: Build = build,
+    cpu_s: float = math.inf,
 ) -> Totals:
-    """Run `count` seeds from `start` on; `report` is called after each."""
+    """Run `count` seeds from `start` on, or fewer if they use up `cpu_s`; `report` is called after each."""
     totals = Totals()
     began = time.process_time()
     for seed in range(start, start + count):
@@ -145,6 +162,8 @@ def run_seeds(
         totals.cpu_s = time.process_time() - began
         if report:
             report(outcome)
+        if totals.cpu_s >= cpu_s:
+            break
     return totals
 
 

@@ -7,6 +7,7 @@ from typing import Protocol
 
 from tasksprint.paxos.rejoin import BALLOTS_BEYOND
 from tasksprint.sim.coordinators import SimulatedCoordinator
+from tasksprint.sim.exemptions import Exemption
 from tasksprint.sim.faults import Faults
 from tasksprint.sim.network import Network
 from tasksprint.sim.processes import Process
@@ -38,24 +39,34 @@ class Causes:
 
     def of_all(self) -> str:
         """Why all work may stand still now; empty: there is no cause."""
-        cluster = self._cluster
-        if not cluster.faults.over:
+        if not self._cluster.faults.over:
             return "anything may go wrong"
+        exemption = self._exemption()
+        if exemption is None:
+            return ""
+        self._cluster.world.exempt(exemption)
+        return exemption.value
+
+    def _exemption(self) -> Exemption | None:
+        cluster = self._cluster
         if cluster.world.now_us - cluster.network.repeated_us <= LOOK_US:
-            return "an old sign of life has come, perhaps of a client that is dead by now"
+            return Exemption.OLD_HEARTBEAT
         voting = [host for host in cluster.coordinators.values() if host in cluster.faults.healed and host.votes]
         skips = max((host.replica.promised[0] // BALLOTS_BEYOND for host in voting), default=0)
         if skips > self._skips:
             self._skips = skips
-            return "a voter has skipped ballots: the next leader gives every client a full time-out anew"
+            return Exemption.SKIPPED_BALLOTS  # the next leader gives every client a full timeout again
         proposers = [host.replica.proposer for host in voting if host.leads]
         # Who gets a snapshot accepts nothing meanwhile, and in some runs its chunks are tiny.
         behind = {one.id for each in proposers if each is not None for one in each.followers.values() if one.transfer}
         is_majority = cluster.truth.has_majority([host.voter for host in voting if host.voter not in behind])
-        return "" if is_majority else "no majority votes, with working disks"
+        return None if is_majority else Exemption.NO_MAJORITY
 
     def waiting(self) -> set[str]:
         """The ids of jobs whose scheduler hangs at a coordinator that leads."""
         self._hanging = [each for each in self._hanging if each[1].runs]
         leading = {host.name for host in self._cluster.coordinators.values() if host.leads}
-        return {job_id for job_id, scheduler in self._hanging if scheduler.machine in leading}
+        waiting = {job_id for job_id, scheduler in self._hanging if scheduler.machine in leading}
+        if waiting and self._cluster.faults.over:
+            self._cluster.world.exempt(Exemption.HANGING_SCHEDULER)
+        return waiting

@@ -30,6 +30,8 @@ class Surroundings(Protocol):
 
 
 class ClientFaults:
+    per_mille = 350  # of the runs have each kind of fault
+
     def __init__(self, cluster: Surroundings):
         self.cluster = cluster
         self.world = cluster.world
@@ -48,28 +50,31 @@ class ClientFaults:
             "result lost": self.lose_result,
             "client joins": self.join,
         }
+        self.aimed: dict[str, Callable[[SimulatedClient], None]] = {  # see `Injector.aim`
+            "client crash": self.crash,
+            "client restart": lambda client: self.crash(client, self.world.between(1, 50) * MS_US),
+            "client pause": self.pause,
+            "client isolated": self.isolate,
+            "client sick": self.sicken,
+            "links break": self.break_links,
+            "answers lost": self.lose_answers,
+            "result lost": SimulatedClient.lose_result,
+            "result damaged": SimulatedClient.damage_result,
+            "leader restart": lambda _: self.restart_leader(),
+        }
 
     def begin(self, heal_us: int) -> None:
         """`heal_us`: when all faults end."""
         self.heal_us = heal_us
         for name, act in self.kinds.items():
-            if self.world.has(name, self.world.chance(350)):
-                self._repeat(name, act, self.world.between(800, 6_000) * MS_US)
+            if self.world.has(name, self.world.chance(self.per_mille)):
+                self.world.injector.repeat(name, act, self.world.between(800, 6_000) * MS_US)
         if self.world.has("client slow", self.world.seed % 5 == 1):  # no chance is drawn: other seeds stay as they were
-            self._repeat("client slow", self.slow_down, 2_000 * MS_US)
+            self.world.injector.repeat("client slow", self.slow_down, 2_000 * MS_US)
         if self.world.has("client stalls", not self.world.about and self.world.seed % 5 == 2):
-            self._repeat("client stalls", self.stall, 3_000 * MS_US)
+            self.world.injector.repeat("client stalls", self.stall, 3_000 * MS_US)
         if self.world.has("result damaged", not self.world.about and self.world.seed % 5 == 3):
-            self._repeat("result damaged", lambda: self._any().damage_result(), 500 * MS_US)
-
-    def _repeat(self, name: str, act: Callable[[], None], mean_us: int) -> None:
-        self.world.after(self.world.exponential(mean_us), self._fire, name, act, mean_us)
-
-    def _fire(self, name: str, act: Callable[[], None], mean_us: int) -> None:
-        if not self.over:
-            self.world.note(f"fault {name}")
-            act()
-            self._repeat(name, act, mean_us)
+            self.world.injector.repeat("result damaged", lambda: self._any().damage_result(), 500 * MS_US)
 
     def _spell_us(self) -> int:
         world = self.world
@@ -79,22 +84,22 @@ class ClientFaults:
         clients = self.cluster.clients
         return clients[self.world.between(0, len(clients) - 1)]
 
-    def crash(self) -> None:
-        client = self._any()
+    def crash(self, client: SimulatedClient | None = None, away_us: int = 0) -> None:
+        client = client or self._any()
         if client.running:
             self.world.counters.hit("client crashed")
             self.world.note(f"crash {client.name}")
             client.crash()
-            self.world.after(self._spell_us(), self.restart, client)
+            self.world.after(away_us or self._spell_us(), self.restart, client)
 
     def restart(self, client: SimulatedClient) -> None:
         if not client.running and not self.over:
             client.start()
 
-    def pause(self) -> None:
+    def pause(self, client: SimulatedClient | None = None) -> None:
         """For longer than a client may be silent, where the run is about that."""
         least_us = 2_500 * MS_US if "client pause" in self.world.about else 0
-        self._any().pause(max(self._spell_us(), least_us))
+        (client or self._any()).pause(max(self._spell_us(), least_us))
 
     def stall(self) -> None:
         """A call of the system hangs in the client's loop.  Its signs of life go on."""
@@ -103,9 +108,9 @@ class ClientFaults:
             self.world.counters.hit("client stalled")
             client.pause(self._spell_us(), threads=False)
 
-    def sicken(self) -> None:
+    def sicken(self, client: SimulatedClient | None = None) -> None:
         """For a while a machine cannot start programs, or has no room for what they make."""
-        behaviour, name = self.cluster.behaviour, self._any().name
+        behaviour, name = self.cluster.behaviour, (client or self._any()).name
         trouble = (behaviour.no_program, behaviour.no_library, behaviour.no_room)[self.world.between(0, 2)]
         trouble.add(name)
         self.world.after(self.world.between(500, 8_000) * MS_US, trouble.discard, name)
@@ -134,8 +139,8 @@ class ClientFaults:
         if client.running:
             client.leave()
 
-    def isolate(self) -> None:
-        name = self._any().name
+    def isolate(self, client: SimulatedClient | None = None) -> None:
+        name = (client or self._any()).name
         others = [other for other in self.cluster.faults.names if other != name]
         self._cut_for([pair for other in others for pair in ((name, other), (other, name))])
 
@@ -155,6 +160,23 @@ class ClientFaults:
     def break_link(self) -> None:
         if self.cluster.network.break_connection(self._spell_us()):
             self.world.counters.hit("link broken")
+
+    def break_links(self, client: SimulatedClient) -> None:
+        """Reset all connections of the client; part of what is in flight is lost."""
+        if not self.over:
+            self.cluster.network.break_connections_of(client.name, self.world.between(1, 2_000))
+
+    def lose_answers(self, client: SimulatedClient) -> None:
+        """Let the client's requests take effect, and reset its connections before the answers arrive."""
+        length_us = self.world.between(5, 200) * MS_US
+        for host in self.cluster.coordinators.values():
+            self.cluster.network.clog(host.name, client.name, length_us + 2_000)
+        self.world.after(length_us, self.break_links, client)
+
+    def restart_leader(self) -> None:
+        for host in self.cluster.coordinators.values():
+            if host.leads:
+                self.cluster.faults.crash(host, self.world.between(1, 100) * MS_US)
 
     def lose_result(self) -> None:
         self._any().lose_result()

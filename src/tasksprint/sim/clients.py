@@ -31,6 +31,10 @@ from tasksprint.wire.messages import OfferResults, RegisterClient
 from tasksprint.wire.results import name_of
 
 FRAGILE = (effects.StartNode, effects.Run, effects.FetchPieces, effects.KeepResult, effects.DropResult)
+MOMENTS = (  # effects that faults are aimed at, besides messages to coordinators and the start of a task
+    effects.StartNode, effects.CancelRun, effects.FetchPieces, effects.Serve, effects.KeepResult, effects.DropResult,
+    effects.CopyResult, effects.TakeGiven, effects.KeepOutputs, effects.DropJob,
+)  # fmt: skip
 
 
 class Surroundings(Protocol):
@@ -74,6 +78,7 @@ class WatchedAgent(Agent):
             self._give_up_once("registers")
         if isinstance(effect.message, OfferResults):
             self.host.world.counters.hit("results named in parts")
+        self.host.moment(type(effect.message).__name__)
         super()._do_send(effect)
 
     def _give_up_once(self, what: str) -> None:
@@ -84,6 +89,7 @@ class WatchedAgent(Agent):
 
     def _do_run(self, effect: effects.Run) -> None:
         self.host.cluster.ran(self.host, effect.assign)
+        self.host.moment("Run with inputs" if effect.inputs else "Run")
         super()._do_run(effect)
 
     def _do_drop(self, effect: effects.DropResult) -> None:
@@ -140,9 +146,25 @@ class SimulatedClient(Host):
         self.agent = WatchedAgent(config, processes=self.cluster.processes(self), clock=self.loop.time)
         self.agent.host = self
         self.agent.turns._performers[effects.Defect] = self._found
+        for kind in MOMENTS:
+            self._report(kind)
         beset(self.agent.turns, FRAGILE, self._goes_wrong, world)
         self.serve(self.agent)
         self.in_thread(self.agent.lifeline.watch())
+
+    def moment(self, name: str) -> None:
+        self.world.injector.moment(name, self)
+
+    def _report(self, kind: type[effects.Wish]) -> None:
+        """Make each effect of this kind a moment."""
+        performers = self.agent.turns._performers
+        perform = performers[kind]
+
+        def reported(effect: Any) -> None:
+            self.moment(kind.__name__)
+            perform(effect)
+
+        performers[kind] = reported
 
     def _found(self, defect: effects.Defect) -> None:
         """It is contained in a cluster, and found here."""
@@ -223,11 +245,11 @@ class SimulatedClient(Host):
         """A file of the shelf has another digit, and its disk does not say so."""
         for piece in self._any_file():
             data, status = bytearray(piece.path.read_bytes()), piece.path.stat()
-            digits = [at for at, byte in enumerate(data) if chr(byte).isdigit()]
-            if digits:
+            last = max(data.rfind(digit) for digit in b"0123456789")
+            if last >= 0:
                 self.world.counters.hit("result damaged")
-                digit = data[digits[-1]] - ord("0")
-                data[digits[-1]] = ord("0") + (digit + 1) % 10  # it stays a number, and no later damage mends it
+                digit = data[last] - ord("0")
+                data[last] = ord("0") + (digit + 1) % 10  # it stays a number, and no later damage mends it
                 with self.cluster.behaviour.writing():
                     # A new file: another client may have linked the old one, and has it in memory for all it knows.
                     other = piece.path.with_name(f"{piece.path.name}.damaged")

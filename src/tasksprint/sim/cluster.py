@@ -111,6 +111,7 @@ class Cluster:
 
     patience_ms = 600_000  # a simulated command waits as long as the faults last
     rulebook = RULES
+    faults_us = SAFETY_US  # faults end after this at the latest
     converge_us = 10 * limits.ELECTION_MS * MS_US
     ends_us = 40 * SECOND_US  # after the heal, every job has ended
 
@@ -206,6 +207,10 @@ class Cluster:
         self.faults.names.append(sender.name)
         listener.when_submitted = sender.start
 
+    def _endure(self) -> None:
+        """Run for as long as faults happen."""
+        self.world.run(self.faults_us)
+
     def _ended(self) -> bool:
         return all(one.outcome is not None for one in self.submitters) and all(one.has_ended() for one in self.callers)
 
@@ -268,15 +273,15 @@ class Cluster:
         world = self.world
         self._populate()
         self.behaviour.misbehave()
-        self.behaviour.forgives_crash = self.forgives_crash
-        self.behaviour.spares = self.spares
+        self.behaviour.has_retry = self.forgives_crash
+        self.behaviour.has_spare = self.spares
         self.behaviour.works = lambda task, node: self.watch.tell("works", self.shadow, task, node)
         self.behaviour.rests = lambda task, node: self.watch.tell("rests", task, node)
         self.behaviour.hangs = self.causes.hangs
         self.faults.begin()
         self.disk_faults.begin()
         self.disk_failures.begin()
-        self.client_faults.begin(SAFETY_US)
+        self.client_faults.begin(self.faults_us)
         self.coordinator_changes.begin()
         self.drains.begin()
         self._look()
@@ -284,7 +289,7 @@ class Cluster:
             host.start()
         for client in self.clients:
             world.after(world.between(0, 2 * SECOND_US), self.client_faults.restart, client)
-        world.run(SAFETY_US)
+        self._endure()
         healed = self._heal()
         self._await_ends()
         self.keeping.fetch_again(self, self.submitters, self.clients, self.shadow, self._until)

@@ -6,7 +6,6 @@ command asks until it knows its id.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
 
@@ -40,20 +39,14 @@ class CoordinatorChanges:
     def begin(self) -> None:
         self.happen = self.world.has("members change", self.dice.chance(200))
         if self.happen:
-            self._repeat(self.dice.between(500, 4_000) * MS_US, self._change)
+            self.world.injector.repeat("members change", self._ask_leader, self.dice.between(500, 4_000) * MS_US)
             self.world.after(LOOK_US, self._look)
 
-    def _repeat(self, mean_us: int, act: Callable[[SimulatedCoordinator], None]) -> None:
-        def fire() -> None:
-            leaders = [host for host in self.cluster.coordinators.values() if host.leads]
-            if self.cluster.faults.over:
-                return
-            if leaders:
-                host = leaders[self.dice.between(0, len(leaders) - 1)]
-                host.loop.outside(act, host)
-            self._repeat(mean_us, act)
-
-        self.world.after(self.dice.exponential(mean_us), fire)
+    def _ask_leader(self) -> None:
+        leaders = [host for host in self.cluster.coordinators.values() if host.leads]
+        if leaders:
+            host = leaders[self.dice.between(0, len(leaders) - 1)]
+            host.loop.outside(self._change, host)
 
     def _change(self, leader: SimulatedCoordinator) -> None:
         members = leader.replica.membership.last

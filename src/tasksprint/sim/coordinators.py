@@ -18,6 +18,7 @@ from tasksprint.programs.processes import Processes
 from tasksprint.sim.behaviour import Behaviour
 from tasksprint.sim.checkers.base import Watch
 from tasksprint.sim.disk import Write
+from tasksprint.sim.exemptions import Exemption
 from tasksprint.sim.folder_faults import FolderFaults
 from tasksprint.sim.hosts import Host
 from tasksprint.sim.mishaps import Mishap, beset
@@ -62,6 +63,7 @@ class WatchedCore(Coordinator):
     host: SimulatedCoordinator
 
     def _apply(self, index: int, data: bytes) -> None:
+        self.host.truth.confirm(index)
         self.host.cluster.choose(self.host, index, data)  # it must be seen before what it brings about
         super()._apply(index, data)
         self.host.cluster.disk_faults.applied(self.host, index)
@@ -74,6 +76,7 @@ class WatchedCore(Coordinator):
         wrong = self.host.cluster.disk_faults.wrong
         if self.replica.leader in wrong:
             # While two of three run, nobody knows which of them is wrong.  The third believes the one that leads.
+            self.host.world.exempt(Exemption.WRONG_SNAPSHOT)
             self.host.world.fail(Beyond())
             return
         wrong.discard(self.host.voter)

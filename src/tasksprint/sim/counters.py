@@ -29,6 +29,7 @@ OF_AGREEMENT: dict[str, str] = {  # what only a whole cluster can meet stands in
     "restart": "a replica came back from its disk",
     "disk lost": "a replica came back with an empty disk",
     "old copy put back": "a replica came back with an old copy of its journal",
+    "majority of disks lost": "more disks were lost than the cluster promises to tolerate",
     "snapshot taken": "a log was compacted",
     "snapshot installed": "a replica got a snapshot from another",
     "leader crashed": "the leader was killed on purpose",

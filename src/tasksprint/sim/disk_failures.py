@@ -6,6 +6,7 @@ They may hit all coordinators at once: what was acknowledged is safe, and the wo
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from tasksprint.limits import DISK_SHORT_BYTES
 from tasksprint.paxos.messages import Ballot
@@ -38,20 +39,14 @@ class DiskFailures:
             self.world.after(self.room_dice.between(500, 3_000) * MS_US, self._run_short)
         for name, act in self.kinds.items():
             if self.world.has(name, self.dice.chance(self.per_mille)):
-                self._repeat(name, act, self.dice.between(1_000, 8_000) * MS_US)
+                self.world.injector.repeat(name, partial(self._hit, act), self.dice.between(1_000, 8_000) * MS_US)
 
-    def _repeat(self, name: str, act: Callable[[SimulatedCoordinator], None], mean_us: int) -> None:
-        self.world.after(self.dice.exponential(mean_us), self._fire, name, act, mean_us)
-
-    def _fire(self, name: str, act: Callable[[SimulatedCoordinator], None], mean_us: int) -> None:
-        if self.faults.over:
-            return
+    def _hit(self, act: Callable[[SimulatedCoordinator], None]) -> None:
         leaders = [host for host in self.hosts if host.leads]
-        hosts = leaders if leaders and self.dice.chance(500) else self.hosts
-        host = hosts[self.dice.between(0, len(hosts) - 1)]
-        self.world.note(f"fault {name} {host.name}")
+        hosts = leaders if leaders and self.world.chance(500) else self.hosts
+        host = hosts[self.world.between(0, len(hosts) - 1)]
+        self.world.note(f"disk fails at {host.name}")
         act(host)
-        self._repeat(name, act, mean_us)
 
     def _run_short(self) -> None:
         """The leader's disk is nearly full for a while: it must leave the lead to others."""
@@ -71,7 +66,7 @@ class DiskFailures:
 
     def fill(self, host: SimulatedCoordinator) -> None:
         if host.disk.fill():
-            self.world.after(self.dice.between(100, 4_000) * MS_US, self._free, host)
+            self.world.after(self.world.between(100, 4_000) * MS_US, self._free, host)
 
     def _free(self, host: SimulatedCoordinator) -> None:
         host.disk.free()
@@ -80,7 +75,7 @@ class DiskFailures:
         host.disk.fail_sync()
 
     def hang(self, host: SimulatedCoordinator) -> None:
-        if host.disk.hang(self.dice.between(200, 10_000) * MS_US):
+        if host.disk.hang(self.world.between(200, 10_000) * MS_US):
             self.world.counters.hit("disk hung")
 
     def heal(self) -> None:

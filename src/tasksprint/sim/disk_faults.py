@@ -29,7 +29,7 @@ def put_back(platter: Platter, old: Platter) -> None:
     platter.trusted = False
 
 
-WHILE_US = 200 * MS_US  # less than half an election: the leader leads on
+STEP_US = 70 * MS_US  # four of these are shorter than an election timeout, so the leader keeps leading
 
 
 class DiskFaults:
@@ -49,14 +49,9 @@ class DiskFaults:
 
     def begin(self) -> None:
         if self.world.has("disks forget", self.dice.chance(self.per_mille)):
-            self._repeat(self.dice.between(*self.mean_ms) * MS_US)
+            self.world.injector.repeat("disk forgets", self._fire, self.dice.between(*self.mean_ms) * MS_US)
 
-    def _repeat(self, mean_us: int) -> None:
-        self.world.after(self.dice.exponential(mean_us), self._fire, mean_us)
-
-    def _fire(self, mean_us: int) -> None:
-        if self.faults.over:
-            return
+    def _fire(self) -> None:
         seat = self.seats[self.dice.between(0, len(self.seats) - 1)]
         if seat.voter not in self._copied or self.dice.chance(300):
             self._copied.add(seat.voter)
@@ -65,7 +60,6 @@ class DiskFaults:
             if seat.running:
                 self.faults.crash(seat)
             self.hit(seat)
-        self._repeat(mean_us)
 
     def is_behind(self, seat: Any) -> bool:
         """Its disk does not hold yet what its last one may have held; or it has never begun."""
@@ -107,45 +101,75 @@ class DiskFaults:
 
 
 class PlatterFaults(DiskFaults):
-    """Those of the agreement world."""
+    """Those of the agreement world.
+
+    With `goes_beyond`, disks are lost for as long as a single one is whole.  The replicas may then wait for ever, but
+    must never disagree.  Such a run has no old copies, because a majority of them looks like a cluster that was moved.
+    """
 
     def __init__(self, world: World, faults: Faults, truth: Truth, watch: Watch, seats: Sequence[Any]):
         super().__init__(world, faults, truth, watch, seats)
+        self.goes_beyond = world.has("majority of disks lost", not world.about and world.chance(150))
+        self.has_lost_majority = False
         self._copies: dict[int, Platter] = {}
         for seat in self.seats:
             seat.disk.platter.disk = world.between(1, 1 << 40)
 
     def begin(self) -> None:
         super().begin()
-        if self.world.has("disk replaced at once", self.world.seed % 13 == 5):
-            self._repeat_replacement(self.world.between(300, 3_000) * MS_US)
+        world = self.world
+        if world.has("disk replaced at once", world.chance(150) or self.goes_beyond):
+            world.injector.repeat("disk replaced at once", self._replace, world.between(300, 1_500) * MS_US)
 
-    def _repeat_replacement(self, mean_us: int) -> None:
-        self.world.after(self.world.exponential(mean_us), self._replace, mean_us)
+    def _replace(self) -> None:
+        """Replace the disk of the only follower that has the leader's latest entries, within an election timeout.
 
-    def _replace(self, mean_us: int) -> None:
-        """Who alone has accepted what the leader proposes gets a new disk before the leader has written that itself.
-
-        The others are cut off from the leader meanwhile.  All takes less time than an election.
+        By chance another follower gets them late.  Then the leader loses them too, with its disk or in a crash.
         """
-        if self.faults.over:
-            return
+        world = self.world
         leaders = [seat for seat in self.seats if seat.leads and not seat.paused]
         others = [seat for seat in self.seats if seat.running and not seat.leads]
-        if leaders and others:
-            leader, hit = leaders[0], others[self.world.between(0, len(others) - 1)]
-            away = [seat.name for seat in self.seats if seat not in (leader, hit)]
-            pairs = [pair for name in away for pair in ((leader.name, name), (name, leader.name))]
-            self.faults.cut_for(pairs, WHILE_US)
-            leader.disk.stall(WHILE_US // 2)
-            self.world.after(WHILE_US // 4, self._lose_now, hit)
-        self._repeat_replacement(mean_us)
+        if not leaders or len(others) < 2:
+            return
+        world.random.shuffle(others)
+        leader, (hit, late, *rest) = leaders[0], others
+        is_late = world.chance(600)
+        self.faults.cut_for([(leader.name, seat.name) for seat in (rest if is_late else [late, *rest])], 4 * STEP_US)
+        if is_late:
+            self.faults.network.clog(leader.name, late.name, 2 * STEP_US)
+            world.after(STEP_US, self._keep_first_answers, hit, leader, others[1:])
+        world.after(STEP_US, self.replace_now, hit)
+        follow_up = self.replace_now
+        if is_late and not rest:  # two followers of three can commit without the leader's disk
+            leader.disk.stall(4 * STEP_US)
+            follow_up = self._restart
+        world.after((2 if is_late else 1) * STEP_US + world.between(0, STEP_US), follow_up, leader)
 
-    def _lose_now(self, seat: Any) -> None:
-        if not self.faults.over and seat.running and self.is_harmless(seat):
+    def _keep_first_answers(self, hit: Any, leader: Any, followers: list[Any]) -> None:
+        """The new life reaches the followers only for a moment, and the leader only later."""
+        self.faults.cut_for([(hit.name, leader.name)], 2 * STEP_US)
+        pairs = [(hit.name, seat.name) for seat in followers]
+        self.world.after(STEP_US // 2, self.faults.cut_for, pairs, 4 * STEP_US)
+
+    def _restart(self, seat: Any) -> None:
+        if not self.faults.over:
             self.faults.crash(seat, away_us=MS_US)
-            lose(seat.disk.platter, self.world.between(1, 1 << 40))
-            self.replaced(seat, "disk lost", [])
+
+    def replace_now(self, seat: Any) -> None:
+        """Restart the replica at once with an empty disk, if the run allows that."""
+        if self.faults.over or not seat.running:
+            return
+        if not self.is_harmless(seat):
+            if not self.goes_beyond or all(self.is_behind(other) for other in self.seats if other is not seat):
+                return
+            self.has_lost_majority = True
+            self.world.counters.hit("majority of disks lost")
+        self._restart(seat)
+        self._lose(seat)
+
+    def _lose(self, seat: Any) -> None:
+        lose(seat.disk.platter, self.world.between(1, 1 << 40))
+        self.replaced(seat, "disk lost", [])
 
     def is_empty(self, seat: Any) -> bool:
         return not seat.disk.platter.records
@@ -155,9 +179,8 @@ class PlatterFaults(DiskFaults):
 
     def hit(self, seat: Any) -> None:
         platter = seat.disk.platter
-        if self.world.chance(500):
-            lose(platter, self.world.between(1, 1 << 40))
-            self.replaced(seat, "disk lost", [])
+        if self.goes_beyond or self.world.chance(500):
+            self._lose(seat)
         else:
             put_back(platter, self._copies[seat.voter])
             self.replaced(seat, "old copy put back", list(platter.records))

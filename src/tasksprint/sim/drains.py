@@ -30,7 +30,7 @@ class Drains:
 
     def begin(self) -> None:
         if self.dice.chance(self.per_mille):
-            self._repeat(self.dice.between(1_000, 5_000) * MS_US)
+            self.world.injector.repeat("drain", self._drain, self.dice.between(1_000, 5_000) * MS_US)
             self._leave_one()
 
     def _leader(self) -> SimulatedCoordinator | None:
@@ -44,18 +44,12 @@ class Drains:
             if state.silence and all(name in state.draining for name in state.silence):
                 leader.loop.outside(self._ask, leader, next(iter(state.silence)), False)
 
-    def _repeat(self, mean_us: int) -> None:
-        self.world.after(self.dice.exponential(mean_us), self._fire, mean_us)
-
-    def _fire(self, mean_us: int) -> None:
-        if self.cluster.faults.over:
-            return
+    def _drain(self) -> None:
         leader = self._leader()
-        client = self.cluster.clients[self.dice.between(0, len(self.cluster.clients) - 1)]
+        client = self.cluster.clients[self.world.between(0, len(self.cluster.clients) - 1)]
         if leader is not None and client.running:
             self.world.note(f"drain {client.name}")
-            leader.loop.outside(self._ask, leader, client.name, self.dice.chance(700))
-        self._repeat(mean_us)
+            leader.loop.outside(self._ask, leader, client.name, self.world.chance(700))
 
     def _ask(self, leader: SimulatedCoordinator, client: str, begins: bool) -> None:
         """As somebody's command would; `begins`: else it goes on as any other."""

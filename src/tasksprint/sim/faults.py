@@ -9,6 +9,7 @@ well.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import permutations
 from typing import Protocol
 
 from tasksprint.sim.network import Link, Network
@@ -42,9 +43,12 @@ class Target(Protocol):
 class Faults:
     """The faults of one run over the coordinators `targets`; `names` are all ends of links."""
 
+    per_mille = 350  # of the runs have each kind of fault
+    rough_per_mille = 400  # of the runs have each of: lost, repeated and late messages, and disks that stall
+    haste = 1  # faults last this many times shorter
+
     def __init__(self, world: World, network: Network, targets: Sequence[Target], names: Sequence[str]):
         self.world, self.network, self.targets, self.names = world, network, list(targets), list(names)
-        self.over = False
         self.fragile = False  # new leaders are hit at once
         self.healed: list[Target] = list(targets)
         self.kinds: dict[str, Callable[[], None]] = {
@@ -61,6 +65,19 @@ class Faults:
             "clog": self.clog,
             "power": self.power,
         }
+        self.aimed: dict[str, Callable[[Target], None]] = {  # see `Injector.aim`
+            "crash": self.crash,
+            "restart": lambda target: self.crash(target, world.between(1, 50) * MS_US),
+            "isolate": self.isolate,
+            "isolate leader": lambda _: self.isolate_leader(),
+            "pause leader": lambda _: self.pause_leader(),
+            "partition": lambda _: self.partition(),
+            "delay links": lambda _: self.delay_links(),
+        }
+
+    @property
+    def over(self) -> bool:
+        return self.world.injector.is_over
 
     def add(self, target: Target) -> None:
         """Another coordinator has come."""
@@ -74,25 +91,15 @@ class Faults:
         self._choose_manners()
         self.fragile = world.chance(300)
         for name, act in self.kinds.items():
-            if world.has(name, world.chance(350)):
-                self._repeat(name, act, world.between(800, 8_000) * MS_US)
-
-    def _repeat(self, name: str, act: Callable[[], None], mean_us: int) -> None:
-        self.world.after(self.world.exponential(mean_us), self._fire, name, act, mean_us)
-
-    def _fire(self, name: str, act: Callable[[], None], mean_us: int) -> None:
-        if self.over:
-            return
-        self.world.note(f"fault {name}")
-        act()
-        self._repeat(name, act, mean_us)
+            if world.has(name, world.chance(self.per_mille)):
+                world.injector.repeat(name, act, world.between(800, 8_000) * MS_US)
 
     def _choose_manners(self) -> None:
         """How bad the links and the disks are in this run."""
         world = self.world
-        loss = world.between(0, 300) if world.chance(400) else 0
-        duplicate = world.between(0, 300) if world.chance(400) else 0
-        straggle = world.between(0, 60) if world.chance(400) else 0
+        loss = world.between(0, 300) if world.chance(self.rough_per_mille) else 0
+        duplicate = world.between(0, 300) if world.chance(self.rough_per_mille) else 0
+        straggle = world.between(0, 60) if world.chance(self.rough_per_mille) else 0
         jitter_us = world.between(100, 20_000) if world.chance(600) else 300
 
         def manners(link: Link) -> None:
@@ -101,7 +108,7 @@ class Faults:
             link.jitter_us = jitter_us
 
         self.network.manners = manners
-        stalls = world.chance(400)
+        stalls = world.chance(self.rough_per_mille)
         for target in self.targets:
             target.disk.sync_us = world.between(100, 5_000)
             if stalls and world.chance(600):
@@ -111,7 +118,8 @@ class Faults:
     def _spell_us(self) -> int:
         """How long a fault lasts: mostly about an election, sometimes much longer."""
         world = self.world
-        return world.between(10, 1_500) * MS_US if world.chance(700) else world.between(1_000, 5_000) * MS_US
+        length_ms = world.between(10, 1_500) if world.chance(700) else world.between(1_000, 5_000)
+        return length_ms * MS_US // self.haste
 
     def _any(self) -> Target:
         return self.targets[self.world.between(0, len(self.targets) - 1)]
@@ -159,18 +167,22 @@ class Faults:
 
     def elected(self, target: Target) -> None:
         """A leader in its first moments, its log half given out, is where the old bugs live."""
-        if self.fragile and not self.over and self.world.chance(400):
-            self.world.after(self.world.exponential(3 * MS_US), self._hit_new_leader, target)
+        world = self.world
+        if self.fragile and not self.over and world.chance(400):
+            world.after(world.exponential(3 * MS_US), world.injector.inject, "new leader", self._hit_new_leader, target)
 
     def told_early(self, target: Target) -> None:
         """The leader's scheduler knows of an event that no disk has: now the log may never get it."""
         per_mille = 300 if "cut off when early" in self.world.about else 50 if self.fragile else 0
         if not self.over and self.world.chance(per_mille):
-            self.world.counters.hit("leader cut off with an early event")
-            self.isolate(target)
+            self.world.injector.inject("early event", self._cut_off_early, target)
+
+    def _cut_off_early(self, target: Target) -> None:
+        self.world.counters.hit("leader cut off with an early event")
+        self.isolate(target)
 
     def _hit_new_leader(self, target: Target) -> None:
-        if self.over or not target.running:
+        if not target.running:
             return
         self.world.counters.hit("new leader hit")
         if self.world.chance(500):
@@ -236,6 +248,14 @@ class Faults:
         if one:
             self.network.clog(one, other, self._spell_us())
 
+    def delay_links(self) -> None:
+        """Hold back a random half of the links, each for a time of its own, so that messages change their order."""
+        world = self.world
+        longest_ms = (30, 200, 1_000)[world.between(0, 2)]
+        for one, other in permutations(self.names, 2):
+            if world.chance(500):
+                self.network.clog(one, other, world.between(0, longest_ms) * MS_US)
+
     def cut_for(self, pairs: list[tuple[str, str]], length_us: int) -> None:
         self._cut(pairs)
         self.world.after(length_us, self._restore, pairs)
@@ -263,7 +283,7 @@ class Faults:
         """
         world = self.world
         besides = self.targets if everybody else besides
-        self.over = True
+        world.injector.is_over = True
         order = [target for target in self.targets if target not in besides]
         world.random.shuffle(order)
         count = next(count for count in range(len(order) + 1) if suffice(order[:count]) or count == len(order))

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from tasksprint.coordinator.divergence import ENTRIES_IN_DOUBT
 from tasksprint.sim.disk_faults import DiskFaults
+from tasksprint.sim.exemptions import Exemption
 from tasksprint.sim.world import SECOND_US, World
 from tasksprint.storage.recovery import PREFIX
 from tasksprint.storage.snapshots import PREFIX as SNAPSHOT
@@ -44,7 +45,8 @@ class FolderFaults(DiskFaults):
     def begin(self) -> None:
         super().begin()
         if self.world.has("wrong memory", self.dice.chance(200)):
-            self.world.after(self.dice.exponential(4 * SECOND_US), self._flip)
+            wait_us = self.dice.exponential(4 * SECOND_US)
+            self.world.after(wait_us, self.world.injector.inject, "wrong memory", self._flip)
 
     def is_empty(self, seat: Any) -> bool:
         return not seat.holds_records
@@ -108,11 +110,14 @@ class FolderFaults(DiskFaults):
         """No voter has wrong memory, or no majority has computed a state of its own that could say so."""
         healed = {seat.voter for seat in self.seats if seat in self.faults.healed}
         witnesses = healed.intersection(voters) - self.wrong - self.no_witnesses
-        return self.wrong.isdisjoint(voters) or len(witnesses) <= len(voters) // 2
+        if self.wrong.isdisjoint(voters):
+            return True
+        if len(witnesses) > len(voters) // 2:
+            return False
+        self.world.exempt(Exemption.NO_WITNESSES)
+        return True
 
     def _flip(self) -> None:
-        if self.faults.over:
-            return
         seat = self.seats[self.dice.between(0, len(self.seats) - 1)]
         if seat.takes_part and seat.core.machine.index and self.is_harmless(seat):
             self.world.note(f"memory wrong {seat.name}")

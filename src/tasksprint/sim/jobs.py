@@ -25,7 +25,12 @@ def plan_job(world: World, number: int, folder: Path) -> Plan:
         script = FIRST_JOBS.get(world.seed % 16, script)
         script = next((name for name in world.about if name in ALL_SCRIPTS), script)
     count = world.between(3, 25) if world.chance(600) else world.between(20, 70)
-    args = {"n": count, "delay_ms": world.between(0, 2_000)}
+    return plan_script(world, number, folder, script, count, world.between(0, 2_000))
+
+
+def plan_script(world: World, number: int, folder: Path, script: str, count: int, delay_ms: int) -> Plan:
+    """Plan a job of about `count` tasks, which by chance has program files or is cancelled."""
+    args = {"n": count, "delay_ms": delay_ms}
     cancel_us = world.between(0, 6_000) * MS_US if world.chance(80) else 0
     seed, job_id = world.between(0, 1 << 60), f"{number}{world.between(0, 1 << 60):031x}"
     program = b""

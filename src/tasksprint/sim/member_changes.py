@@ -38,19 +38,13 @@ class MemberChanges:
     def begin(self) -> None:
         self.happen = self.world.has("members change", self.dice.chance(400))
         if self.happen:
-            self._repeat(self.dice.between(200, 4_000) * MS_US)
+            self.world.injector.repeat("members change", self._ask_leader, self.dice.between(200, 4_000) * MS_US)
 
-    def _repeat(self, mean_us: int) -> None:
-        self.world.after(self.dice.exponential(mean_us), self._fire, mean_us)
-
-    def _fire(self, mean_us: int) -> None:
+    def _ask_leader(self) -> None:
         leaders = [seat for seat in self.arena.seats.values() if seat.leads]
-        if self.arena.faults.over:
-            return
         if leaders:
             seat = leaders[self.dice.between(0, len(leaders) - 1)]
             seat.happen(seat.life, self._ask, (seat,))
-        self._repeat(mean_us)
 
     def elected(self, leader: Seat) -> None:
         """A new leader is asked at once or soon, as the network splits: two sides may each believe to be a majority."""

@@ -21,6 +21,8 @@ NARROW_STREAM = 0x4A44
 class Breakable(Protocol):
     """A connection, as the network sees it."""
 
+    addresses: tuple[tuple[str, int], tuple[str, int]]
+
     def reset(self, closer: Any, *, within_us: int = 0) -> None: ...
 
 
@@ -155,3 +157,8 @@ class Network:
         if connections:
             connections[self.world.between(0, len(connections) - 1)].reset(None, within_us=within_us)
         return bool(connections)
+
+    def break_connections_of(self, host: str, within_us: int) -> None:
+        for connection in list(self.connections):
+            if any(address[0] == host for address in connection.addresses):
+                connection.reset(None, within_us=within_us)

@@ -9,13 +9,14 @@ from tasksprint.paxos import Output, Replica, rejoin
 from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.configuration import Configuration
 from tasksprint.paxos.election import Election
-from tasksprint.paxos.messages import ZERO, AnyRecord, Promise, Promised
+from tasksprint.paxos.messages import ZERO, AnyRecord, Promise, Promised, RejoinReply
 from tasksprint.paxos.proposer import Follower, Proposer
 from tasksprint.paxos.rejoin import Rejoining
 from tasksprint.sim.patch import Patch
 from tasksprint.sim.planting import in_agreement
 
 Old = Callable[..., Any]
+REPLACED = "disk replaced at once"
 
 
 @in_agreement("reply-before-sync", "promises and acceptances are told before they are on the disk")
@@ -275,9 +276,35 @@ def absent_candidate_ignored(patch: Patch) -> None:
 @in_agreement(
     "earlier-life-counts",
     "a leader counts what a voter has accepted on a disk that it lost since",
-    "disk replaced at once",
+    REPLACED,
 )
 def earlier_life_counts(patch: Patch) -> None:
     patch.set(Follower, "is_in", lambda self, life: self.promise is not None)
     patch.set(Proposer, "forget", lambda self, source: self.followers[source])
     patch.set(Proposer, "fence", lambda self, source: None)
+
+
+@in_agreement("rejoin-asks-once", "a voter with a new disk takes its debt from the first answers", REPLACED)
+def rejoin_asks_once(patch: Patch) -> None:
+    def make(old: Old) -> Old:
+        def on_answer(self: Rejoining, source: int, answer: RejoinReply, now_ms: int) -> None:
+            old(self, source, answer, now_ms)
+            self._fenced_round = 0
+
+        return on_answer
+
+    patch.wrap(Rejoining, "on_answer", make)
+
+
+in_agreement(
+    "rejoin-asks-once-of-five", "the same as rejoin-asks-once, with five voters and two lost disks", REPLACED,
+    "five voters",
+)(rejoin_asks_once)  # fmt: skip
+
+
+@in_agreement(
+    "answer-hides-debt", "a voter that refills its disk reports only what it has so far", REPLACED,
+    "majority of disks lost",
+)  # fmt: skip
+def answer_hides_debt(patch: Patch) -> None:
+    patch.set(Rejoining, "_reach", lambda self: (self.acceptor.accepted, self.acceptor.log.length))

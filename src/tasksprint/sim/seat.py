@@ -16,7 +16,7 @@ from tasksprint import limits
 from tasksprint.codec import digest, pack
 from tasksprint.members import Members, first_table, read_entry
 from tasksprint.paxos import Output, Replica, Timing
-from tasksprint.paxos.messages import AcceptSync, AnyRecord, Promise, Snapshotted
+from tasksprint.paxos.messages import AcceptSync, AnyRecord, Owes, Promise, Snapshotted
 from tasksprint.pieces import Pieces, in_pieces
 from tasksprint.sim.checkers.base import Watch
 from tasksprint.sim.disk import Disk, Write
@@ -181,6 +181,7 @@ class Seat(Process):
             self.arena.elected(self)
 
     def _apply(self, index: int, data: bytes) -> None:
+        self.truth.confirm(index)
         self.ledger.apply(index, data)
         self.watch.tell("applied", self, index, data, self.ledger.digest)
         if self.pending.pop(index, None) == data:
@@ -213,6 +214,8 @@ class Seat(Process):
     def _stored(self, write: Write) -> None:
         records = self.truth.stored(self.voter, write)
         self.watch.tell("stored", self, records, write.fresh)
+        if any(isinstance(record, Owes) for record in records):
+            self.world.injector.moment("Owes", self)
 
     def _written(self, number: int) -> None:
         self._durable = number
@@ -229,6 +232,7 @@ class Seat(Process):
 
     def send_peer(self, target: int, message: AnyPeerMessage) -> None:
         self.watch.tell("sent", self, target, message)
+        self.world.injector.moment(type(message).__name__, self)
         if isinstance(message, Promise) and message.suffix:
             self.world.counters.hit("entries in a promise")
         elif isinstance(message, AcceptSync) and message.start > message.begin:

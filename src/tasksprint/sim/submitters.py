@@ -12,6 +12,7 @@ from typing import Any, Protocol
 import msgspec
 
 from tasksprint.sim.coordinators import NAME, SECRET
+from tasksprint.sim.exemptions import Exemption
 from tasksprint.sim.hosts import Host
 from tasksprint.sim.network import Network
 from tasksprint.sim.scripts import ALL_SCRIPTS, Answer, text, undisturbed
@@ -172,8 +173,10 @@ class SimulatedSubmitter(Host):
         if outcome.state == "cancelled":
             if not self.cancelled:
                 self.world.violate("answer", f"{who}: cancelled, and nobody asked for it")
+            self.world.exempt(Exemption.CANCELLED)
             return
         if expected is None:
+            self.world.exempt(Exemption.UNKNOWN_ANSWER)
             return
         if outcome.state != expected.state:
             self.world.violate("answer", f"{who} ended {outcome.state}: {outcome.error[:500]}")

@@ -147,8 +147,18 @@ class Truth:
         return all(len(set(voters) & set(present)) > len(voters) // 2 for _, voters in [self.tables[-1], *later])
 
     def replace(self, voter: int, records: list[bytes]) -> None:
-        """The voter's disk now holds `records`.  What the old one held counts until the voter has a vote again."""
+        """The voter's disk now holds `records`.  What the old one held chooses nothing more, except by `confirm`."""
         self._replaced[voter] = records
+
+    def confirm(self, index: int) -> None:
+        """A replica is about to apply `index`.  Its leader may have counted acceptances of a disk that is lost now."""
+        if index > len(self.chosen) and self._replaced:
+            for voter, journal in list(self.journals.items()):
+                self._choose(voter, journal.accepted, confirmed=index)
+
+    def _reached(self, voter: int, ballot: Ballot, confirmed: int) -> int:
+        length = self.journals[voter].reached.get(ballot, 0)
+        return min(length, confirmed) if voter in self._replaced else length
 
     def is_replaced(self, voter: int) -> bool:
         """Its disk is another one, and it has no vote yet."""
@@ -163,6 +173,19 @@ class Truth:
         journal = JournalModel(map(decode_record, self._replaced.pop(voter)))
         journal.overwritten = 0
         self.journals[voter] = journal
+
+    def _guard(self, voter: int) -> None:
+        """The voter has rejoined.  No majority may be able to elect a leader that lacks the last chosen entry."""
+        if not self.chosen:
+            return
+        reach = (self.chosen_in[-1], len(self.chosen))
+        journals = {one: self.journals[one] for one in self.voters if one not in self._replaced}
+        unaware = [
+            one for one, journal in journals.items()
+            if max((journal.accepted, journal.length), journal.debt) < reach and not self._holds(journal, reach[1])
+        ]  # fmt: skip
+        if voter in unaware and len(unaware) >= self.quorum:
+            raise Violation("quorum", f"replicas {unaware} could elect a leader without the chosen entry {reach[1]}")
 
     def stored(self, voter: int, write: Write) -> list[AnyRecord]:
         """A write is on the platter of `voter`."""
@@ -188,6 +211,8 @@ class Truth:
                     self._agree(voter, append)
                     self._choose(voter, append.ballot)
                 self._hold(journal.length, length)
+                if isinstance(record, Owes):
+                    self._guard(voter)
         return records
 
     def _renew(self, voter: int, records: list[AnyRecord]) -> None:
@@ -216,11 +241,11 @@ class Truth:
         for index in range(max(record.start, len(self.chosen) + 1), record.start + len(record.entries)):
             self._first.setdefault((index, record.entries[index - record.start]), record.ballot)
 
-    def _choose(self, voter: int, ballot: Ballot) -> None:
+    def _choose(self, voter: int, ballot: Ballot, confirmed: int = 0) -> None:
         """Advance what is chosen in `ballot`."""
         if ballot == ZERO:
             return  # a log that begins behind a snapshot, and in which nothing was accepted yet
-        length = self._length_chosen(voter, ballot)
+        length = self._length_chosen(voter, ballot, confirmed)
         while len(self.chosen) < length:
             index = len(self.chosen) + 1
             entry = self.journals[voter].entry(index)
@@ -233,12 +258,12 @@ class Truth:
             first = self._first.pop((index, entry), ballot)
             self.late += ballot[0] > first[0] + 1
 
-    def _length_chosen(self, voter: int, ballot: Ballot) -> int:
+    def _length_chosen(self, voter: int, ballot: Ballot, confirmed: int) -> int:
         """How much of the log of `voter` a majority has accepted in that ballot: of those whom the log itself names."""
         end, first = self.journals[voter].length, self._first_logs.get(ballot, 0)
         later = [table for table in self.journals[voter].tables if table[0] > len(self.chosen)]
         for begin, voters in reversed([*self.tables, *later]):
-            lengths = sorted([min(self.journals[one].reached.get(ballot, 0), end) for one in voters], reverse=True)
+            lengths = sorted([min(self._reached(one, ballot, confirmed), end) for one in voters], reverse=True)
             length = lengths[len(voters) // 2]
             if length >= max(begin, first):
                 return length
@@ -262,5 +287,8 @@ class Truth:
         return sum(
             1
             for journal in [self.journals[voter] for voter in self.voters]
-            if index <= journal.base or journal.entry(index) == self.chosen[index - 1] or journal.owes
+            if self._holds(journal, index) or journal.owes
         )
+
+    def _holds(self, journal: JournalModel, index: int) -> bool:
+        return index <= journal.base or journal.entry(index) == self.chosen[index - 1]

@@ -10,12 +10,15 @@ the bytes that it carried, goes into it.
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from collections.abc import Callable, Collection
 from heapq import heappop, heappush
 from random import Random
 from typing import Any, NoReturn
 
 from tasksprint.sim.counters import Counters
+from tasksprint.sim.exemptions import Exemption
+from tasksprint.sim.injector import Injector
 
 SECOND_US = 1_000_000
 MS_US = 1_000
@@ -37,12 +40,17 @@ class Violation(AssertionError):
 class World:
     """The event heap, the clock, the chance and the trace."""
 
-    def __init__(self, seed: int, *, trace: bool = False, about: Collection[str] = ()):
+    def __init__(
+        self, seed: int, *, trace: bool = False, about: Collection[str] = (), only: Collection[str] | None = None
+    ):
+        """`only` limits the run to the faults with these labels (see `Injector`)."""
         self.seed = seed
         self.about = about  # these faults and jobs come in this run, whatever the seed says
         self.random = Random(seed)
         self.now_us = 0
         self.counters = Counters()
+        self.exemptions: Counter[Exemption] = Counter()
+        self.injector = Injector(self, only)
         self.lines: list[str] | None = [] if trace else None
         self.stopped = False
         self.error: BaseException | None = None  # the first that a simulated process did not catch
@@ -83,6 +91,10 @@ class World:
         violation = Violation(checker, detail)
         self.fail(violation)
         raise violation
+
+    def exempt(self, exemption: Exemption) -> None:
+        """Count that a checker or a fault was not applied."""
+        self.exemptions[exemption] += 1
 
     def note(self, what: str, payload: bytes = b"", text: Callable[[], str] | None = None) -> None:
         """Something happened: into the hash it goes, and into the trace when one is kept."""
@@ -220,5 +232,9 @@ class Process:
         self.paused = False
         self.world.note(f"resume {self.name}")
         waiting, self._waiting = self._waiting, []
+        # A process that wakes up serves its sockets, its timers and its disk in any order.
+        sources = list(dict.fromkeys(handler for _, handler, _ in waiting))
+        self.world.random.shuffle(sources)
+        waiting.sort(key=lambda event: sources.index(event[1]))
         for life, handler, arguments in waiting:
             self.happen(life, handler, arguments)

@@ -1,0 +1,33 @@
+"""Reduces a failing run to a short list of faults that still breaks the same promise."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from tasksprint.sim.campaign import Outcome
+
+
+def minimize(failed: Outcome, replay: Callable[[Collection[str]], Outcome]) -> Outcome:
+    """Return a run that fails the same checker, and from which no single fault can be left out.
+
+    `replay` runs the seed with only the faults that have the given labels.  Faults are left out in ever smaller blocks,
+    from the last to the first.  The manners of the network, the disks and the programs belong to the seed, and stay.
+    """
+    size = len(failed.faults)
+    while size:
+        shorter = _without_blocks(failed, size, replay)
+        if size > 1 or shorter is failed:
+            size = min(size // 2, len(shorter.faults))
+        failed = shorter
+    return failed
+
+
+def _without_blocks(failed: Outcome, size: int, replay: Callable[[Collection[str]], Outcome]) -> Outcome:
+    end = len(failed.faults)
+    while end > 0:
+        start = max(0, end - size)
+        outcome = replay({fault.label for fault in failed.faults[:start] + failed.faults[end:]})
+        if outcome.checker == failed.checker:
+            failed = outcome
+        end = min(start, len(failed.faults))
+    return failed
