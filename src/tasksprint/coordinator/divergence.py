@@ -1,9 +1,10 @@
 """Whose state is wrong when coordinators differ.  Pure.
 
-Each `Tick` of the leader names the digest of its state after an entry.  A coordinator whose own digest differs cannot
-know which of the two is wrong: a bit may have flipped in the leader's memory.  So it tells its digest to all others,
-and whoever hears of that tells its own.  A coordinator stops when a majority of all has another digest than it has,
-whether it leads or not.  While no majority agrees, because too few of them run, nobody stops.
+Each `Tick` of the leader names its digest after an entry.  The digest covers the entries and the changes that applying
+them records, not the stored state, so it does not detect every flipped bit in memory.  A coordinator whose own digest
+differs cannot know which of the two is wrong.  So it sends its digest to all others, which reply with theirs.  A
+coordinator stops when a majority has another digest, whether it leads or not.  While no majority agrees, because too
+few of them run, nobody stops.
 
 A coordinator that got its state from another one, as a snapshot, is no second witness for it.  So it tells no digest
 while a difference lasts that showed soon after the snapshot.  It only asks the others for theirs, since its own

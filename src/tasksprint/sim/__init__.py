@@ -15,6 +15,8 @@ links, fetchers, journals and the processes of users' programs.  Only what a pro
   undisturbed and under all faults.
 - `agreement` is a small world of its own: replicas of the log alone (`seat`, `disk`), over a network of datagrams that
   is worse than any real one.
+- `busy_cluster` is the fast world: short runs with busy clients.  `injector` labels and aims the faults of all worlds,
+  and `minimizing` reduces a failure to a few of them.  `exemptions` lists where a checker does not apply.
 - `truth` computes from the disks what is chosen; `checkers/` has an invariant a file.
 - `plants` puts a known bug into the code; `campaign` runs seeds, finds plants and counts how often the rare came up.
 

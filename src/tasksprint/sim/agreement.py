@@ -2,7 +2,8 @@
 
 Random proposals and reads at whoever believes to lead, random faults, then a heal of a random
 majority, which must elect, commit something new and converge within ten election timeouts.  It is small, so
-that Paxos itself is searched deeper than the whole cluster's world could.
+that Paxos itself is searched deeper than the whole cluster's world could.  Most runs are short, aim their faults at
+messages, and force elections without waiting for timeouts.
 """
 
 from __future__ import annotations
