@@ -10,11 +10,16 @@ class Drained(Cluster):
     """Nothing else goes wrong."""
 
     def __init__(self, world: World) -> None:
+        world.about = ("cluster",)  # which switches off the faults that follow from the seed's number
         super().__init__(world)
         self.faults.kinds, self.client_faults.kinds = {}, {}
         self.disk_faults.per_mille = self.disk_failures.per_mille = self.disk_failures.short_per_mille = 0
         self.behaviour.misbehave = lambda: None  # type: ignore[method-assign]
         self.drains.per_mille = 1_000
+
+    def _heal(self):
+        self.needs_all_clients = True  # otherwise some of them crash now
+        return super()._heal()
 
 
 def test_clients_that_are_drained_leave_their_results_to_others() -> None:

@@ -75,7 +75,7 @@ class Agreement:
         self._proposed = 0
         self._token = 0
         # An entry costs more CPU time than an election, so most runs have few entries and many aimed faults.
-        self._is_aimed = world.chance(950)
+        self._is_aimed = not world.has("long", world.chance(50))
         self._mean_us = world.between(30 if self._is_aimed else 5, 100) * MS_US
         self._read_us = (300 if self._is_aimed else 60) * MS_US
         if self._is_aimed:
