@@ -47,7 +47,7 @@ class Cancellation:
                 elif self._local is not None:
                     call.withdrawn = self._local.cancel(call.task)
                     call.begun = not call.withdrawn
-                else:
+                elif call.task not in self._assigned:
                     undecided.append(call)
         for call in calls:
             if call.withdrawn:
@@ -61,6 +61,8 @@ class Cancellation:
             for call in calls:
                 if call.task in tasks:
                     self.mark_withdrawn(call)
+            if len(tasks) < len(calls):  # a refusal takes a tick, and a loop may be about to cancel many more of these
+                self._assigned = await self._session.calls.assigned()
 
     def mark_withdrawn(self, call: Call[Any]) -> None:
         call.withdrawn = True

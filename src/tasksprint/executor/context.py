@@ -125,7 +125,7 @@ class Contexts:
             requirements=self._preparation.requirements,
             initializer=self._initializer and (self._initializer[0].blob, self._initializer[1].blob),
             main={**attributes, "__spec__": getattr(main.get("__spec__"), "name", None)},
-            argv=list(sys.argv) if self._owner.is_local else sys.argv[:1],
+            argv=list(sys.argv),
             calls_per_process=self._preparation.calls_per_process,
             warning_filters=describe_filters() if self.sends_warning_filters else None,
         )

@@ -60,6 +60,10 @@ def check_a_map_that_is_not_read_makes_all_its_calls(_):
     assert repr(ex).endswith("shut down>")
 
 
+def check_a_call_has_the_arguments_of_the_script(ex):
+    assert ex.submit(lambda: sys.argv).result() == sys.argv
+
+
 def check_arrays_at_one_address_stay_apart(ex):
     class Frames(list):
         def __iter__(self):
