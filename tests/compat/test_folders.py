@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import socket
 from pathlib import Path
 
@@ -71,6 +72,16 @@ def test_a_standing_cluster_goes_on(at, version):
     assert [
         path for path in at.folder.rglob("*") if path.name.startswith("damaged-") or ".unreadable" in path.name
     ] == []
+
+
+@pytest.mark.parametrize("version", ["0.1"], indirect=True)
+def test_a_large_result_that_is_recomputed_with_the_same_bytes_is_deterministic(at):
+    shutil.rmtree(at.folder / "run" / "client-1")
+    at.environment["TASKSPRINT_TEST_RELEASE"] = "0.1"
+    done = at.run("run", "programs/job.py:Unfinished", "--data-dir", "run")
+    assert json.loads(done.stdout) == resumed("0.1")
+    assert "goes on with job" in done.stderr
+    assert "not deterministic" not in done.stderr
 
 
 def test_run_resumes_its_job_although_its_port_is_taken(at, version):

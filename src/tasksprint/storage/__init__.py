@@ -6,6 +6,7 @@ Other packages open files, too, of which less is promised after a crash: logs, t
 - `Disk`: the files and threads that a journal uses; the simulator passes one in memory.
 - `shelf.Shelf`: a client's results, with spill; `publish.publish`: a folder of results, all of it or nothing.
 - `programs`: a job's files as bytes, checked on the way in and out.
+- `unreadable`: sets aside data that cannot be read.  docs/compatibility.md lists the formats and their versions.
 
 Every error is a StorageError: one line that says what was wrong, where, and what to do.
 """

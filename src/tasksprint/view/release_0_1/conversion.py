@@ -12,7 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from tasksprint import codec
-from tasksprint.limits import ENDED_STATE_BYTES
+from tasksprint.limits import ENDED_STATE_BYTES, LEAF_BYTES
 from tasksprint.view import dependencies, events, jobs, lanes, stages, supply
 from tasksprint.view.records import AGAIN, DONE, FAILED, GONE, KILLED, OPEN, Attempt, Client, Event, JobState, Task
 from tasksprint.view.release_0_1.replay import watch_inputs
@@ -112,6 +112,8 @@ def _add_attempt(world: World, job: JobState, task: Task, attempt: Attempt) -> N
 def _derive(world: World, job: JobState, task: Task) -> None:
     """Enter the task into the job's counts, its inputs' consumers, and its lane."""
     job.has_released |= task.released
+    if task.size > LEAF_BYTES:  # if it is recomputed, its digest may change although its bytes do not
+        job.old_digests.add(task.number)
     stages.count(job, task.spec.name, stages.STARTED)
     if task.state is OPEN:
         job.open.add(task.number)
