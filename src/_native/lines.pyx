@@ -43,7 +43,7 @@ cdef class Lines:
         return self.bytes + self.size
 
     cdef int put(self, object value, char end) except -1:
-        """Write a value and its end.  Returns 1 if the value has that end or a line feed in it, and otherwise 0."""
+        """Write a value and its end.  Returns 1 if it would not read back (see `lines_plain.reads_back`)."""
         cdef Py_ssize_t size
         cdef const char *text
         cdef int overflow = 0
@@ -63,7 +63,9 @@ cdef class Lines:
         memcpy(out, text, size)
         out[size] = end
         self.size += size + 1
-        return memchr(out, 10, size) is not NULL or (end != 10 and memchr(out, end, size) is not NULL)
+        if memchr(out, 10, size) is not NULL:
+            return 1
+        return (size > 0 and out[size - 1] == 13) if end == 10 else (memchr(out, end, size) is not NULL)
 
     cdef int put_number(self, long long number, char end) except -1:
         cdef char digits[20]

@@ -437,7 +437,7 @@ static size_t line_of(const Cursor *cursor, uint8_t *out, int strict) {
         memcpy(at, value.body, value.count);
         at += value.count;
     }
-    if (strict && memchr(out, '\n', (size_t)(at - out))) return 0;
+    if (strict && at > out && (at[-1] == '\r' || memchr(out, '\n', (size_t)(at - out)))) return 0;
     if (strict && value.rank == RANK_TEXT && memchr(out, '\t', key.count)) return 0;
     *at++ = '\n';
     return (size_t)(at - out);

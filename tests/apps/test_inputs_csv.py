@@ -110,6 +110,7 @@ def test_tables_as_people_save_them(tmp_path, text, warning):
         ('a,b\n"",""\n', {}, [{"a": "", "b": ""}]),
         ('"a\nb",c\n1,2\n', {}, [{"a\nb": "1", "c": "2"}]),
         ("a,b\n", {}, []),
+        ('a, b\n1,  "x,\ny"\n', {"delimiter": ", "}, [{"a": "1", "b": "x,\ny"}]),
         ("1,2\n3,4\n", {"header": "none"}, [{"column_1": "1", "column_2": "2"}, {"column_1": "3", "column_2": "4"}]),
         ('x,"y\nz,z\na,b\n1,2\n', {"header": 3}, [{"a": "1", "b": "2"}]),
         ('a,b\n"say \\"hi\\"",C:\\dir\n', {}, [{"a": 'say "hi"', "b": "C:\\dir"}]),
@@ -139,6 +140,33 @@ def test_layouts(tmp_path, text, options, rows):
 def test_what_is_ambiguous_or_damaged_is_refused_with_place_and_option(tmp_path, text, message):
     with pytest.raises(TaskFailed, match=f"x.csv.*{message}"):
         read(saved(tmp_path / "x.csv", text))
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ("Report\nname;city\nAl;Rome\n", "is read as one column: if its first line is a title, see --header"),
+        ("1,2\n3,4\n", "use --header none"),
+        ("a, b\n1, 2\n", "--delimiter ', ' drops it"),
+        ("a,b\n1\n", "short rows get None as their last cells, first the line at byte 4"),
+        ('a,b\n"Big" Joe,1\n', "the line at byte 4 has text after a closing quote"),
+    ],
+)
+def test_a_doubtful_reading_comes_with_a_warning(tmp_path, text, warning):
+    (found,) = read(saved(tmp_path / "x.csv", text)).warnings
+    assert warning in found
+
+
+def test_a_header_beyond_the_end_is_refused(tmp_path):
+    with pytest.raises(TaskFailed, match="x.csv has no line 3, which --header names"):
+        read(saved(tmp_path / "x.csv", "a\n1\n"), header=3)
+
+
+def test_a_sample_that_ends_inside_a_cell_does_not_change_the_quoting(tmp_path, monkeypatch):
+    text = "a\tb\n" + '1\t"x\ny"\n' * 60
+    for size in range(200, 208):
+        monkeypatch.setattr(detection, "HEAD_BYTES", size)
+        assert read(saved(tmp_path / "x.csv", text))[:2] == (as_the_module_reads(text, "\t"), [])
 
 
 def test_an_open_quote_is_refused_at_the_limit_and_not_at_the_end(tmp_path, monkeypatch):

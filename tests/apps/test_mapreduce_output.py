@@ -84,9 +84,9 @@ def test_text_reads_back_or_is_refused(pairs):
         with pytest.raises(Unwritable, match="the pair with the key .k.* --output-format"):
             written([pairs], "text")
         return
-    (data,), ours, _ = written([[("first", "line"), *pairs]], "text")
+    (data,), ours, _ = written([pairs], "text")
     for lines in (ours, data.decode().split("\n")[:-1]):
-        assert [tuple(line.split("\t", 1)) for line in lines[1:]] == pairs
+        assert [tuple(line.split("\t", 1)) for line in lines] == pairs
 
 
 @given(in_parts(st.tuples(json_values, json_values)))
@@ -102,7 +102,12 @@ def test_json_lines_and_messagepack_read_back(parts):
 
 
 @given(
-    st.lists(texts.filter(lambda name: name.strip() and "\0" not in name), min_size=1, max_size=3, unique=True),
+    st.lists(
+        texts.filter(lambda name: name.strip() and "\0" not in name and "sep=" not in name),
+        min_size=1,
+        max_size=3,
+        unique=True,
+    ),
     st.data(),
 )
 @settings(quick, max_examples=200)
@@ -195,6 +200,11 @@ def test_csv_options_and_lists():
     assert written([[("=1+2", "-x"), ("+a", -2), ("@b", "c")]], "csv", header=False, escape_formulas=True)[0] == [
         b"'=1+2,'-x\r\n'+a,-2\r\n'@b,c\r\n"
     ]
+
+
+def test_a_final_carriage_return_is_written_with_a_warning(run, tmp_path):
+    values, outputs = run("sort", saved(tmp_path / "x", "c\nb\r\r\na\n"))
+    assert outputs == [b"a\nb\r\nc\n"] and "first for the key 'b\\r'" in values["warnings"][0]
 
 
 def test_sorted_lines_are_checked_too(run, tmp_path):

@@ -1,8 +1,8 @@
 """Pairs as lines of text, for output files.  The face of the compiled module `_lines`.
 
     class Lines(write, refuse=None)   gives the lines to `write`, about 256 KiB at a time.  `refuse(key, value)` is
-                                 called, and should raise, for a pair with a line feed in it, or with a value and a tab
-                                 in its key: such a line would not read back as that pair.
+                                 called for a pair whose line would not read back: it has a line feed, a final CR, or a
+                                 value and a tab in its key.  The line is written unless the call raises.
         add(pairs, whole=False) -> int   each pair as `key TAB value`, in UTF-8, or the key alone where the value is
                                  None.  Returns how many pairs that was.  `whole`: when something raises, nothing of
                                  it was added.

@@ -21,6 +21,8 @@ def refuse_pair(pair: object) -> NoReturn:
 
 def reads_back(key: str, value: str | None) -> bool:
     """Return whether these texts make one line whose first tab, if there is a value, ends the key."""
+    if (key if value is None else value).endswith("\r"):
+        return False
     return "\n" not in key and (value is None or ("\t" not in key and "\n" not in value))
 
 

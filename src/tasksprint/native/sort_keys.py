@@ -92,7 +92,7 @@ def _number(number: int | float | Decimal) -> Any:
         return nearest
     floor: float = nearest if Decimal.from_float(nearest) < exact else math.nextafter(nearest, -math.inf)
     if exact > INTEGER_MIN and floor <= INTEGER_MAX:  # beyond 2**53 integers lie closer together than floats
-        floor = max(floor, math.floor(min(exact, INTEGER_MAX)))
+        floor = max(floor, math.floor(min(exact, Decimal(INTEGER_MAX))))
     return [ABOVE, _number(floor), _digits(exact)]
 
 

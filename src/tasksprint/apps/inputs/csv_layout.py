@@ -28,7 +28,7 @@ _BACKSLASHED = re.compile(r'\\([\\"])')
 
 
 class Dialect(NamedTuple):
-    delimiter: str
+    delimiter: str  # a space after the character means that spaces at the start of a cell are dropped
     quoting: str  # see `options.QUOTINGS`
 
     def lines(self, text: str) -> list[str]:
@@ -38,8 +38,9 @@ class Dialect(NamedTuple):
         return list(io.StringIO(text, newline=""))
 
     def reader(self, lines: Iterable[str], *, strict: bool = True) -> Any:
-        quoting = csv.QUOTE_NONE if self.quoting == "none" else csv.QUOTE_MINIMAL
-        return csv.reader(lines, delimiter=self.delimiter, quoting=quoting, strict=strict)  # type: ignore[arg-type]
+        quoting: Any = csv.QUOTE_NONE if self.quoting == "none" else csv.QUOTE_MINIMAL
+        delimiter, is_spaced = self.delimiter[0], len(self.delimiter) > 1
+        return csv.reader(lines, delimiter=delimiter, skipinitialspace=is_spaced, quoting=quoting, strict=strict)
 
 
 class Layout(NamedTuple):
@@ -72,34 +73,51 @@ class _Table(NamedTuple):
         return len(self.rows[0].cells) if self.rows else 0
 
     def merit(self) -> tuple[Any, ...]:
+        """Rank by few errors, then by regular rows, then by few assumptions, then by many columns."""
         too_long = sum(any(row.cells[self.width :]) for row in self.rows)
         fitting = sum(len(row.cells) == self.width for row in self.rows)
         count = len(self.rows) + self.errors
-        return -round((self.errors + too_long) / count, 1), round(fitting / count, 1), not self.titles, self.width
+        is_plain = not self.titles and self.dialect.quoting != "none"
+        return -round((self.errors + too_long) / count, 1), round(fitting / count, 1), is_plain, self.width
 
 
-def layout_of(sample: str, path: str, options: ReadOptions) -> Layout:
-    """Return the layout of the file that starts with the whole lines of `sample`.
+class Sample(NamedTuple):
+    text: str  # whole lines from the start of the file
+    is_whole: bool  # nothing follows them
+
+
+def layout_of(sample: Sample, path: str, options: ReadOptions) -> Layout:
+    """Return the layout of the file that starts with `sample`.
 
     Raises TaskFailed if two delimiters fit equally well, or if the header cannot be read.
     """
-    first_line = sample.partition("\n")[0]
     if options.legacy:
-        options = options._replace(delimiter=next((each for each in ",;\t" if each in first_line), ","), header=1)
-        options = options._replace(quoting="double")
+        first_line = sample.text.partition("\n")[0]
+        delimiter = next((each for each in ",;\t" if each in first_line), ",")
+        options = options._replace(delimiter=delimiter, quoting="double", header=1)
     above = max(0, (options.header or 0) - 1)
-    if declared := re.match(r'sep=([^\w\r\n"])[,;\t]*[\r\n]', sample):  # Excel reads and writes this line
+    if declared := re.match(r'sep=([^\w\r\n"])[,;\t]*[\r\n]', sample.text):  # Excel reads and writes this line
         options, above = options._replace(delimiter=options.delimiter or declared[1]), max(above, 1)
     is_tsv = options.format == "tsv" or (not options.format and plain_name(path).endswith(".tsv"))
-    delimiters = options.delimiter or ("\t" if is_tsv else [each for each in DELIMITERS if each in sample] or ",")
-    table = _best([_table(sample, each, above, options) for each in delimiters], path)
-    if table is None:
-        table = _table(sample, options.delimiter or ("\t" if is_tsv else ","), above, options)
+    named = options.delimiter or ("\t" if is_tsv else "")
+    delimiters = [named] if named else [each for each in DELIMITERS if each == "," or each in sample.text]
+    tables = [_table(sample, each, above, options) for each in delimiters]
+    table = _best(tables, path) or tables[0]
     if not table.rows:
         if table.errors:
             raise TaskFailed(f"{path}: a quote in the header is not closed: see --quoting and --header")
-        return Layout(table.dialect, [], len(table.dialect.lines(sample)), [])
-    return _layout(table, path, options)
+        if above and above >= len(table.dialect.lines(sample.text)) and not declared:
+            raise TaskFailed(f"{path} has no line {above + 1}, which --header names")
+        return Layout(table.dialect, [], len(table.dialect.lines(sample.text)), [])
+    layout = _layout(table, path, options)
+    if table.width == 1 and any(_has_columns_below(other) for other in tables[1:]):
+        layout.warnings.append(f"{path} is read as one column: if its first line is a title, see --header")
+    return layout
+
+
+def _has_columns_below(table: _Table) -> bool:
+    widths = {len(row.cells) for row in table.rows[1:]}
+    return len(table.rows) > 2 and len(widths) == 1 and widths != {1}
 
 
 def _best(tables: list[_Table], path: str) -> _Table | None:
@@ -112,24 +130,25 @@ def _best(tables: list[_Table], path: str) -> _Table | None:
     return ranked[0] if ranked else None
 
 
-def _table(sample: str, delimiter: str, above: int, options: ReadOptions) -> _Table:
+def _table(sample: Sample, delimiter: str, above: int, options: ReadOptions) -> _Table:
     """Read the sample with the quoting that was named, or else with the first one that gives no errors."""
-    quotings = ["double", *["backslash"] * ('\\"' in sample), *["none"] * (delimiter == "\t")]
+    quotings = ["double", *["backslash"] * ('\\"' in sample.text), *["none"] * (delimiter == "\t")]
     tables = []
     for quoting in [options.quoting] if options.quoting else quotings:
         dialect = Dialect(delimiter, quoting)
-        parsed = list(_parsed(dialect, dialect.lines(sample), above))
+        parsed = list(_parsed(dialect, sample, above))
         rows = [row for row in parsed if row is not None]
         header = _header_index(rows) if options.header is None else 0
-        body = [row for row in rows[header:] if row.filled or (row is rows[header] and len(row.cells) > 0)]
+        body = [row for row in rows[header:] if row.filled or (row is rows[header] and row.cells)]
         tables.append(_Table(dialect, body, sum(row.filled > 0 for row in rows[:header]), parsed.count(None)))
         if not tables[-1].errors:
             return tables[-1]
     return tables[0]
 
 
-def _parsed(dialect: Dialect, lines: list[str], above: int) -> Iterator[_Row | None]:
+def _parsed(dialect: Dialect, sample: Sample, above: int) -> Iterator[_Row | None]:
     """Yield the first rows, and None for each error.  A row with a stray quote yields both."""
+    lines = dialect.lines(sample.text)
     reader, line = dialect.reader(lines[above:]), above
     for count in range(SAMPLE_ROWS):
         try:
@@ -140,7 +159,7 @@ def _parsed(dialect: Dialect, lines: list[str], above: int) -> Iterator[_Row | N
             end = above + reader.line_num
             cells = next(dialect.reader([*lines[line:end], "\n"], strict=False))
             is_open = end == len(lines) and cells[-1].endswith(lines[-1][-1:] + "\n")
-            if not is_open or count == 0 or end == line + 1:  # otherwise the sample may just end inside a cell
+            if not is_open or count == 0 or sample.is_whole:  # otherwise the sample may just end inside a cell
                 yield None
             if is_open:
                 return
@@ -171,11 +190,11 @@ def _follows_titles(rows: list[_Row], index: int) -> bool:
         return True
     if any(title.filled >= header.filled for title in titles):
         return False
-    if sum(_is_number(cell) is not None for cell in header.cells[:1]) or header.cells[-1].startswith(" "):
+    if _is_number(header.cells[0]) or header.cells[-1].startswith(" "):
         return False  # such a row is data: `1,50` or `Smith, John` in a file of one column
     if not rows[index - 1].filled:
         return True
-    if any(map(_is_number, header.cells)) or any(title.filled > 1 for title in titles[:1]):
+    if any(map(_is_number, header.cells)) or titles[0].filled > 1:
         return False
     has_numbers = any(_is_number(cell) for row in below for cell in row.cells)
     return has_numbers or (bool(below) and " " in titles[0].cells[0].strip())
@@ -183,15 +202,21 @@ def _follows_titles(rows: list[_Row], index: int) -> bool:
 
 def _layout(table: _Table, path: str, options: ReadOptions) -> Layout:
     first, warnings = table.rows[0], []
+    if table.dialect.quoting == "none" and not options.quoting:
+        warnings.append(f"{path}: its quotes do not enclose whole cells, so they are read as text: see --quoting")
     if options.header == 0:
         width = max(len(row.cells) for row in table.rows)
-        return Layout(table.dialect, [f"column_{number + 1}" for number in range(width)], first.line, [])
+        return Layout(table.dialect, [f"column_{number + 1}" for number in range(width)], first.line, warnings)
     if table.titles:
         warnings.append(
             f"{path}: line {first.line + 1} is taken as the header, and the text above it is skipped: see --header"
         )
     elif options.header is None and all(map(_is_number, first.cells)):
         warnings.append(f"{path}: the header has only numbers: if the file has no header, use --header none")
+    if not options.delimiter and len(first.cells) > 1 and all(name.startswith(" ") for name in first.cells[1:]):
+        warnings.append(
+            f"{path}: names and cells start with a space: --delimiter '{table.dialect.delimiter} ' drops it"
+        )
     names = unique_names(first.cells)
     if renamed := [new for old, new in zip(first.cells, names, strict=True) if old != new]:
         warnings.append(f"{path}: the header repeats a name, so a column is called {renamed[0]!r}: see --header")

@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 import csv
+from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from itertools import chain, repeat
+from itertools import accumulate, chain, repeat
 from typing import Any
 
 from tasksprint.apps.inputs import detection
 from tasksprint.apps.inputs.blocks import Block
 from tasksprint.apps.inputs.content import ENDLESS, Content, Warn
-from tasksprint.apps.inputs.csv_layout import Layout, layout_of
+from tasksprint.apps.inputs.csv_layout import Layout, Sample, layout_of
 from tasksprint.apps.inputs.csv_split import lenient_cells, starts_inside_quotes
 from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.apps.inputs.segments import STEP_BYTES, Segment, Unit, first_start, segments
 from tasksprint.sdk import TaskFailed
 
 BLOCK_LINES = 300  # so few rows stay in the CPU's cache, which makes reading about twice as fast
-SAMPLE_LINES = 30  # the layout is found from at least so many lines, beyond a header that the user has named
+SAMPLE_LINES = 30  # the layout is found from at least so many lines ...
+SAMPLE_BYTES = 1 << 20  # ... unless they take more than this
 
 
 def csv_blocks(content: Content, options: ReadOptions, limit: int, warn: Warn) -> Iterator[Block]:
@@ -26,25 +28,26 @@ def csv_blocks(content: Content, options: ReadOptions, limit: int, warn: Warn) -
     if content.span[1] == 0:
         return
     unit = Unit("line", b"\n" if options.legacy else detection.line_end_of(content.head, quoted=True), limit)
-    sample = _sample(content, unit, SAMPLE_LINES + (options.header or 0))
-    layout = layout_of(sample.data.decode("utf-8", "surrogateescape"), content.path, options)
+    data, is_whole = _sample(content, unit, options.header or 0)
+    layout = layout_of(Sample(data.decode("utf-8-sig", "surrogateescape"), is_whole), content.path, options)
     for warning in layout.warnings if content.span[0] == 0 else ():
         warn(warning)
-    data_start = sample.position + sum(map(len, sample.data.splitlines(True)[: layout.skipped_lines]))
+    mark = len(BOM_UTF8) if data.startswith(BOM_UTF8) else 0
+    data_start = mark + sum(map(len, data[mark:].splitlines(True)[: layout.skipped_lines]))
     yield from _Reader(content, unit, layout, data_start, options, warn).blocks()
 
 
-def _sample(content: Content, unit: Unit, lines: int) -> Segment:
-    """Return whole lines from the start of the file."""
+def _sample(content: Content, unit: Unit, header: int) -> tuple[bytes, bool]:
+    """Return whole lines from the start of the file, and whether they are all of it."""
     size = detection.HEAD_BYTES
-    while len(data := content.peek(size)) == size and data.count(unit.ends) < lines and size <= unit.limit:
+    while len(data := content.peek(size)) == size:
+        enough = header + (SAMPLE_LINES if size < SAMPLE_BYTES else 1)
+        if data.count(unit.ends) >= enough or size > unit.limit:
+            if not (end := unit.last_end(data)):
+                raise unit.too_long(content.path, "the line at byte 0")
+            return data[:end], False
         size = min(4 * size, unit.limit + 1)
-    if len(data) == size:
-        data = data[: unit.last_end(data)]
-        if not data:
-            raise unit.too_long(content.path, "the line at byte 0")
-    text = data.removeprefix(b"\xef\xbb\xbf")
-    return Segment(len(data) - len(text), text)
+    return data, True
 
 
 class _Lines:
@@ -57,8 +60,12 @@ class _Lines:
     def raw(self) -> list[bytes]:
         return self.segment.data.splitlines(True)
 
+    @cached_property
+    def _positions(self) -> list[int]:
+        return list(accumulate(map(len, self.raw), initial=self.segment.position))
+
     def position(self, line: int) -> int:
-        return self.segment.position + sum(map(len, self.raw[: line - self.first]))
+        return self._positions[line - self.first]
 
 
 class _Reader:
@@ -103,6 +110,9 @@ class _Reader:
             return
         for segment in segments(self._content, self._unit, start, ENDLESS, STEP_BYTES):
             lines = self._load(segment)
+            if b'"' not in segment.data:  # the cell cannot end here
+                yield lines
+                continue
             self._loaded -= len(lines)
             for line in lines:
                 self._loaded += 1

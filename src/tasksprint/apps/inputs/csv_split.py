@@ -56,7 +56,9 @@ def _backwards(content: Content, unit: Unit, first: int, last: int) -> Iterator[
 
 def _deciding_lines(data: bytes, dialect: Dialect) -> list[str]:
     """Return the lines that can change the state."""
-    if b'"' not in data or (dialect.quoting == "double" and data.count(b'"') == 2 * data.count(b'""')):
+    if b'"' not in data or (
+        dialect.quoting == "double" and len(dialect.delimiter) == 1 and data.count(b'"') == 2 * data.count(b'""')
+    ):
         return []  # doubled quotes neither open nor close a cell that goes on in the next line
     return [line for line in dialect.lines(data.decode("utf-8", "surrogateescape")) if '"' in line]
 

@@ -27,7 +27,7 @@ _CONTAINERS = (
     (rb"7z\xbc\xaf|Rar!\x1a", "an archive: unpack it first"),
     (rb"\x1f[\x8b\x9d]|\x04\x22\x4d\x18|\xff\x06\0\0sNaPpY|LZIP|\x89LZO", "compressed: decompress it first"),
     (rb"\xd0\xcf\x11\xe0", "an Office document: save it as CSV or text first"),
-    (rb"PAR1", "a Parquet file: only a job with a map function reads its rows"),
+    (rb"PAR1", "a Parquet file: mapreduce reads its rows with --input-format parquet"),
     (rb"ORC|Obj\x01|ARROW1|SQLite format 3", "in a format that is not supported: export it as Parquet or CSV first"),
 )
 
@@ -83,5 +83,5 @@ def line_end_of(head: bytes, *, quoted: bool = False) -> bytes:
     if b"\r" not in head:
         return b"\n"
     lone = head.count(b"\r", 0, len(head) - (len(head) >= HEAD_BYTES)) - head.count(b"\r\n")
-    feeds = head.count(b"\n", 0, len(head) - 1)
+    feeds = head.count(b"\n")
     return b"\r" if lone > feeds and (quoted or not feeds) else b"\n"

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator
+from functools import cache
+from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
@@ -114,13 +116,8 @@ def _by_number(above: int) -> Place:
 
 
 def _by_byte(position: int, data: bytes) -> Place:
-    def place(line: int) -> str:
-        at = 0
-        for _ in range(line):
-            at = data.index(b"\n", at) + 1
-        return f"the line at byte {position + at:,}"
-
-    return place
+    starts = cache(lambda: list(accumulate((len(line) + 1 for line in data.split(b"\n")), initial=position)))
+    return lambda line: f"the line at byte {starts()[line]:,}"
 
 
 def _split(data: bytes) -> list[str]:

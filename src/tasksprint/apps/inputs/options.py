@@ -53,7 +53,7 @@ def checked_options(
     check_choice("input format", input_format, INPUT_FORMATS)
     check_choice("quoting", quoting, QUOTINGS)
     delimiter = DELIMITER_NAMES.get(delimiter or "", delimiter or "")
-    if len(delimiter) > 1 or delimiter in ('"', "\r", "\n"):
+    if delimiter[1:] not in ("", " ") or delimiter.startswith(('"', "\r", "\n", "  ")):
         raise InputError(f"the delimiter is one character, or comma, semicolon, tab, pipe or space, not {delimiter!r}")
     return ReadOptions(input_format or "", _codec(encoding), delimiter, quoting or "", _header_line(header))
 

@@ -30,7 +30,8 @@ def remote_entries(url: str) -> list[Entry]:
         raise InputError(str(error)) from None
     if not found:
         raise InputError(f"there is nothing at {url}")
-    return [(encoded(name.rpartition("/")[0]), encoded(name.rpartition("/")[2]), *rest) for name, *rest in found]  # type: ignore[misc]
+    split = ((*name.rpartition("/"), size, version) for name, size, version in found)
+    return [(encoded(folder), encoded(name), size, version) for folder, _, name, size, version in split]
 
 
 def _expanded(url: str) -> list[tuple[str, int, str]]:
@@ -86,10 +87,11 @@ class StoreFile(io.RawIOBase):
     """A file in a store that fsspec knows."""
 
     def __init__(self, listed: Range) -> None:
-        self._listed, self._file = listed, None
+        self._listed = listed
+        self._file: Any = None
         with _reporting(listed.path):
             self._system, self._path = _fsspec(listed.path).url_to_fs(listed.path)
-            self._file: Any = self._system.open(self._path, "rb")
+            self._file = self._system.open(self._path, "rb")
 
     def readable(self) -> bool:
         return True

@@ -33,26 +33,29 @@ Result = TypeVar("Result")
 
 def describe(url: str) -> tuple[int, str]:
     """Return the size and the version of a file.  If the server does not tell the size, it counts as 1."""
-    return _retried(url, lambda: _describe(url))
+    with _retried(url, lambda: _headers(url)) as response:
+        size = _size(response)
+        if size is None:
+            return 1, UNSIZED + _version(response)
+        return size, (RANGES if response.headers["Accept-Ranges"] == "bytes" else WHOLE) + _version(response)
 
 
 def is_index(url: str) -> bool:
     """Return whether the URL names a folder, whose page lists its files."""
     parts = urlsplit(url)
-    return not parts.query and parts.path[-1:] in ("", "/")
+    name = parts.path.rpartition("/")[2]
+    if parts.query or "." in name or not name:
+        return not parts.query and not name
+    with _retried(url, lambda: _headers(url)) as response:  # servers redirect a folder to its name with a slash
+        return urlsplit(response.url).path.endswith("/")
 
 
-def _describe(url: str) -> tuple[int, str]:
+def _headers(url: str) -> HTTPResponse:
     try:
-        response = _request(url, "HEAD")
+        return _request(url, "HEAD")
     except HTTPError as error:  # a signed URL is valid for GET only, and some servers do not know HEAD
         error.close()
-        response = _request(url, "GET")
-    with response:
-        size = _size(response)
-        if size is None:
-            return 1, UNSIZED + _version(response)
-        return size, (RANGES if response.headers["Accept-Ranges"] == "bytes" else WHOLE) + _version(response)
+        return _request(url, "GET")
 
 
 def _size(response: HTTPResponse) -> int | None:

@@ -80,9 +80,8 @@ def arguments(
     compression = COMPRESSION_NAMES.get(compression, compression or "")
     reads = [checked_options(**reading | dict(own)) for _, own in sides] or [checked_options(**reading)] * len(paths)
     _check_output(output_format, compression, by_programs=not job)
-    options, name = dict(options or {}), shipped_jobs.name_of(job)
-    named_column = name == "join" and isinstance(options.get("column"), str)  # only rows have those
-    stages = _stages(shipped_jobs.module_of("rows.join") if named_column else job, options, len(paths), skip)
+    options, name = options or {}, shipped_jobs.name_of(job)
+    stages = _stages(shipped_jobs.accepting(job, options), options, len(paths), skip)
 
     selection = Selection(include_hidden)
     groups = [side for side, _ in sides] or _groups(paths, stages, is_shipped=bool(name))
@@ -90,20 +89,12 @@ def arguments(
     files = list(_files(inputs, reads))
     warnings = selection.warnings() + ([] if name else _tsv_warnings(files, stages))
     found: dict[str, Any] = {"partitions": selection.partitions(), "skip_binary": selection.is_expanded}
-
-    forms = {read.format_of(path) or "lines" for path, read in files}
-    if name in shipped_jobs.FOR_ROWS and (form := shipped_jobs.row_format(forms)):
-        job, found["json_text"] = shipped_jobs.module_of(f"rows.{name}"), True
-        output_format = form if output_format == "text" else output_format
-        if name == "join" and form != "csv" and forms & {"csv", "tsv"}:
-            options["as_text"] = True
-        stages = _stages(job, options, len(paths), skip)
-    elif named_column:
-        raise InputError("lines have no named columns: give --set column=NUMBER, or --input-format csv, tsv or jsonl")
-    elif name in shipped_jobs.FOR_ROWS and len(forms) > 1:
-        found["format"] = "lines"  # rows among other files count as lines of text
-    if output_format != "csv" and (escape_formulas or not output_header):
-        raise InputError("--no-output-header and --escape-formulas go with --output-format csv")
+    if name in shipped_jobs.FOR_ROWS:
+        forms = {read.format_of(path) or "lines" for path, read in files}
+        job, options, output_format, more = shipped_jobs.for_input(name, options, output_format, forms)
+        stages, found = _stages(job, options, len(paths), skip), found | more
+    if (output_format != "csv" or not job) and (escape_formulas or not output_header):
+        raise InputError("--no-output-header and --escape-formulas need --output-format csv, and no --mapper")
 
     total = _total(inputs)
     described = {

@@ -21,7 +21,8 @@ class OutputParts:
     ) -> None:
         self.pieces: dict[str, File] = {}
         self._folder, self._last, self._warn = folder, last, warn
-        self._form, self._compression = (job["output"], job["compression"]) if last else ("msgpack", "")
+        self._form: str = job["output"] if last else "msgpack"
+        self._compression: str = job["compression"] if last else ""
         self._options = WriteOptions(legacy=True) if write is None else WriteOptions(**write)
 
     def open_file(self, place: int) -> IO[bytes]:
@@ -51,5 +52,5 @@ class OutputParts:
 
     def _writer(self, file: IO[bytes]) -> Output:
         if self._form == "text":
-            return TextOutput(file, self._options)
+            return TextOutput(file, self._options, self._warn)
         return JsonOutput(file, self._options, self._warn) if self._form == "jsonl" else MessageOutput(file)

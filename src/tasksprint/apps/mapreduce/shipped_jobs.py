@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import pkgutil
-from collections.abc import Collection
+from collections.abc import Mapping
+from typing import Any
 
+from tasksprint.apps.inputs.listing import InputError
 from tasksprint.apps.mapreduce import jobs
 
 FOR_ROWS = ("sort", "distinct", "grep", "join")  # these have a second form, in `jobs.rows`
@@ -31,8 +33,27 @@ def is_text_setting(job: str, name: str, as_json: object) -> bool:
     return (job, name) == ("grep", "pattern")
 
 
-def row_format(forms: Collection[str]) -> str:
-    """Return the output format for rows that were read in these formats, or "" if some files have only lines."""
-    if not forms or "lines" in forms:
-        return ""
-    return "csv" if set(forms) <= {"csv", "tsv"} else "jsonl"
+def accepting(job: str, options: Mapping[str, Any]) -> str:
+    """Return the form of a job that takes these options.  Only the join of rows takes the name of a column."""
+    return module_of("rows.join") if name_of(job) == "join" and isinstance(options.get("column"), str) else job
+
+
+def for_input(
+    name: str, options: dict[str, Any], output_format: str, forms: set[str]
+) -> tuple[str, dict[str, Any], str, dict[str, Any]]:
+    """Return the module, the options, the output format and further read options for files of these formats."""
+    if not forms or "lines" in forms:  # rows among other files count as lines of text
+        if forms and accepting(module_of(name), options) != module_of(name):
+            raise InputError("lines have no named columns: give --set column=NUMBER, or an --input-format with rows")
+        return (
+            accepting(module_of(name), options),
+            options,
+            output_format,
+            {"format": "lines"} if len(forms) > 1 else {},
+        )
+    untyped = forms & {"csv", "tsv"}
+    if name == "join" and untyped and untyped != forms:
+        options = {**options, "as_text": True}
+    if output_format == "text":
+        output_format = "csv" if untyped == forms else "jsonl"
+    return module_of(f"rows.{name}"), options, output_format, {"json_text": True}

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from datetime import date, time, timedelta
 from decimal import Decimal
 from pathlib import Path
-from typing import IO, Any, NamedTuple, NoReturn
+from typing import IO, Any, NamedTuple
 from uuid import UUID
 
 from tasksprint.apps.inputs.blocks import JsonLine
@@ -100,10 +100,11 @@ class Output:
 class TextOutput(Output):
     """Lines of `key TAB value`.  The first tab ends the key, so only a value may contain more tabs."""
 
-    def __init__(self, file: IO[bytes], options: WriteOptions) -> None:
+    def __init__(self, file: IO[bytes], options: WriteOptions, warn: Callable[[str], None]) -> None:
         super().__init__(file)
         self._strict = not options.legacy
-        self._lines = Lines(file.write, _refuse_line if self._strict else None)
+        self._warn: Callable[[str], None] | None = warn
+        self._lines = Lines(file.write, self._refuse if self._strict else None)
 
     def add(self, pairs: Pairs, whole: bool = False) -> int:
         return self._lines.add(pairs, whole)
@@ -119,10 +120,16 @@ class TextOutput(Output):
     def _flush(self) -> None:
         self._lines.flush()
 
-
-def _refuse_line(key: Any, value: Any) -> NoReturn:
-    what = "a line break" if "\n" in f"{key}{value}" else "a tab in its key"
-    raise Unwritable(key, f"has {what}, which a line of text cannot hold: use --output-format jsonl or csv")
+    def _refuse(self, key: Any, value: Any) -> None:
+        """Raise for a pair that would be split wrongly.  A final CR only warns: terminal logs are full of them."""
+        advice = "use --output-format jsonl or csv"
+        if "\n" in f"{key}{value}":
+            raise Unwritable(key, f"has a line break, which a line of text cannot hold: {advice}")
+        if value is not None and "\t" in f"{key}":
+            raise Unwritable(key, f"has a tab in its key, which would end the key in a line of text: {advice}")
+        if self._warn is not None:
+            self._warn(f"lines that end with CR read back without it, first for the key {key!r:.200}: {advice}")
+            self._warn = None
 
 
 class MessageOutput(Output):
