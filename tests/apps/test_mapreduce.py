@@ -62,7 +62,8 @@ def run(tmp_path, monkeypatch):
             (tmp_path / made[-1]).write_text(job)
             job = made[-1]
         if options.get("output_format") == "parquet":
-            # pyarrow imports pandas at this point, which crashes once the simulator has replaced `datetime`.
+            # Compiled modules, also those of pandas, cannot be imported once the simulator has replaced `datetime`.
+            pytest.importorskip("pyarrow.parquet")
             pytest.importorskip("pyarrow").array([1])
         args = command.arguments([str(path) for path in paths], job=job and command.find_job(job), **options)
         return Job(JobSpec("test", ["scheduler"], ["node"], json.dumps(args).encode(), 0))

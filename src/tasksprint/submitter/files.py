@@ -84,7 +84,7 @@ class SubmittedFiles:
 
     async def hand_over(self, job_id: str, *, wait: bool) -> None:
         """Let the cluster serve the clients that join from now on, if it can.  `wait`: until it is ready to."""
-        if self.copies and await replicate(self._asking, job_id, self._spec.name, self._name, self._listing, wait=wait):
+        if self.copies and await replicate(self._asking, job_id, self._spec.name, self._name, wait=wait):
             await self.close()
             self._tasks.clear()
 
