@@ -17,7 +17,7 @@ COMPANIONS_SINCE = 6  # the version of the rules
 POLL_S = 0.1
 
 
-async def replicate(asking: Asking, job_id: str, title: str, name: str, listing: Any = None, *, wait: bool) -> bool:
+async def replicate(asking: Asking, job_id: str, title: str, name: str, *, wait: bool) -> bool:
     """Start a companion of the job that copies the files of this `name` from client to client.
 
     With `wait`, return only when the files have been packed, so that any client may be drained at once.  Returns
