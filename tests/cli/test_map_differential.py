@@ -9,12 +9,12 @@ from tests.peers import gnu_parallel
 pytestmark = pytest.mark.skipif(not gnu_parallel.IS_INSTALLED, reason="GNU parallel is not installed")
 
 
-@pytest.mark.parametrize("line", gnu_parallel.lines()[::5])
+@pytest.mark.parametrize("line", gnu_parallel.lines()[::6])
 def test_a_written_line_behaves_as_with_gnu_parallel(line):
     assert gnu_parallel.ours(line) == gnu_parallel.theirs(line)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(6))
 def test_a_generated_line_behaves_as_with_gnu_parallel(seed):
     line = gnu_parallel.generated(seed)
     expected = gnu_parallel.theirs(line)

@@ -42,6 +42,7 @@ def test_arguments_that_lie_elsewhere_have_a_name_inside(here: Path) -> None:
     beside = str(here.parent / "beside")
     assert inside(beside) == inside("../beside") == f"absolute{beside}"
     assert [inside(word) for word in ("a", "/nothing/there", "../nothing")] == ["a", "/nothing/there", "../nothing"]
+    assert inside("/") == "/"
     assert named(f"cat {inside(beside)}") == {f"absolute{beside}": Path(beside)}
 
 

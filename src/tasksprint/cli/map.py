@@ -69,7 +69,7 @@ class MapCommand(click.Command):
 @flag("-0", "--null", help="Arguments end with a NUL, not with a newline.")
 @click.option("-d", "--delimiter", type=Parsed(parse.delimiter, "TEXT"), help="Arguments end with this text.")
 @click.option("-C", "--colsep", "--col-sep", type=Parsed(parse.column_separator, "REGEX"), help="Split into columns.")
-@click.option("--header", metavar=":", help="The first line names the columns; with --pipe, it is repeated.")
+@click.option("--header", metavar="PATTERN", help="With `:`, line 1 names the columns, or is repeated by --pipe.")
 @flag("--skip-first-line", help="Ignore the first line of the input.")
 @flag("--link", "--xapply", help="Pair the values of the input sources instead of combining them.")
 @flag("-r", "--no-run-if-empty", help="Skip blank lines.")

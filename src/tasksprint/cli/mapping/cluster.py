@@ -73,11 +73,13 @@ class Cluster:
         status = await self._asking.answer(lambda request: StatusRequest(request, "cluster"))
         return sum(client["slots"] for client in json.loads(status)["clients"]) or 1
 
+    async def prepare(self, slot: int) -> None:
+        """Do nothing: a slot here is not tied to a node."""
+
     async def run(self, slot: int, jobs: Sequence[Job], requests: Sequence[Request]) -> Answer:
         """Send the files that the commands name, run them, and bring back the files that they have written."""
         requests = [self._relocated(job, request) for job, request in zip(jobs, requests, strict=True)]
-        if requests:
-            requests[0] = requests[0]._replace(common_folders=self._common_folders)
+        requests[0] = requests[0]._replace(common_folders=self._common_folders)
         named = [travel.named(request.line) for request in requests]
         indexes = {path: index for index, path in enumerate(sorted({path for each in named for path in each.values()}))}
         files = [
@@ -85,7 +87,7 @@ class Cluster:
             for each in named
         ]
         arguments = {"commands": [request.to_json() for request in requests], "files": files, **self._arguments}
-        block = jobs[0].block if jobs else None
+        block = jobs[0].block
         if block is not None:
             arguments["stdin"] = len(indexes)
         encoded = json.dumps(arguments).encode()

@@ -5,6 +5,7 @@ No coordinator is needed, since nothing could outlive this machine, and so the f
 
 from __future__ import annotations
 
+import contextlib
 import json
 import tempfile
 from collections.abc import Sequence
@@ -45,6 +46,11 @@ class Here:
 
     async def cores(self) -> int:
         return available_cores()
+
+    async def prepare(self, slot: int) -> None:
+        if slot not in self._nodes:
+            with contextlib.suppress(Lost):  # its first command will report that
+                await self.run(slot, [], [])
 
     async def run(self, slot: int, jobs: Sequence[Job], requests: Sequence[Request]) -> Answer:
         if slot not in self._nodes:

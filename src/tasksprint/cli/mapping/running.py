@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import signal
 import time
@@ -22,6 +23,7 @@ from tasksprint.cli.mapping.output import write
 from tasksprint.cli.mapping.queue import GROUP_MAX, Job, Queue
 from tasksprint.cli.mapping.results import Results
 
+FIRST_JOBS_S = 0.05  # the wait for input that tells how many slots will be needed
 INPUT_FAILED = 255  # the exit code when the input turns out to be unusable after commands have run
 
 
@@ -35,6 +37,9 @@ class Machines(Protocol):
     ) -> None: ...
 
     async def cores(self) -> int: ...
+
+    async def prepare(self, slot: int) -> None:
+        """Do now what would otherwise delay the slot's first command."""
 
     async def run(self, slot: int, jobs: Sequence[Job], requests: Sequence[Request]) -> Answer:
         """Run the first of the requests, and as many more as a node finds time for.  Raises Lost."""
@@ -94,12 +99,22 @@ class Runner:
         if halt is not None and halt.is_percentage:
             await self._queue.until_all_known()
         try:
+            if halt is not None:
+                await self._prepare_slots(machines, slots)
             async with asyncio.TaskGroup() as group:
                 for slot in range(1, slots + 1):
                     group.create_task(self._serve(machines, slot))
         except ExceptionGroup as errors:  # not except*, which would wrap the error again before Python 3.11.4
             if not isinstance(errors.exceptions[0], Halted):
                 raise errors.exceptions[0] from None  # the other slots failed for the same reason
+
+    async def _prepare_slots(self, machines: Machines, slots: int) -> None:
+        """Let commands start in their order, since with --halt that decides which of them run."""
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._queue.until_all_known(), FIRST_JOBS_S)
+        async with asyncio.TaskGroup() as group:
+            for slot in range(1, min(slots, self._queue.count) + 1):
+                group.create_task(machines.prepare(slot))
 
     async def _serve(self, machines: Machines, slot: int) -> None:
         while jobs := await self._next_jobs(machines, slot):
@@ -110,7 +125,7 @@ class Runner:
             return await self._queue.take()
         async with self._turn:
             if jobs := await self._queue.take():
-                await machines.run(slot, [], [])  # start the node now, or its start would shorten the next delay
+                await machines.prepare(slot)  # or the start of its node would shorten the next delay
                 await asyncio.sleep(self._next_start_s - time.monotonic())
                 self._next_start_s = time.monotonic() + self._pace.delay_s
             return jobs if self._results.halt_code is None else []

@@ -24,7 +24,7 @@ COMMON_FOLDERS_MAX = 32  # every command pays for creating them
 
 def inside(argument: str) -> str:
     """Return the argument as the command gets it."""
-    if _is_inside(argument) or not os.path.exists(argument):
+    if _is_inside(argument) or not os.path.exists(argument) or os.path.abspath(argument) == "/":
         return argument
     return ELSEWHERE + os.path.abspath(argument)
 
