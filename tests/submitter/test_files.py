@@ -181,3 +181,21 @@ def test_nobody_can_take_them(cluster: FakeCluster) -> None:
 
     with pytest.raises(SubmitterError, match=r"no client could take .* client one: error: its disk is full"):
         tell(cluster, story, fill)
+
+
+def test_a_listing_that_is_too_large_for_an_argument_travels_as_a_piece(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(files, "ARGS_BYTES", 10)
+    cluster.join("one")
+    cluster.blind, start = {"one"}, cluster.start
+
+    def checked(call: StartTask) -> None:
+        assert b"texts" not in call.args
+        start(call)
+
+    async def story(submitted: SubmittedFiles) -> None:
+        assert cluster.copies("one") == ["a", "b"]
+
+    monkeypatch.setattr(cluster, "start", checked)
+    tell(cluster, story)
