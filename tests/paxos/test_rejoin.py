@@ -521,3 +521,11 @@ def test_an_old_copy_says_so_until_it_knows_its_debt() -> None:
     copy = Replica(1, founders((1, 2, 3)), TIMING, 3, 0, records=records, disk=1, trusted=False)
     for one, is_copy in ((copy, True), (rejoined(*records, trusted=False), False)):
         assert [reply.is_copy for reply in replies(one, 2, said.Rejoin(1, 5, 1))] == [is_copy]
+
+
+def test_a_disk_that_rejoined_before_the_first_election_is_not_empty_at_its_next_start() -> None:
+    one = Replica(1, founders((1, 2, 3)), TIMING, 3, 0, disk=1)
+    founded = replace(answer(one, ZERO, 0, ZERO), founders=[7, 8, 9])
+    answer_twice(one, {2: founded, 3: founded})
+    again = Replica(1, founders((1, 2, 3)), TIMING, 4, 0, records=one.take().records, disk=1)
+    assert not again.rejoining.is_new

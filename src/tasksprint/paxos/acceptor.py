@@ -143,7 +143,7 @@ class Acceptor:
         return self.debt > (self.accepted, self.log.length)
 
     def found(self, disks: list[int]) -> None:
-        """The cluster begins, or began, with these disks, and ours is one of them."""
+        """The cluster begins, or began, with these disks."""
         self.founders = disks
         self.records.append(Founded(disks))
 

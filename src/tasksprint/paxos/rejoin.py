@@ -301,6 +301,8 @@ class Rejoining:
             promised = (promised[0] + BALLOTS_BEYOND, 0)  # above all that a silent or forgetful one can have asked for
         # The debt is written to disk, because the next life cannot tell that this one began with so little.
         acceptor.owe(max(debt, acceptor.debt), promised)
+        if acceptor.is_empty:  # nobody has been elected yet, and our next life must not take this disk for a lost one
+            acceptor.found(max((answer.founders for answer in answers), key=len, default=[]))
         self._election.saw((promised[0] + Dice(self.life).below(BALLOTS_SKIPPED), 0))
 
     def _highest_promise(self, answers: list[RejoinReply]) -> Ballot:
