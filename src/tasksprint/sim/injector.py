@@ -12,13 +12,21 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from random import Random
-from typing import TYPE_CHECKING, Any, NamedTuple
-
-if TYPE_CHECKING:
-    from tasksprint.sim.world import World
+from typing import Any, NamedTuple, Protocol
 
 AIMED_SHARE = 0.5  # of the kinds of moments take part in a run
 AIM_DELAYS_US = (0, 0, 500, 3_000, 30_000)  # a fault follows its moment within one of these
+
+
+class Surroundings(Protocol):
+    """What the injector needs of the world."""
+
+    seed: int
+    now_us: int
+    random: Random
+
+    def after(self, delay_us: int, action: Callable[..., None], *arguments: Any) -> None: ...
+    def note(self, what: str) -> None: ...
 
 
 class Fault(NamedTuple):
@@ -27,7 +35,7 @@ class Fault(NamedTuple):
 
 
 class Injector:
-    def __init__(self, world: World, only: Collection[str] | None = None) -> None:
+    def __init__(self, world: Surroundings, only: Collection[str] | None = None) -> None:
         """`only` has the labels of the faults that may happen; None allows all."""
         self.injected: list[Fault] = []
         self.is_over = False

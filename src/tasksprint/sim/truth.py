@@ -154,7 +154,8 @@ class Truth:
         """A replica is about to apply `index`.  Its leader may have counted acceptances of a disk that is lost now."""
         if index > len(self.chosen) and self._replaced:
             for voter, journal in list(self.journals.items()):
-                self._choose(voter, journal.accepted, confirmed=index)
+                first = self._first_logs.get(journal.accepted, 0)  # a ballot's first log is chosen as a whole
+                self._choose(voter, journal.accepted, confirmed=max(index, first))
 
     def _reached(self, voter: int, ballot: Ballot, confirmed: int) -> int:
         length = self.journals[voter].reached.get(ballot, 0)
