@@ -3,7 +3,8 @@
 - The interface is in `executor`, `options`, `futures`, `mapping` and `progress`.
 - `requests` turns a call into bytes, in the thread that submits it.  `pickling` and `memmaps` write the values, and
   `script` the globals of `__main__`.  `context` describes the rest of the caller, with `own_modules`, `imported_code`,
-  `bytecode` and `archives` for its modules and files.  `identity` computes the key for the cache.
+  `constants`, `bytecode` and `archives` for its modules and files, and `process_settings`.
+  `identity` computes the key for the cache.
 - `session` is a thread with an event loop that holds the job on one of the `places`.  It uses `orders` to make tasks,
   `outcomes` for failures, and `cancellation`, `callbacks`, `printing`, `waiting` and `local_nodes`.
 - `nested` is an Executor inside of a call, and `inner_calls` runs what it leaves to the cluster.

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import dis
-from collections import Counter
+import re
 from collections.abc import Iterator
 from functools import lru_cache
-from itertools import pairwise
 from types import CodeType
 
 # In place of a name: the code may look up any global of the script, or any of its classes.
@@ -36,6 +35,9 @@ def globals_used(code: CodeType) -> frozenset[str]:
     """Return the globals that a function may read or assign, with ANY_GLOBAL or ANY_CLASS for dynamic lookups."""
     names = _operands(code, "LOAD_GLOBAL", "LOAD_NAME", *_ASSIGNS)
     mentioned = {name for each in nested(code) for name in each.co_names}
+    if mentioned & {"query", "eval"}:  # pandas looks up the names in an expression among the globals of its caller
+        texts = (it for each in nested(code) for it in each.co_consts if isinstance(it, str))
+        names |= {name for text in texts for name in re.findall(r"\w+" if "eval" in mentioned else r"@(\w+)", text)}
     if names & {"globals", "eval", "exec"} or {"sys", "modules"} <= mentioned or "__main__" in mentioned:
         return names | {ANY_GLOBAL}
     unpickles = names & _PICKLE_LOADERS or (mentioned & _PICKLE_LOADERS and mentioned & _PICKLE_LIBRARIES)
@@ -63,18 +65,6 @@ def imports(code: CodeType, package: str) -> frozenset[str]:
                 module = ".".join(filter(None, [start, step.argval]))
                 found |= {module, *(f"{module}.{name}" for name in taken.argval or () if name != "*")}
     return frozenset(filter(None, found))
-
-
-def constants(module: CodeType) -> dict[str, object]:
-    """Return the top-level names of a module that are assigned only once, with a literal, and that literal."""
-    steps = _steps(module)
-    assignments = Counter(step.argval for step in steps if step.opname == "STORE_NAME")
-    return {
-        store.argval: load.argval
-        for load, store in pairwise(steps)
-        if load.opname in ("LOAD_CONST", "LOAD_SMALL_INT") and store.opname == "STORE_NAME" and not store.is_jump_target
-        if assignments[store.argval] == 1 and not store.argval.startswith("__")
-    }
 
 
 def _steps(code: CodeType) -> list[dis.Instruction]:

@@ -18,7 +18,7 @@ from tasksprint import limits
 from tasksprint.apps.calls import blobs
 from tasksprint.apps.calls.context import Blob, Context, Setup, describe_filters
 from tasksprint.apps.calls.user_code import Archive
-from tasksprint.executor import archives, pickling
+from tasksprint.executor import archives, pickling, process_settings
 from tasksprint.executor.options import whole
 from tasksprint.executor.own_modules import OwnModules
 from tasksprint.executor.pickling import Pickled, Shared, plain
@@ -76,7 +76,7 @@ class Contexts:
     """Makes a new context whenever the calls need other modules, or the caller has changed one of them."""
 
     def __init__(self, owner: Owner, preparation: Preparation) -> None:
-        self.sends_warning_filters = True  # as a forked pool does; joblib's and Dask's workers do not get them
+        self.sends_warning_filters = True  # and process settings, as a forked pool does; not for joblib and Dask
         self._owner, self._preparation = owner, preparation
         self._lock = threading.RLock()
         self._first_environment = dict(os.environ)  # a local cluster has started with it
@@ -128,6 +128,7 @@ class Contexts:
             argv=list(sys.argv),
             calls_per_process=self._preparation.calls_per_process,
             warning_filters=describe_filters() if self.sends_warning_filters else None,
+            process_settings=process_settings.changed() if self.sends_warning_filters else (),
         )
         if not self._owner.is_local:
             return setup

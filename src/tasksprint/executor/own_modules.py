@@ -20,10 +20,10 @@ from typing import Any, NamedTuple
 
 from tasksprint.apps.calls.user_code import Module
 from tasksprint.executor import bytecode
+from tasksprint.executor.constants import Constants
 from tasksprint.executor.imported_code import Source, compiled, functions_of, imported_code, read_source
 
 CLOCK_STEP_S = 0.02  # the times of files come from a coarser clock than time.time()
-_LITERALS = frozenset([int, float, complex, bool, str, bytes, type(None)])
 _NEVER_OWN = frozenset(["__main__", "__mp_main__", "tasksprint", *sys.builtin_module_names])
 _code_of = attrgetter("__code__")
 
@@ -97,8 +97,7 @@ class _Imported:
     pinned: Module | None
     functions: list[FunctionType] = field(default_factory=list)
     codes: list[CodeType] = field(default_factory=list)  # IPython's autoreload replaces them in the functions
-    literals: dict[str, Any] = field(default_factory=dict)  # the top-level constants in the code
-    values: list[Any] = field(default_factory=list)  # their values in the module
+    constants: Constants | None = None
 
     def is_reloaded(self, name: str) -> bool:
         return sys.modules.get(name) is not self.module or vars(self.module).get("__spec__") is not self.spec
@@ -107,23 +106,11 @@ class _Imported:
         return not all(map(is_, map(_code_of, self.functions), self.codes))
 
     def has_new_constants(self) -> bool:
-        return not all(map(is_, map(vars(self.module).get, self.literals), self.values))
+        return self.constants is not None and self.constants.were_rebound()
 
     def take_constants(self) -> None:
-        """Send the constants that differ from the code, as after `settings.RATE = 2`, and those that did before."""
-        assert self.pinned is not None
-        self.values = list(map(vars(self.module).get, self.literals))
-        constants = {
-            name: value
-            for (name, literal), value in zip(self.literals.items(), self.values, strict=True)
-            if name in vars(self.module) and _is_literal(value)
-            if name in self.pinned.constants or (type(value), value) != (type(literal), literal)
-        }
-        self.pinned = self.pinned._replace(constants=constants)
-
-
-def _is_literal(value: Any) -> bool:
-    return all(map(_is_literal, value)) if type(value) is tuple else type(value) in _LITERALS
+        assert self.pinned is not None and self.constants is not None
+        self.pinned = self.pinned._replace(constants=self.constants.changed())
 
 
 class OwnModules:
@@ -218,6 +205,6 @@ class OwnModules:
         found = _Imported(module, spec, code, Module(file, folders, marshal.dumps(code), version, {}))
         found.functions = list(functions_of(module))
         found.codes = list(map(_code_of, found.functions))
-        found.literals = bytecode.constants(code)
+        found.constants = Constants(module, source.text if source else b"")
         found.take_constants()
         return found

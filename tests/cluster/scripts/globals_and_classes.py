@@ -2,12 +2,14 @@
 
 import ctypes
 import dataclasses
+import decimal
 import enum
 import functools
 import multiprocessing
 import os
 import pickle
 import sqlite3
+import sys
 import threading
 import typing
 
@@ -19,6 +21,7 @@ STATE = {}
 RATE = 1
 COUNT = 0
 LOOKED_UP = "found"
+THRESHOLD = 5
 RUNS = []
 UNSENDABLE = (number for number in range(3))
 NAMES = {number: str(number) for number in range(50_000)}
@@ -151,6 +154,18 @@ def check_subclasses_that_the_call_does_not_name(ex):
     assert ex.submit(lambda: Step.__subclasses__()).result() == [Second, First]
 
 
+def check_settings_of_the_process_are_inherited(ex):
+    assert ex.submit(lambda: (str(decimal.Decimal(1) / 3), numpy.geterr()["divide"])).result() == ("0.333", "raise")
+
+
+def check_globals_in_an_expression_for_pandas(ex):
+    class Frame:
+        def query(self, text):
+            return sys._getframe(1).f_globals[text.partition("@")[2]]
+
+    assert ex.submit(lambda: Frame().query("a > @THRESHOLD")).result() == 5
+
+
 def check_pickle_finds_a_class_that_the_call_does_not_name(ex):
     data = pickle.dumps(OnlyInPickles(UserId(3)))
     assert ex.submit(lambda: pickle.loads(data).user).result() == 3
@@ -191,4 +206,6 @@ def check_data_of_put_can_be_a_global(ex):
 
 
 if __name__ == "__main__":
+    decimal.getcontext().prec = 3
+    numpy.seterr(divide="raise")
     checks.run(checks.executor(initializer=prepare, initargs=(7, numpy.ones(200_000))))

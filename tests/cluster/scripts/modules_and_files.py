@@ -83,6 +83,14 @@ def check_an_assigned_constant_of_a_module_reaches_the_calls(ex):
         assert ex.submit(settings.rate).result() == settings.RATE
 
 
+def check_changed_lists_and_dicts_of_a_module_reach_the_calls(ex):
+    text = "COLUMNS = ['a']\nOPTIONS = {'rate': 1}\nNAMES = []\ndef register(f): NAMES.append(f.__name__)\n"
+    config = module("config", text + "@register\ndef step(): ...\ndef look(): return COLUMNS, OPTIONS, NAMES")
+    config.COLUMNS = ["b", "c"]
+    config.OPTIONS["rate"] = 2
+    assert ex.submit(config.look).result() == (["b", "c"], {"rate": 2}, ["step"])
+
+
 def check_a_broken_module_that_the_call_does_not_import_is_harmless(ex):
     Path("draft.py").write_text("def unfinished(:\n")
     assert ex.submit(module("tools", "def one(): return 1\ndef plot():\n    import draft\n").one).result() == 1

@@ -146,12 +146,22 @@ def skeleton_of(value: type) -> tuple[Callable[..., type], tuple[Any, ...]]:
         arguments = (enum.__bases__, enum.__name__, enum.__qualname__, members, enum.__module__, None, None)
         return internals._make_skeleton_enum, arguments
     meta, name, bases, namespace, *_ = internals._class_getnewargs(value)
+    if not is_importable(meta) and meta is type(value.__base__):  # as for a structure of ctypes
+        meta = _TypeOf(value.__base__)
     namespace["__qualname__"] = value.__qualname__
     if issubclass(value, tuple) and bases != value.__bases__:  # typing.NamedTuple would write the whole class again
         bases, namespace["__orig_bases__"] = value.__bases__, bases
     if "__slots__" in vars(value):  # otherwise its instances would get a __dict__
         namespace["__slots__"] = vars(value)["__slots__"]
     return skeleton, (meta, name, bases, namespace)
+
+
+class _TypeOf:
+    def __init__(self, value: object) -> None:
+        self._value = value
+
+    def __reduce__(self) -> Any:
+        return type, (self._value,)
 
 
 def _nothing(*_: Any) -> tuple[()]:

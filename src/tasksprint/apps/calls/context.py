@@ -11,6 +11,7 @@ from tasksprint.apps.calls.user_code import Archive, Module
 
 Blob = str | int  # a pickle as text, or the number of the input that holds it
 Filter = tuple[str, Any, str, Any, int]  # an entry of `warnings.filters`, with the full name of its category
+ProcessSetting = tuple[str, str, tuple[Any, ...], dict[str, Any]]  # a call: module, function, arguments, keywords
 
 
 class Setup(NamedTuple):
@@ -24,6 +25,7 @@ class Setup(NamedTuple):
     argv: Sequence[str]
     calls_per_process: int  # 0: no limit
     warning_filters: Sequence[Filter] | None
+    process_settings: Sequence[ProcessSetting]
     # The rest is for a local cluster only.
     folder: str = ""
     loggers: Mapping[str, tuple[int, bool, bool]] = {}  # name → (level, propagates, has handlers)

@@ -28,7 +28,7 @@ class Module(NamedTuple):
     folders: tuple[str, ...] | None  # the `__path__` of a package
     code: bytes  # marshalled
     version: str  # empty until the module changes during the life of the Executor
-    constants: dict[str, Any]  # the values of top-level constants that the caller has assigned to
+    constants: dict[str, bytes]  # the marshalled values of the top-level constants that the caller has changed
 
 
 class Archive(NamedTuple):
@@ -52,7 +52,17 @@ class _Loader(SourceFileLoader):
 
     def exec_module(self, module: ModuleType) -> None:
         super().exec_module(module)
-        vars(module).update(self._pinned.constants)
+        _assign(module, self._pinned.constants)
+
+
+def _assign(module: ModuleType, constants: Mapping[str, bytes]) -> None:
+    for name, data in constants.items():
+        value, present = marshal.loads(data), vars(module).get(name)
+        if isinstance(present, dict) and isinstance(value, dict):  # other modules may have imported this very object
+            present.clear()
+            present.update(value)
+        else:
+            vars(module)[name] = value
 
 
 class UserCode:
@@ -74,7 +84,7 @@ class UserCode:
         for name, module in modules.items():
             self._versions[name] = module.version
             if name in sys.modules and (name not in self._modules or self._modules[name].constants != module.constants):
-                vars(sys.modules[name]).update(module.constants)
+                _assign(sys.modules[name], module.constants)
         self._modules = modules
         if modules and self not in sys.meta_path:
             sys.meta_path.insert(0, self)

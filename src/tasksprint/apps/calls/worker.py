@@ -9,6 +9,7 @@ import sys
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from importlib import import_module
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -181,6 +182,9 @@ class Worker:
         script.install(self._script)
         sys.argv[:] = setup.argv
         self._install(setup.requirements)
+        for module, function, arguments, keywords in setup.process_settings:
+            with suppress(ImportError):  # then no call can use the module either
+                getattr(import_module(module), function)(*arguments, **keywords)
         if setup.warning_filters is not None:
             context.apply_filters(setup.warning_filters)
             self._filters_warnings = True

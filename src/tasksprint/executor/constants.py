@@ -1,0 +1,87 @@
+"""The top-level constants of an own module, which a script may change to configure it: `settings.RATE = 2`.
+
+A forked worker would see such a change, and a worker that imports the module would silently compute with the old value.
+Only names that the module binds once, to a literal, count.  Any other value may rightly differ between processes.
+"""
+
+from __future__ import annotations
+
+import ast
+import marshal
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import suppress
+from operator import is_
+from types import ModuleType
+from typing import Any
+
+VALUE_BYTES = 1 << 20  # a larger value is a cache rather than a setting
+_FORMAT = 2  # the last version of marshal in which equal values have equal bytes
+
+
+class Constants:
+    def __init__(self, module: ModuleType, source: bytes) -> None:
+        self._namespace = vars(module)
+        self._literals = _literals(source)
+        self._values: list[Any] = []
+        self._sent: set[str] = set()
+
+    def were_rebound(self) -> bool:
+        """Return whether a name has been assigned to since the last call of `changed`."""
+        return not all(map(is_, map(self._namespace.get, self._literals), self._values))
+
+    def changed(self) -> dict[str, bytes]:
+        """Return the marshalled values that differ from the source, or that did before."""
+        self._values = list(map(self._namespace.get, self._literals))
+        found = {}
+        for (name, literal), value in zip(self._literals.items(), self._values, strict=True):
+            if name not in self._namespace or not _is_plain(value) or _has_only_grown(literal, value):
+                continue
+            data = marshal.dumps(value, _FORMAT)
+            if len(data) <= VALUE_BYTES and (name in self._sent or (type(value), value) != (type(literal), literal)):
+                found[name] = data
+        self._sent |= found.keys()
+        return found
+
+
+def _is_plain(value: Any, depth: int = 20) -> bool:
+    if type(value) in (list, tuple, set, frozenset, dict):
+        items = [*value, *value.values()] if type(value) is dict else value
+        return depth > 0 and all(_is_plain(each, depth - 1) for each in items)
+    return type(value) in (int, float, complex, bool, str, bytes, type(None))
+
+
+def _has_only_grown(literal: Any, value: Any) -> bool:
+    """Return whether this may be a list in which imports register things; they would do that again in the worker."""
+    is_longer_list = type(literal) is type(value) is list and len(value) > len(literal)
+    return is_longer_list and all(each in value for each in literal)
+
+
+def _literals(source: bytes) -> dict[str, Any]:
+    try:
+        tree = ast.parse(source)
+    except (SyntaxError, ValueError):
+        return {}
+    names = [node for node in _top_level(tree) if isinstance(node, ast.Name)]
+    stores = Counter(node.id for node in names if not isinstance(node.ctx, ast.Load))
+    uses = Counter(node.id for node in names)
+    if b"global" in source:  # functions manage such a name, in each process for itself
+        stores.update(name for node in ast.walk(tree) if isinstance(node, ast.Global) for name in node.names)
+    found = {}
+    for statement in tree.body:
+        match statement:
+            case ast.Assign([ast.Name(name)], value) | ast.AnnAssign(ast.Name(name), _, ast.expr() as value):
+                with suppress(ValueError, TypeError):
+                    literal = ast.literal_eval(value)
+                    may_be_filled = isinstance(literal, list | dict | set) and uses[name] > 1
+                    if stores[name] == 1 and not may_be_filled and not name.startswith("__"):
+                        found[name] = literal
+    return found
+
+
+def _top_level(node: ast.AST) -> Iterator[ast.AST]:
+    """Yield the nodes of the statements that run when the module is imported."""
+    for child in ast.iter_child_nodes(node):
+        if not isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+            yield child
+            yield from _top_level(child)

@@ -1,0 +1,45 @@
+"""Settings of the whole process that change what a computation does, and that the workers of a process pool inherit."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from tasksprint.apps.calls.context import ProcessSetting
+
+
+class _Setting(NamedTuple):
+    module: str
+    setter: str
+    read: Callable[[Any], Any]  # takes the module; returns the setter's argument, or a dict of its keywords
+    default: Any
+
+
+_NUMPY_ERRORS = {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"}
+_SETTINGS = [
+    _Setting("sys", "setrecursionlimit", lambda it: it.getrecursionlimit(), 1_000),
+    _Setting("sys", "set_int_max_str_digits", lambda it: it.get_int_max_str_digits(), 4_300),
+    _Setting("csv", "field_size_limit", lambda it: it.field_size_limit(), 131_072),
+    _Setting("socket", "setdefaulttimeout", lambda it: it.getdefaulttimeout(), None),
+    _Setting("numpy", "seterr", lambda it: it.geterr(), _NUMPY_ERRORS),
+]
+
+
+def changed() -> list[ProcessSetting]:
+    """Return the calls that give a worker the settings which the script has changed."""
+    found: list[ProcessSetting] = []
+    for module, setter, read, default in _SETTINGS:
+        with suppress(KeyError, AttributeError):  # it is not imported, or not completely
+            if (value := read(sys.modules[module])) != default:
+                found.append((module, setter, (), value) if isinstance(value, dict) else (module, setter, (value,), {}))
+    if (decimal := sys.modules.get("decimal")) is not None:
+        context, usual = decimal.getcontext().copy(), decimal.DefaultContext.copy()
+        context.clear_flags()
+        if repr(context) != repr(usual):
+            found.append(("decimal", "setcontext", (context,), {}))
+    if (logging := sys.modules.get("logging")) is not None:
+        names = logging.getLevelNamesMapping().items()
+        found += [("logging", "addLevelName", (level, name), {}) for name, level in names if not hasattr(logging, name)]
+    return found
