@@ -85,6 +85,13 @@ def test_keys_aliases_and_constants_of_a_plain_graph(executor):
         assert tasksprint.dask.scheduler(executor)(graph, keys) == dask.get(graph, keys)
 
 
+def test_a_cache_of_the_caller_holds_real_values_after_a_failure(executor):
+    cache = {}
+    with pytest.raises(TypeError):
+        executor({"a": (abs, -1), "b": (abs, -2), "c": (len, "a", "b")}, "c", cache=cache)
+    assert cache == {"a": 1, "b": 2}
+
+
 def test_a_constant_that_many_tasks_use_is_sent_once():
     class Counted:
         pickled = 0

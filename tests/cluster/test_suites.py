@@ -1,10 +1,11 @@
-"""Tests that nobody here wrote, on real clusters: CPython's of its executors, joblib's of backends, Dask's of graphs.
+"""Other projects' tests on real clusters: CPython's of executors, joblib's of backends and Dask's of graphs.
 
-All of CPython's run here, and a part of the others'; `python -m tests.peers.suites` runs all of them.
+All of CPython's run here, and a sample of the others.  `python -m tests.peers.suites` runs each suite in full.
 """
 
 import asyncio
 import gc
+import re
 import unittest
 
 import pytest
@@ -108,11 +109,17 @@ def test_while_a_coordinator_and_a_client_are_killed(tmp_path):
         gc.unfreeze()
 
 
-def test_joblib():
-    done = suites.run_joblib([], "nested_loop or memmap or nesting_level or initializer_parallel")
+def assert_passed_on_tasksprint(done):
     assert done.returncode == 0, done.stdout
+    assert re.search(r"reached TaskSprint, [1-9]\d* passed and 0 failed", done.stdout), done.stdout
+
+
+def test_joblib():
+    chosen = "tasksprint and (nested_loop or memmap or nesting_level or initializer_parallel)"
+    assert_passed_on_tasksprint(suites.run_joblib(chosen=chosen))
 
 
 def test_dask():
-    done = suites.run_dask([], "test_delayed and not visual or test_fold")
-    assert done.returncode == 0, done.stdout
+    modules = [module for each in suites.DASK_MODULES.values() for module in each]
+    chosen = "test_delayed_errors or test_operators or test_fold or test_store_regions or test_disk_shuffle"
+    assert_passed_on_tasksprint(suites.run_dask(modules, chosen=chosen))

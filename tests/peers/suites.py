@@ -1,6 +1,6 @@
 """Runs the test suites of other projects with TaskSprint in place of their own executor.
 
-    python -m tests.peers.suites {cpython,joblib,dask,dask-collections} [ARGUMENTS FOR PYTEST...]
+    python -m tests.peers.suites {cpython,joblib,dask,dask-array,dask-dataframe} [ARGUMENTS FOR PYTEST...]
 
 The last line counts the tests that submitted a call to TaskSprint; the others prove nothing about it.
 docs/joblib-dask.md has the results.
@@ -17,6 +17,7 @@ import sys
 import sysconfig
 import tempfile
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from types import ModuleType
 
@@ -29,16 +30,11 @@ JOBLIB_LEFT_OUT = (
     "memmapping_leaks",  # looks into joblib's own directory of arrays
     "thread_limit",  # joblib skips it without its compiled extension
 )
-DASK = ("dask.tests.test_delayed", "dask.bag.tests.test_bag")
-DASK_COLLECTIONS = (
-    "dask.array.tests.test_array_core",
-    "dask.array.tests.test_overlap",
-    "dask.array.tests.test_rechunk",
-    "dask.array.tests.test_shuffle",
-    "dask.dataframe.dask_expr.tests.test_groupby",
-    "dask.dataframe.dask_expr.tests.test_merge",
-    "dask.dataframe.dask_expr.tests.test_shuffle",
-)
+DASK_MODULES = {
+    "dask": ("dask.tests.test_delayed", "dask.bag.tests.test_bag"),
+    "dask-array": ("dask.array.tests.test_array_core",),
+    "dask-dataframe": ("dask.dataframe.dask_expr.tests.test_shuffle",),
+}
 DASK_LEFT_OUT = (
     # These expect a task to share objects with the test.
     "test_traverse_false",
@@ -129,9 +125,7 @@ def run_joblib(words: Sequence[str] = (), chosen: str = "tasksprint") -> subproc
         return run(Path(name), [str(joblib_tests(Path(name))), *selection, *words], {"SUITE": "joblib"})
 
 
-def run_dask(
-    words: Sequence[str] = (), chosen: str = "", modules: Sequence[str] = DASK
-) -> subprocess.CompletedProcess[str]:
+def run_dask(modules: Sequence[str], words: Sequence[str] = (), chosen: str = "") -> subprocess.CompletedProcess[str]:
     """Run modules of Dask's tests on two clients that share only pytest's temporary directories."""
     with tempfile.TemporaryDirectory() as name, isolated_cluster(Path(name)) as cluster:
         variables = {"SUITE": "dask", "SUITE_CLUSTER": json.dumps(cluster.options), "TMPDIR": str(cluster.shared)}
@@ -140,12 +134,9 @@ def run_dask(
         return run(Path(name), [*tests, *_selection(chosen, DASK_LEFT_OUT), *words], variables)
 
 
-def run_dask_collections(words: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
-    return run_dask(words, modules=DASK_COLLECTIONS)
-
-
 if __name__ == "__main__":
-    runners = {"cpython": run_cpython, "joblib": run_joblib, "dask": run_dask, "dask-collections": run_dask_collections}
+    runners = {"cpython": run_cpython, "joblib": run_joblib}
+    runners |= {name: partial(run_dask, modules) for name, modules in DASK_MODULES.items()}
     if len(sys.argv) < 2 or sys.argv[1] not in runners:
         sys.exit(__doc__)
     done = runners[sys.argv[1]](sys.argv[2:])

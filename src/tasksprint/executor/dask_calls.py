@@ -55,6 +55,8 @@ class TaskCalls:
         self._is_clear = search(graph).is_clear  # the usual case, in which single tasks need not be searched
         self._unshared: set[str] = set()  # directories that a node does not see
         self._constants = _shared_constants(graph)
+        suspects = {} if self._is_clear else self._constants
+        self._clear_constants = {address for address, value in suspects.items() if search(value).is_clear}
         self._uploads: dict[int, Any] = {}
         self._threads = ThreadPoolExecutor(2 * executor.slots, "tasksprint-dask")
         self._submitters: dict[tuple[str, Requirements, bool], Callable[[tuple[Any, ...]], Future[Any]]] = {}
@@ -148,7 +150,9 @@ class TaskCalls:
     # --- in the caller -------------------------------------------------------------------------------------
 
     def _search(self, node: GraphNode, inputs: Mapping[Key, Any]) -> Findings:
-        return Findings() if self._is_clear else search((node, inputs))
+        if self._is_clear:
+            return Findings()
+        return search([node, *(value for value in inputs.values() if id(value) not in self._clear_constants)])
 
     def _needs_caller(self, node: GraphNode, inputs: Mapping[Key, Any], findings: Findings) -> bool:
         return (

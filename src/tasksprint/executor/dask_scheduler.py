@@ -126,10 +126,12 @@ class _Computation:
         self._reruns_failures = dask.config.get(
             "rerun_exceptions_locally", False, override_with=options.get("rerun_exceptions_locally")
         )
-        state |= start_state_from_dask(tasks, keys=wanted, cache=options.get("cache"), sortkey=self._places.get)
+        cache = dask.config.get("cache", None, override_with=options.get("cache"))
+        state |= start_state_from_dask(tasks, keys=wanted, cache=cache, sortkey=self._places.get)
         self._values: MutableMapping[Key, Any] = state["cache"]  # None for a result that is only on the cluster
         self._remote: dict[Key, Remote] = {}
-        self._fetched = self._with_alias_targets(wanted)
+        # Callbacks, and the owner of a cache, see intermediate results too.
+        self._fetched = set(tasks) if self._posttask or cache is not None else self._with_alias_targets(wanted)
         self._ready = _Ready(tasks, self._places, annotations)
         for key in state["ready"]:
             self._ready.append(key)
@@ -177,7 +179,7 @@ class _Computation:
                 self._lanes[key] = min(set(range(len(self._lanes) + 1)).difference(self._lanes.values()))
             node = self._tasks[key]
             inputs = {each: self._remote.get(each, self._values[each]) for each in node.dependencies}
-            attempt = Attempt(key, node, inputs, requirements, bool(self._posttask) or key in self._fetched)
+            attempt = Attempt(key, node, inputs, requirements, key in self._fetched)
             if isinstance(node, Alias):
                 self._finish(attempt, node(inputs))
             elif self._continues_in_one_task(attempt) and (deferred := self._calls.defer(attempt)) is not None:
