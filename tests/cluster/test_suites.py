@@ -121,5 +121,5 @@ def test_joblib():
 
 def test_dask():
     modules = [module for each in suites.DASK_MODULES.values() for module in each]
-    chosen = "test_delayed_errors or test_operators or test_fold or test_store_regions or test_disk_shuffle"
+    chosen = "test_delayed_errors or test_operators or test_fold or test_store_regions or (test_merge and disk-inner)"
     assert_passed_on_tasksprint(suites.run_dask(modules, chosen=chosen))

@@ -33,15 +33,19 @@ JOBLIB_LEFT_OUT = (
 DASK_MODULES = {
     "dask": ("dask.tests.test_delayed", "dask.bag.tests.test_bag"),
     "dask-array": ("dask.array.tests.test_array_core",),
-    "dask-dataframe": ("dask.dataframe.dask_expr.tests.test_shuffle",),
+    "dask-dataframe": ("dask.dataframe.dask_expr.tests.test_merge",),
 }
 DASK_LEFT_OUT = (
     # These expect a task to share objects with the test.
     "test_traverse_false",
     "test_to_delayed_optimize_graph",
     "test_repartition_partition_size_complex_dtypes",
-    # This expects to catch a warning that a task issues.
-    "test_take_npartitions_warn",
+    "test_store_delayed_target",
+    "test_from_array_getitem[True-True]",
+    "test_from_array_getitem[False-True]",
+    "test_take_npartitions_warn",  # expects to catch a warning that a task issues
+    "test_binary_operator_delegation",  # needs pytest-mock
+    "test_zarr_risky_shards_warns",  # fails with Dask's own scheduler too
 )
 
 
