@@ -284,6 +284,14 @@ def test_files_are_written_where_the_caller_sees_them(tmp_path):
     assert list(pandas.read_parquet(tmp_path / "parquet").value) == list(range(30))
 
 
+def test_the_tasks_of_to_hdf_run_in_the_caller():
+    from tasksprint.executor.dask_placement import search
+
+    graphs = []
+    dd.from_pandas(table(30), npartitions=3).to_hdf("unused", key="t", scheduler=lambda dsk, keys: graphs.append(dsk))
+    assert search(dict(graphs[0])).is_bound
+
+
 # --- callbacks --------------------------------------------------------------------------------------------------------
 
 

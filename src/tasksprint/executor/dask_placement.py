@@ -18,7 +18,7 @@ import threading
 from collections.abc import Iterator, Mapping
 from concurrent.futures import Executor, Future
 from dataclasses import dataclass, field
-from types import SimpleNamespace
+from types import FunctionType, SimpleNamespace
 from typing import Any
 
 import cloudpickle
@@ -29,6 +29,7 @@ from tasksprint.apps.calls.dask_task import inode_of
 from tasksprint.executor.dask_graph import Key, function_name, fused_parts, known_value
 
 STORE = "dask.array.core.load_store_chunk"  # (chunk, target, ...)
+HDF_WRITER = "_pd_to_hdf"  # of `DataFrame.to_hdf`, whose tasks append to one file in turn, with or without a lock
 LOCKS = (SerializableLock, type(threading.Lock()), type(threading.RLock()))
 OPEN_FILES = frozenset([("h5py", "Dataset"), ("netCDF4", "Variable")])  # (package, class)
 OPAQUE = frozenset(["numpy", "pandas", "pyarrow", "scipy", "tasksprint"])  # packages whose objects are not searched
@@ -78,6 +79,12 @@ def _is_persistent_zarr(target: Any) -> bool:
     return _directory(store) is not None or (bool(protocols) and not protocols & {*LOCAL_PROTOCOLS, "memory", "zip"})
 
 
+def _is_bound(value: Any) -> bool:
+    if isinstance(value, FunctionType):
+        return value.__name__ == HDF_WRITER
+    return isinstance(value, LOCKS) or (_package(value), type(value).__name__) in OPEN_FILES
+
+
 def _package(value: Any) -> str:
     return str(type(value).__module__).partition(".")[0]
 
@@ -108,7 +115,7 @@ class _Searcher(cloudpickle.Pickler):  # type: ignore[misc]
         self.findings = Findings()
 
     def reducer_override(self, value: Any) -> Any:
-        if isinstance(value, LOCKS) or (_package(value), type(value).__name__) in OPEN_FILES:
+        if _is_bound(value):
             self.findings.is_bound = True
             return tuple, ()
         if isinstance(value, Future | Executor) or _package(value) in OPAQUE:
