@@ -104,6 +104,28 @@ def test_output_warnings_and_log_records_are_those_of_a_process_pool(tmp_path):
     assert (tmp_path / "ours").read_text() == (tmp_path / "pool").read_text() == "INFO study step 1\n"
 
 
+def test_a_worker_finishes_its_threads_exit_handlers_and_files(tmp_path):
+    text = """
+        import atexit, gzip, multiprocessing.util, pathlib, threading
+        from tasksprint import Executor
+
+        def prepare():
+            global LOG
+            LOG = gzip.open("log.gz", "at")
+            atexit.register(LOG.write, "atexit ")
+            multiprocessing.util.Finalize(None, LOG.write, ["finalizer "], exitpriority=0)
+
+        def work():
+            threading.Timer(0.5, LOG.write, ["thread "]).start()
+
+        with Executor(1, initializer=prepare, max_tasks_per_child=1) as ex:
+            for _ in range(2):
+                ex.submit(work).result()
+        print(*sorted(gzip.open("log.gz", "rt").read().split()))
+    """
+    assert script(tmp_path, text).stdout == "atexit atexit finalizer finalizer thread thread\n"
+
+
 def test_another_script_reads_results_of_classes_that_it_has_or_lacks(cluster, tmp_path):
     run = functools.partial(script, tmp_path, **cluster.environment)
     text = """

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import fcntl
 import logging
@@ -12,7 +13,10 @@ import socket
 import tempfile
 
 from tasksprint.apps.calls import local_caller
+from tasksprint.apps.calls.lifecycle import EXIT_MS
 from tasksprint.apps.calls.local_caller import CANCELLED, NAME_BYTES, RECORD_BYTES, STARTED, Descriptors
+
+POLL_S = 0.002
 
 
 class LocalNodes:
@@ -43,6 +47,21 @@ class LocalNodes:
                     if record.levelno >= handler.level:
                         with contextlib.suppress(Exception):  # a filter of the script must not break the Executor
                             handler.handle(record)
+
+    async def exited(self) -> None:
+        """Wait until the nodes that have run calls have ended, so that their exit handlers are not cut short."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(EXIT_MS / 1000):
+                while not self._try_lock():  # noqa: ASYNC110  (a file lock has no event)
+                    await asyncio.sleep(POLL_S)
+        self.handle_records()
+
+    def _try_lock(self) -> bool:
+        try:
+            fcntl.lockf(self.descriptors.gate, fcntl.LOCK_EX | fcntl.LOCK_NB, NAME_BYTES)
+        except (BlockingIOError, PermissionError):
+            return False
+        return True
 
     def close(self) -> None:
         self.records.close()

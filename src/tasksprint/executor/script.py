@@ -6,7 +6,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pickle import PicklingError
 from types import FunctionType, ModuleType
@@ -34,6 +34,9 @@ class _Global:
     identity: int  # of the value
     stamp: tuple[Any, ...] | None  # as long as these objects are the same, it need not be pickled again
     aliases: dict[str, int]  # other globals that it contains, with the identities of their values
+    binding: int = (
+        0  # grows when the name is bound to another object, which resets the workers' copies even if it is equal
+    )
 
 
 @dataclass(slots=True)
@@ -48,6 +51,7 @@ class Table:
 
 Checked = dict[str, _Global]  # the globals that were compared with the script's since some moment
 _EMPTY = Table()
+_DELETED = _Global(b"", Pickled(b"", []), False, 0, None, {})
 
 
 class Script:
@@ -89,9 +93,10 @@ class Script:
             return self._tables[key]
         if not everything:
             return _EMPTY
-        everything = {name: everything[name] for name in list(_namespace()) if name in everything}  # in their order
+        order = {name: place for place, name in enumerate(list(_namespace()))}
+        everything = dict(sorted(everything.items(), key=lambda item: order.get(item[0], -1)))
         made = plain({
-            name: script.Definition(found.digest, _blob(found.pickled), name in optional)
+            name: script.Definition(b"%b%d" % (found.digest, found.binding), _blob(found), name in optional)
             for name, found in everything.items()
         })  # fmt: skip
         digest = xxhash.xxh3_128()
@@ -118,7 +123,11 @@ class Script:
         waiting = list(roots)
         while waiting:
             name = waiting.pop()
-            if name in found or name in failures or name not in namespace or name in _SET_BY_NODE:
+            if name in found or name in failures or name in _SET_BY_NODE:
+                continue
+            if name not in namespace and name not in checked:
+                if name in self._globals and name not in self._set_by_initializer:
+                    found[name] = self._replace(name, _DELETED)
                 continue
             try:
                 found[name] = checked[name] = checked.get(name) or self._check(name, (), is_optional=is_optional)
@@ -162,15 +171,22 @@ class Script:
         if is_optional and (made.given or size > OPTIONAL_BYTES):
             raise PicklingError(f"the global {name!r} is not sent along")
         digest = made.digest()
+        binding = known.binding + (known.identity != id(value)) if known else 0
         if known and known.digest == digest and all(id(namespace.get(n)) == it for n, it in known.aliases.items()):
-            known.identity, known.stamp = id(value), stamp
-            return known
+            if binding == known.binding or type(value) in SIMPLE:
+                known.identity, known.stamp = id(value), stamp
+                return known
+            return self._replace(name, replace(known, identity=id(value), stamp=stamp, binding=binding))
         aliases: dict[str, int] = {}
         if stamp is None:
             made = self._with_aliases(name, value, (*containers, name), aliases) or made
-        found = _Global(digest, travelling(made, self._owner), isinstance(value, type), id(value), stamp, aliases)
-        self._globals[name] = found
-        self._tables.clear()
+        made = travelling(made, self._owner)
+        return self._replace(name, _Global(digest, made, isinstance(value, type), id(value), stamp, aliases, binding))
+
+    def _replace(self, name: str, found: _Global) -> _Global:
+        if self._globals.get(name) is not found:
+            self._globals[name] = found
+            self._tables.clear()
         return found
 
     def _with_aliases(
@@ -295,5 +311,7 @@ def _stamp(value: Any) -> tuple[Any, ...] | None:
     return None
 
 
-def _blob(made: Pickled) -> bytes | int:
-    return made.data if made.shared is None else made.shared.number
+def _blob(found: _Global) -> bytes | int | None:
+    if found is _DELETED:
+        return None
+    return found.pickled.data if found.pickled.shared is None else found.pickled.shared.number

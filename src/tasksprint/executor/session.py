@@ -308,6 +308,8 @@ class Session:
                 task.cancel()
             await self._printing.close()
             await self.calls.close()
+        if self._local is not None and not settings.name:  # a named job does not end, so its nodes are not told to
+            await self._local.exited()
 
     async def _count_slots(self, asking: Asking) -> None:
         status = await asking.answer(lambda request: StatusRequest(request, "cluster"))

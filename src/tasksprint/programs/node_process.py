@@ -30,6 +30,7 @@ from tasksprint.wire.lines import LineTooLong
 from tasksprint.wire.node_talk import Checkpoint, Done, Failed, Log, NodeError, NodeTalk, Progress, Ready
 
 OUTCOMES = (Done, Failed)  # a union would be made anew for each message
+EXIT_MAX_MS = 10_000  # the longest that a node may ask for to end after `bye`
 THREADS = (  # what numerical libraries look at before they start as many threads as the machine has cores
     "BLIS_NUM_THREADS", "MKL_NUM_THREADS", "NUMBA_NUM_THREADS", "NUMEXPR_NUM_THREADS", "OMP_NUM_THREADS",
     "OPENBLAS_NUM_THREADS", "POLARS_MAX_THREADS", "RAYON_NUM_THREADS", "VECLIB_MAXIMUM_THREADS",
@@ -163,6 +164,10 @@ class NodeProcess(UserProcess):
 
     def _greet(self, child: Child) -> None:
         child.write(node_talk.hello(self._job, self._folder, self.number))
+
+    def _exit_grace_ms(self) -> int:
+        wanted_ms = self.talk.ready.exit_ms if self.talk.ready is not None and not self.runs else 0
+        return min(max(wanted_ms, CANCEL_GRACE_MS), EXIT_MAX_MS)
 
     def _say_bye(self, child: Child) -> None:
         self.talk.sent_bye()

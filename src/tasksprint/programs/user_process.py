@@ -113,13 +113,16 @@ class UserProcess(ABC):
         return self.talk.ready is not None and not self.ended and not self.closing and self._verdict is None
 
     def close(self) -> None:
-        """Says `bye`; a program that is not gone after CANCEL_GRACE_MS is killed. Its end follows."""
+        """Says `bye`; a program that is not gone after its grace time is killed. Its end follows."""
         if self.ended or self.closing or self._child is None:
             return
         self._close_as_asked()
         self._say_bye(self._child)
         self._child.close_input()
-        self._set_timer(CANCEL_GRACE_MS, self._child.kill)
+        self._set_timer(self._exit_grace_ms(), self._child.kill)
+
+    def _exit_grace_ms(self) -> int:
+        return CANCEL_GRACE_MS
 
     def kill(self) -> None:
         """Ends it at once; its end follows."""

@@ -25,7 +25,7 @@ from tasksprint.sdk.node import Node
 from tasksprint.sdk.plain import NotPlain, dumps
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
     from pathlib import Path
     from random import Random
 
@@ -151,6 +151,9 @@ class Work:
         self.unfit = ""
         self.cacheable = True
         self.restored: Any = None
+        self.number = 0  # of this node among those of its client
+        self.exit_ms = 0  # how long `at_exit` may take
+        self.at_exit: Callable[[], None] = lambda: None
         self.carried: Any = None  # what this process passed to `restart`
         self._run: dict[str, Any] = {}
         self._checkpoints = 0
@@ -176,7 +179,9 @@ class Work:
 
         `carried` is JSON data for the new process.  This returns only in the debugger, which does not restart.
         """
-        restarting.restart(environment, {"inbox": self._inbox.saved(self._run), "carried": carried})
+        self.at_exit()
+        state = {"inbox": self._inbox.saved(self._run), "number": self.number, "carried": carried}
+        restarting.restart(environment, state)
 
     @contextmanager
     def seeded(self, seed: int) -> Iterator[None]:
@@ -333,11 +338,15 @@ def serve(kind: type[Node]) -> None:
     resumed = restarting.begin(reader, writer)
     if resumed is not None:
         inbox.resume(resumed["inbox"])
-        work.carried = resumed["carried"]
-    elif next(messages, {}).get("type") != "hello":
+        work.number, work.carried = resumed["number"], resumed["carried"]
+    elif (hello := next(messages, {})).get("type") == "hello":
+        work.number = hello.get("node", 0)
+    else:
         raise streams.Unknown("expected `hello`: a client starts this program, `tasksprint check-node` tries it")
     tasks = made(kind, work)
     ready = {"type": "ready", "version": NODE_PROTOCOL_VERSION, "tasks": list(tasks), "folders": "lazy"}
+    if work.exit_ms:
+        ready["exit_ms"] = work.exit_ms
     gc.freeze()  # what is there now stays: it need not be looked at again and again
     if resumed is None:
         work.send(json.dumps({**ready, "name": kind.__name__}) + "\n")
@@ -352,6 +361,7 @@ def serve(kind: type[Node]) -> None:
         inbox.cancelled.discard(name)
         inbox.current = (0, 0)
         work.send(line)
+    work.at_exit()
 
 
 def made(kind: type[Node], work: Work) -> dict[str, Any]:

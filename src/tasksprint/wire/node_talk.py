@@ -130,6 +130,7 @@ class Ready(Struct, tag_field="type", tag="ready"):
     tasks: list[str]
     name: str = ""
     folders: str = ""  # "lazy": the node makes a task's folder itself, when it needs it
+    exit_ms: Count = 0  # how long it may take to end after `bye`, if it has no task then
 
 
 class Progress(Struct, tag_field="type", tag="progress"):

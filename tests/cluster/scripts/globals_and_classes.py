@@ -125,6 +125,24 @@ def check_a_worker_keeps_its_globals_and_caches_between_calls(ex):
     assert ex.submit(lambda: RUNS).result() == ["a"]
 
 
+def check_rebinding_or_deleting_a_global_reaches_the_worker(ex):
+    global SEEN
+    for _ in range(2):
+        SEEN = []
+        assert ex.submit(lambda: SEEN.append(1) or SEEN).result() == [1]  # noqa: B023
+    globals()["max"] = min
+    assert ex.submit(lambda: max(1, 2)).result() == 1
+    del globals()["max"]
+    assert ex.submit(lambda: max(1, 2)).result() == 2
+
+
+def check_a_worker_is_not_the_main_process(ex):
+    name, has_parent = ex.submit(
+        lambda: (multiprocessing.current_process().name, bool(multiprocessing.parent_process()))
+    ).result()
+    assert name.startswith("TaskSprintProcess-") and has_parent
+
+
 def check_a_result_changes_no_class_of_the_caller(ex):
     class Local:
         limit = 1

@@ -2,7 +2,7 @@
 
 - `node` is the program, and `worker` brings its process in line with the caller's `context`.
 - `script` is the caller's `__main__`, `user_code` its own modules and files, and `requirements` its packages.
-- `local_caller` is what the nodes of a local cluster share with the caller.
+- `local_caller` is what the nodes of a local cluster share with the caller, and `lifecycle` how a worker ends.
 - `blobs` stores a pickle as text or as a file, and `file_memory` loads such files.
 - `by_value` and `exceptions` pickle what the standard library cannot.  `given` resolves references in pickles.
 - `inner` runs the calls that a call makes.

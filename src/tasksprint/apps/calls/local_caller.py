@@ -54,6 +54,7 @@ class LocalCaller:
     def __init__(self, descriptors: Descriptors) -> None:
         self._descriptors = descriptors
         self._gate = os.pread(descriptors.gate, NAME_BYTES, 0).decode()
+        self._is_counted = False
         self._job_log, self._job_stdout = os.dup(2), sys.stdout
         self._to_terminal()
 
@@ -65,7 +66,12 @@ class LocalCaller:
 
     def may_start(self, gate: str, task: int) -> bool:
         """Return whether the task was not cancelled.  From now on it cannot be."""
-        return gate != self._gate or decide(self._descriptors.gate, task, STARTED)
+        if gate != self._gate:
+            return True
+        if not self._is_counted:  # the caller waits for all such locks to go before it stops the cluster
+            fcntl.lockf(self._descriptors.gate, fcntl.LOCK_SH, NAME_BYTES)
+            self._is_counted = True
+        return decide(self._descriptors.gate, task, STARTED)
 
     def flush(self) -> None:
         for stream in (sys.stdout, sys.stderr):

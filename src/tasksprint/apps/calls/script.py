@@ -26,7 +26,7 @@ FALLBACK_BYTES = 1 << 20  # of the copy of a class that goes with a result which
 
 class Definition(NamedTuple):
     digest: bytes
-    blob: bytes | int  # the pickle, or the number of the input that holds it
+    blob: bytes | int | None  # the pickle, or the number of the input that holds it; None if the caller has deleted it
     is_optional: bool = False  # no code names it, so the call does not fail if it cannot be loaded
 
 
@@ -46,6 +46,10 @@ class Script:
         for name, definition in table.items():
             if self._is_loaded(name):
                 continue
+            if definition.blob is None:
+                self._loaded[name] = (definition.digest, None)
+                vars(self.module).pop(name, None)
+                continue
             before = self._loaded.copy()
             try:
                 self.value(name)
@@ -59,6 +63,7 @@ class Script:
         """Return a global of the current table, loading it first if necessary."""
         if not self._is_loaded(name):
             blob = self._table[name].blob
+            assert blob is not None, "no definition refers to a deleted global"
             data, buffers = (blob, []) if isinstance(blob, bytes) else self._open_input(blob)
             unpickler = pickle.Unpickler(io.BytesIO(data), buffers=buffers)
             unpickler.persistent_load = self.value  # type: ignore[method-assign]

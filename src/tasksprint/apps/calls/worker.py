@@ -14,7 +14,7 @@ from importlib.machinery import ModuleSpec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from tasksprint.apps.calls import blobs, context, given, legacy, script
+from tasksprint.apps.calls import blobs, context, given, legacy, lifecycle, script
 from tasksprint.apps.calls.context import Blob, Context, Setup
 from tasksprint.apps.calls.local_caller import LocalCaller
 from tasksprint.apps.calls.user_code import UserCode
@@ -37,6 +37,7 @@ class InitializerFailed(Exception):
 class Worker:
     def __init__(self, work: Work) -> None:
         self._work = work
+        work.exit_ms, work.at_exit = lifecycle.EXIT_MS, self._finish
         self._folder = os.getcwd()
         # The environment in which the client started this process, and the caller's variables that are in effect.
         self._base_environment: dict[str, str] = work.carried[0] if work.carried else dict(os.environ)
@@ -162,9 +163,13 @@ class Worker:
         if "PYTHONPATH" in wanted and "PYTHONPATH" in self._base_environment:  # it may be where TaskSprint is found
             paths = [wanted["PYTHONPATH"], self._base_environment["PYTHONPATH"]]
             environment["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
+        self._work.restart(environment, (self._base_environment, wanted))
+
+    def _finish(self) -> None:
+        if self._caller is not None:
+            lifecycle.finish()
         if self.local is not None:
             self.local.flush()
-        self._work.restart(environment, (self._base_environment, wanted))
 
     def _enter(self, folder: str) -> None:
         with suppress(OSError):  # named work may be continued after its directory has gone
@@ -181,6 +186,7 @@ class Worker:
         vars(self._script.module).update(main)
         script.install(self._script)
         sys.argv[:] = setup.argv
+        lifecycle.become_child(self._work.number, is_local=self.local is not None)
         self._install(setup.requirements)
         for module, function, arguments, keywords in setup.process_settings:
             with suppress(ImportError):  # then no call can use the module either
