@@ -1,6 +1,6 @@
 """A pytest plugin that puts TaskSprint under another project's tests, and counts the tests that really reach it.
 
-suites.py copies this file and has Python load it at startup, so it also works in the scripts that those tests run.
+For joblib, suites.py has Python load this file at startup, so it also works in the scripts that the tests run.
 SUITE names the library, and SUITE_RECORD the file that lists the tests that have submitted a call.
 """
 

@@ -93,13 +93,13 @@ def joblib_tests(folder: Path) -> Path:
         text = text.replace(before, after)
     path = folder / "test_parallel.py"
     path.write_text(text)
+    (folder / "sitecustomize.py").write_text("import suite_plugin\n")  # for the scripts that the tests start
     return path
 
 
 def run(folder: Path, arguments: Sequence[str], variables: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
-    """Run pytest in `folder` with suite_plugin.py, which the scripts that tests start also load."""
+    """Run pytest in `folder` with suite_plugin.py."""
     shutil.copy(Path(__file__).with_name("suite_plugin.py"), folder)
-    (folder / "sitecustomize.py").write_text("import suite_plugin\n")
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "suite_plugin", "-W", "ignore"]
     return subprocess.run(
         [*command, *arguments],
