@@ -33,13 +33,6 @@ MIXINS = (
 )
 
 
-class WithContext(Executor):
-    """Theirs can be told how to start processes."""
-
-    def __init__(self, max_workers, mp_context=None, **options):
-        super().__init__(max_workers, **options)
-
-
 def with_executor(mixin, kind):
     """A class of their tests, run with this kind of executor."""
 
@@ -64,7 +57,7 @@ def with_executor(mixin, kind):
 
 if not WHY_NOT:
     for mixin in MIXINS:
-        globals()[f"Test{mixin}"] = with_executor(mixin, WithContext if "Deadlock" in mixin else Executor)
+        globals()[f"Test{mixin}"] = with_executor(mixin, Executor)
 
 
 @pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT)

@@ -404,7 +404,7 @@ class Executor(futures.Executor):
 
         Parameters:
             wait: Whether to return only then.
-            cancel_futures: Whether to cancel the calls that have not started.
+            cancel_futures: Whether to cancel the calls that have not started and are not next in line.
         """
         try:
             if not (cancel_futures or self._broken):

@@ -221,7 +221,8 @@ class Session:
         with self.lock:
             self.is_closing = True
             self._at_once = self._at_once or at_once
-            waiting = list(self._open.values()) if cancel else []
+            # As in a process pool, the calls that the workers are about to start still run.
+            waiting = list(self._open.values())[self.workers if self.is_local else 0 :] if cancel else []
         self._cancellation.cancel(waiting, wait=True)
         self._post(self._end_if_over, None)
         if at_once:
