@@ -10,7 +10,7 @@ import math
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-import dask
+import dask.base
 from dask._expr import Expr, HLGExpr, _AnnotationsTombstone
 from dask._task_spec import GraphNode
 from dask.highlevelgraph import HighLevelGraph
@@ -40,7 +40,7 @@ class Requirements(NamedTuple):
 class Annotations:
     def __init__(self, graph: Any, keywords: Mapping[str, Any]) -> None:
         """`keywords` are those of `compute`.  Like the annotations in force around it, they apply to all tasks."""
-        self._defaults = _supported({**dask.get_annotations(), **keywords})
+        self._defaults = _supported({**dask.base.get_annotations(), **keywords})
         self._by_key: dict[Key, dict[str, Any]] = {}
         self._by_layer: dict[str, dict[str, Any]] = {}
         for layers in _layered_graphs(graph):

@@ -22,7 +22,7 @@ from types import FunctionType, SimpleNamespace
 from typing import Any
 
 import cloudpickle
-from dask._task_spec import GraphNode
+from dask._task_spec import GraphNode, Task
 from dask.utils import SerializableLock
 
 from tasksprint.apps.calls.dask_task import inode_of
@@ -67,7 +67,7 @@ def _store_targets(node: GraphNode, inputs: Mapping[Key, Any]) -> Iterator[Any]:
         scope = {key: known_value(each, inputs) for key, each in (*inner.items(), *arguments.items())}
         for step in inner.values():
             yield from _store_targets(step, scope)
-    elif function_name(node) == STORE:
+    elif isinstance(node, Task) and function_name(node) == STORE:
         yield known_value(node.args[1], inputs)
 
 

@@ -46,6 +46,8 @@ def replace_disk_shuffles(graph: Graph) -> None:
     shuffles: dict[Key, _Shuffle] = {}  # by store
     for key, node in graph.items():
         for step in steps(node):
+            if not isinstance(step, Task):
+                continue
             name = function_name(step)
             if name in (FRAME_WRITER, BAG_WRITER):
                 shuffles.setdefault(referenced_key(step.args[WRITER_STORE]), _Shuffle()).writers.append(step)

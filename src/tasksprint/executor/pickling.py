@@ -202,7 +202,8 @@ class Pickler(by_value.Pickler):
         assert self._owner is not None
         made = pickled(value, self._owner, lambda: "an array", Arrays(0, in_place=True) if arrays.are_mapped else None)
         digest = made.digest()
-        shared = arrays.shared[digest] = arrays.shared.pop(digest, None) or self._owner.give(made)
+        known = arrays.shared.pop(digest, None)
+        shared = arrays.shared[digest] = known or self._owner.give(made)
         if len(arrays.shared) > ARRAYS_KEPT:  # the least recently used one stays only as long as calls need it
             del arrays.shared[next(iter(arrays.shared))]
         self._refer(shared)

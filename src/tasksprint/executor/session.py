@@ -521,11 +521,16 @@ class Session:
             self._finish(call, call.set_exception, outcomes.CallKilled(f"{call} was killed"))
         elif (source := _moved(call)) is not None:
             source.add_done_callback(lambda _: self._post(self._start, call))
-        elif request and outcomes.is_from_older_node(end.error) and request.crash_retries < OLDER_NODE_RETRIES:
+        elif request is not None and self._may_try_newer_node(request, end.error):
             request.crash_retries = OLDER_NODE_RETRIES
             self._start(call)
         else:
             self._finish(call, call.set_exception, outcomes.failure(call, end.error))
+
+    def _may_try_newer_node(self, request: Request, error: str) -> bool:
+        """Named work is not sent again, because a later Executor would list both tasks as calls."""
+        is_first = request.crash_retries < OLDER_NODE_RETRIES
+        return is_first and not self.settings.name and outcomes.is_from_older_node(error)
 
     def _receive(self, call: Call[Any], end: End) -> None:
         if call.request is not None and call.request.stays and "raised" not in end.values:

@@ -63,7 +63,7 @@ def _own_reduction(error: BaseException, base: Any, survives: Check | None) -> t
         return None
     try:
         reduced: Any = registered(error) if registered else error.__reduce_ex__(4)
-        make, arguments, state, *_ = (*reduced, None)
+        make, arguments, state = reduced[0], reduced[1], reduced[2] if len(reduced) > 2 else None
         if survives is not None:
             make(*arguments)
     except Exception:

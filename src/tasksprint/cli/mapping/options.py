@@ -17,7 +17,7 @@ _SECONDS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400}
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r"}
 
 
-class Parsed(click.ParamType):
+class Parsed(click.ParamType):  # type: ignore[type-arg, unused-ignore]  # generic only in newer versions of click
     """An option whose text is converted by a function."""
 
     def __init__(self, parse: Callable[[str], object], name: str) -> None:
