@@ -80,7 +80,7 @@ def test_a_cell_that_spans_many_ranges_and_looks_like_rows(tmp_path):
     [
         ("name|price\npen|1\nink|2", ""),
         ("sep=;\r\nname;price\r\npen;1\r\nink;2\r\n", ""),
-        ("\n\nname,price\n\npen,1\n   \nink,2\n\n", ""),
+        ("\n\nname,price\n\npen,1\n\nink,2\n\n", ""),
         ("name,price\npen,1,,\nink,2,\n", ""),
         ("name,price\npen,1\n,\nink,2\n,\n", "skipped rows without text, first the line at byte 17"),
         ("Prices\nname,price\npen,1\nink,2\n", "line 2 is taken as the header"),
@@ -155,6 +155,53 @@ def test_what_is_ambiguous_or_damaged_is_refused_with_place_and_option(tmp_path,
 def test_a_doubtful_reading_comes_with_a_warning(tmp_path, text, warning):
     (found,) = read(saved(tmp_path / "x.csv", text)).warnings
     assert warning in found
+
+
+@pytest.mark.parametrize("text", ["a\r\n \r\nx\r\n", "a,b\n1,2\n  \n3,4\n"])
+def test_a_row_of_spaces_is_data(tmp_path, text):
+    assert read(saved(tmp_path / "x.csv", text), split=3).items == as_the_module_reads(text)
+
+
+def test_a_row_of_spaces_is_data_at_the_start_of_a_file_without_a_header(tmp_path):
+    assert read(saved(tmp_path / "x.csv", "\n \nx\n"), header="none").items == [{"column_1": " "}, {"column_1": "x"}]
+
+
+@pytest.mark.parametrize(
+    ("text", "header"),
+    [
+        ("Preis, netto;Menge, kg\r\n1,5;2,5\r\n3,5;4,5\r\n", None),
+        ("Name,Vorname;Betrag,EUR\nMeier,Hans;1,5\n", None),
+        ("1,5;2,5\n3,5;4,5\n", "none"),
+        ("1,5\t2,5\n3,5\t4,5\n", "none"),
+        ("1,a;b;c\n2,d;e;f\n", "none"),
+    ],
+)
+def test_more_columns_do_not_decide_between_two_regular_tables(tmp_path, text, header):
+    with pytest.raises(TaskFailed, match="name it with --delimiter"):
+        read(saved(tmp_path / "x.csv", text), header=header)
+
+
+@pytest.mark.parametrize(
+    ("text", "cells"),
+    [
+        ("pen;blue;1,50\n", ["pen", "blue", "1,50"]),
+        ("Meier, Hans;Bonn;7\n", ["Meier, Hans", "Bonn", "7"]),
+        ("a,b\tc\td\n", ["a,b", "c", "d"]),
+        ('1,"a;b;c;d",2\n', ["1", "a;b;c;d", "2"]),
+    ],
+)
+def test_quotes_and_punctuation_decide_between_two_regular_tables(tmp_path, text, cells):
+    assert [list(row.values()) for row in read(saved(tmp_path / "x.csv", text * 2), header="none").items] == [cells] * 2
+
+
+def test_backslashes_are_detected_where_double_quoting_gives_a_long_row(tmp_path):
+    assert read(saved(tmp_path / "x.csv", 'a,b\n1,"x\\",\\"y"\n')).items == [{"a": "1", "b": 'x","y'}]
+
+
+@pytest.mark.parametrize("start", ["<!DOCTYPE html>", '\n<html lang="en">'])
+def test_a_web_page_is_not_a_table(tmp_path, start):
+    with pytest.raises(TaskFailed, match="x.csv is an HTML page.*--delimiter"):
+        read(saved(tmp_path / "x.csv", f"{start}\n<body>Sign in</body>\n"))
 
 
 def test_a_header_beyond_the_end_is_refused(tmp_path):

@@ -69,6 +69,13 @@ def test_partition_columns_of_csv_are_text_and_the_file_has_the_last_word(tmp_pa
     assert read(tmp_path).items == [{"a": "file", "month": "01"}]
 
 
+@pytest.mark.parametrize("values", [["00501", "01234"], ["01", "1"], ["-0", "0"], [-1, 0, 10]])
+def test_partition_values_are_integers_only_if_that_keeps_their_text(tmp_path, values):
+    for value in values:
+        saved(tmp_path / f"k={value}/x.jsonl", "{}")
+    assert read(tmp_path).items == [{"k": value} for value in values]
+
+
 def test_the_list_of_very_many_files_travels_among_the_jobs_files(tmp_path, monkeypatch):
     source = random.Random(1)
     entries = [[f"part-{source.getrandbits(128):x}.csv", source.getrandbits(20), "1"] for _ in range(30_000)]

@@ -24,6 +24,7 @@ TITLE_ROWS = 20  # the most that may stand above a header that the user has not 
 csv.field_size_limit((1 << 31) - 1)  # the readers limit whole records
 
 _is_number = re.compile(r"\s*[-+]?[.,]?\d[-+\d.,:/ eETZ%]*").fullmatch  # dates and times count, too
+_has_separating_comma = re.compile(r"(?<!\d),(?! )|,(?![ \d])").search  # unlike those of `1,50` and `Smith, John`
 _BACKSLASHED = re.compile(r'\\([\\"])')
 
 
@@ -72,13 +73,30 @@ class _Table(NamedTuple):
     def width(self) -> int:
         return len(self.rows[0].cells) if self.rows else 0
 
+    @property
+    def long_rows(self) -> int:
+        return sum(any(row.cells[self.width :]) for row in self.rows)
+
     def merit(self) -> tuple[Any, ...]:
-        """Rank by few errors, then by regular rows, then by few assumptions, then by many columns."""
-        too_long = sum(any(row.cells[self.width :]) for row in self.rows)
+        """Rank by few errors, then by regular rows, then by few assumptions, then by few quotes left in the cells."""
         fitting = sum(len(row.cells) == self.width for row in self.rows)
         count = len(self.rows) + self.errors
         is_plain = not self.titles and self.dialect.quoting != "none"
-        return -round((self.errors + too_long) / count, 1), round(fitting / count, 1), is_plain, self.width
+        quotes = sum("".join(row.cells).count('"') for row in self.rows)
+        return -round((self.errors + self.long_rows) / count, 1), round(fitting / count, 1), is_plain, -quotes
+
+    def explains(self, other: _Table) -> bool:
+        """Return whether this table is the right one, although the other is just as regular.
+
+        More columns are not enough: `1,5;2,5` has more commas than semicolons.  The other delimiter must also be
+        plausible as text in these cells.
+        """
+        if self.width <= other.width:
+            return False
+        if self.dialect.delimiter == "\t":
+            return True
+        cells = (cell for row in self.rows[len(self.rows) > 1 :] for cell in row.cells)
+        return other.dialect.delimiter == "," and not any(map(_has_separating_comma, cells))
 
 
 class Sample(NamedTuple):
@@ -121,17 +139,21 @@ def _has_columns_below(table: _Table) -> bool:
 
 
 def _best(tables: list[_Table], path: str) -> _Table | None:
-    ranked = sorted((table for table in tables if table.width > 1), key=_Table.merit, reverse=True)
-    if len(ranked) > 1 and ranked[0].merit() == ranked[1].merit():
-        one, other = (table.dialect.delimiter for table in ranked[:2])
-        raise TaskFailed(
-            f"{path}: the separator of this CSV file may be {one!r} or {other!r}: name it with --delimiter"
-        )
-    return ranked[0] if ranked else None
+    wide = [table for table in tables if table.width > 1]
+    if len(wide) < 2:
+        return wide[0] if wide else None
+    best, *others = sorted(wide, key=lambda table: (table.merit(), table.width), reverse=True)
+    for other in others:
+        if other.merit() == best.merit() and not best.explains(other):
+            raise TaskFailed(
+                f"{path}: the separator of this CSV file may be {best.dialect.delimiter!r} or "
+                f"{other.dialect.delimiter!r}: name it with --delimiter"
+            )
+    return best
 
 
 def _table(sample: Sample, delimiter: str, above: int, options: ReadOptions) -> _Table:
-    """Read the sample with the quoting that was named, or else with the first one that gives no errors."""
+    """Read the sample with the quoting that was named, or else with the first one that fits."""
     quotings = ["double", *["backslash"] * ('\\"' in sample.text), *["none"] * (delimiter == "\t")]
     tables = []
     for quoting in [options.quoting] if options.quoting else quotings:
@@ -139,11 +161,16 @@ def _table(sample: Sample, delimiter: str, above: int, options: ReadOptions) -> 
         parsed = list(_parsed(dialect, sample, above))
         rows = [row for row in parsed if row is not None]
         header = _header_index(rows) if options.header is None else 0
-        body = [row for row in rows[header:] if row.filled or (row is rows[header] and row.cells)]
+        body = [
+            row
+            for row in rows[header:]
+            if row.filled or (row is rows[header] and row.cells) or (options.header == 0 and any(row.cells))
+        ]
         tables.append(_Table(dialect, body, sum(row.filled > 0 for row in rows[:header]), parsed.count(None)))
-        if not tables[-1].errors:
-            return tables[-1]
-    return tables[0]
+        may_be_escaped = quoting == "double" and "backslash" in quotings and tables[-1].long_rows  # as in "x\",\"y"
+        if not tables[-1].errors and not may_be_escaped:
+            break
+    return min(tables, key=lambda table: (table.errors > 0, 0 if table.errors else table.long_rows))
 
 
 def _parsed(dialect: Dialect, sample: Sample, above: int) -> Iterator[_Row | None]:

@@ -29,6 +29,11 @@ def csv_blocks(content: Content, options: ReadOptions, limit: int, warn: Warn) -
         return
     unit = Unit("line", b"\n" if options.legacy else detection.line_end_of(content.head, quoted=True), limit)
     data, is_whole = _sample(content, unit, options.header or 0)
+    if not options.legacy and not options.delimiter and detection.is_html(data):
+        raise TaskFailed(
+            f"{content.path} is an HTML page, such as a server's sign-in page, and not a table: check where it comes "
+            "from, or name a --delimiter to read it anyway"
+        )
     layout = layout_of(Sample(data.decode("utf-8-sig", "surrogateescape"), is_whole), content.path, options)
     for warning in layout.warnings if content.span[0] == 0 else ():
         warn(warning)
@@ -207,9 +212,8 @@ class _Reader:
     def _repair(self, cells: list[str], line: int, bad: list[tuple[int, int]]) -> bool:
         """Give a row the width of the header.  Return False if it is empty, or if it is too long and now in `bad`."""
         width = len(self._layout.names)
-        if len(cells) == 1 and not cells[0].isspace() and cells[0] and width == 1:
-            return True
-        if not cells or (not any(cells) and not self._legacy) or (len(cells) == 1 and cells[0].isspace()):
+        is_blank = (not cells or (len(cells) == 1 and cells[0].isspace())) if self._legacy else not any(cells)
+        if is_blank:
             lines = _holding(self._window, line)
             if b'"' not in lines.raw[line - lines.first]:  # `"",""` is how a writer keeps a row of empty cells
                 if len(cells) > 1:

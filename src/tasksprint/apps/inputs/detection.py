@@ -66,6 +66,10 @@ def is_binary(head: bytes) -> bool:
     return is_frequent and b"\0" in head.partition(b"\n")[0]
 
 
+def is_html(head: bytes) -> bool:
+    return re.match(rb"(?i)(\xef\xbb\xbf)?\s*<(!doctype html|html)[\s>]", head) is not None
+
+
 def _control_count(data: bytes) -> int:
     return len(data) - len(data.translate(None, _CONTROLS))
 

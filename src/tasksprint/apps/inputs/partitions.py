@@ -9,7 +9,7 @@ from urllib.parse import unquote
 
 NULL = "__HIVE_DEFAULT_PARTITION__"
 
-_is_integer = re.compile(r"-?[0-9]{1,18}").fullmatch
+_is_integer = re.compile(r"0|-?[1-9][0-9]{0,17}").fullmatch  # not 00501, which would lose its zeros
 
 
 def is_partition(folder: str) -> bool:
