@@ -96,6 +96,26 @@ def test_what_is_not_supported_is_refused_in_one_line(in_process, line, reason):
     assert (code, printed, said.count("\n")) == (2, "", 1) and reason in said
 
 
+def test_a_final_dot_is_an_extension(in_process):
+    assert in_process("--dry-run", "echo {.} {/.}", ":::", "d/a.") == (0, "echo d/a a\n", "")
+
+
+def test_an_empty_column_name_takes_over_the_plain_placeholders(in_process):
+    words = "--dry-run", "--header", ":", "echo {} {.} {b}", ":::", "\tb", "7.x\t2"
+    assert in_process(*words) == (0, "echo 7.x 7 2\n", "")
+
+
+@pytest.mark.parametrize(("header", "command"), [("2\t1", "echo {1} {2}"), ("id\t1", "echo {id}")])
+def test_a_column_name_that_is_another_position_is_refused(in_process, header, command):
+    code, printed, said = in_process("--dry-run", "--header", ":", command, ":::", header, "a\tb")
+    assert (code, printed) == (2, "") and "--skip-first-line" in said
+
+
+def test_a_column_name_may_be_a_number_that_is_no_other_position(in_process):
+    words = "--dry-run", "--header", ":", "echo {1} {2024}", ":::", "1\t2024", "a\tb"
+    assert in_process(*words) == (0, "echo a b\n", "")
+
+
 def test_without_a_source_the_words_after_the_command_are_its_arguments(in_process):
     assert in_process("--dry-run", "cp {} {.}.bak", "a.txt", "b\nc") == (
         0,

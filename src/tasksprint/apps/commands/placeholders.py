@@ -15,7 +15,7 @@ NUMBER, SLOT = "{#}", "{%}"
 
 _PERL = re.compile(r"\{=.*?=\}", re.DOTALL)
 _NUMBERED_COUNTER = re.compile(r"\{-?\d+\s*[#%]\}")
-_EXTENSION = re.compile(r"\.[^/.]+\Z")
+_EXTENSION = re.compile(r"\.[^/.]*\Z")
 
 
 def _directory(path: str) -> str:
@@ -71,10 +71,7 @@ class Syntax:
         """Split `text` into literal text and placeholders.  Raises Unsupported."""
         if found := _PERL.match(text, max(0, text.find("{="))) or _NUMBERED_COUNTER.search(text):
             raise Unsupported(f"{found[0][:60]} is not supported: compute the value in the command, with the shell")
-        for name, position in self.columns.items():
-            if "{" + name not in text:
-                continue
-            text = re.sub(rf"\{{{re.escape(name)}(|/|//|\.|/\.)\}}", rf"{{{position}\1}}", text)
+        text = self._with_positions(text)
         forms = {self.renamed.get(form, form): form for form in (*_FORMS, NUMBER, SLOT)}
         spellings = sorted(forms, key=len, reverse=True)
         endings = [re.escape(each[1:]) for each in spellings if each.startswith("{")] or ["(?!)"]
@@ -87,6 +84,23 @@ class Syntax:
             parts += [text[end : found.start()], placeholder]
             end = found.end()
         return [part for part in (*parts, text[end:]) if part != ""]
+
+    def _with_positions(self, text: str) -> str:
+        """Replace column names by positions.  As in GNU parallel, an empty name makes `{}` stand for its column."""
+        if not self.columns:
+            return text
+        positions = {str(position) for position in range(1, max(self.columns.values()) + 1)}
+        for name in sorted(self.columns, key=positions.__contains__):  # these last, to see what the others have become
+            if "{" + name not in text:
+                continue
+            before, position = text, self.columns[name]
+            text = re.sub(rf"\{{{re.escape(name)}(|/|//|\.|/\.)\}}", rf"{{{position}\1}}", text)
+            if name in positions and text != before:
+                raise Unsupported(
+                    f"column {position} is named {name}, which is also the position of another column: "
+                    "use positions, with --skip-first-line and --colsep instead of --header"
+                )
+        return text
 
     def expand(self, parts: Sequence[Part], count: int) -> list[list[Part]]:
         """Give each of `count` arguments a placeholder of its own.  The result is split between the repetitions."""

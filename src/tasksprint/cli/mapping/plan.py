@@ -66,9 +66,7 @@ def plan(words: Sequence[str], options: Options) -> Plan:
         sources = [source]
     table = Table(sources, _format(options))
     files = [source.file for source in sources if source.file is not None] if options["header"] is not None else []
-    columns = {
-        name: index for names in (files, table.names) for index, name in reversed([*enumerate(names, 1)]) if name
-    }
+    columns = {name: index for names in (files, table.names) for index, name in reversed([*enumerate(names, 1)])}
     template = Template(command, replace(syntax, columns=columns), quoted=options["quote"])
     batching = _batching(options)
 
