@@ -41,7 +41,7 @@ def test_what_a_files_name_says_is_read(run, tmp_path, form, compression):  # no
 @pytest.mark.parametrize(
     ("name", "content"),
     [
-        ("x.CSV", '\ufeffid;name\r\n1;"ä, b"\r\n  \r\n2;c\r\n'),
+        ("x.CSV", '\ufeffid;name\r\n1;"ä, b"\r\n\r\n2;c\r\n'),
         ("x.csv", "id\tname\n1\tä, b\n2\tc\n"),
         ("x.jsonl", '\ufeff{"id": "1", "name": "ä, b"}\r\n{"id": "2", "name": "c"}'),
     ],

@@ -263,3 +263,15 @@ def test_join_of_rows(run, tmp_path):
     assert "x.csv, the line at byte 5: a row has no column 'k'" in failure(
         run, "join", table, table, options={"column": "k"}
     )
+
+
+@pytest.mark.parametrize(("keys", "count"), [(["\ufeffa", "b"], 1), (["a", "\ufeffb"], 0)])
+def test_text_that_starts_like_a_byte_order_mark_gets_a_warning(keys, count):
+    warnings = written([[(key, None) for key in keys]], "text")[2]
+    assert ["U+FEFF" in warning for warning in warnings] == [True] * count
+
+
+def test_parquet_names_the_integer_that_no_float_holds():
+    pytest.importorskip("pyarrow")
+    with pytest.raises(Unwritable, match="9007199254740993.* of type double"):
+        written([[({"a": 2**53 + 1}, None), ({"a": 0.5}, None)]], "parquet")

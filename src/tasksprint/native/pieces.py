@@ -49,7 +49,7 @@ HELD_WORDS = 1 << 18  # different ones; they take about 30 MiB
 
 
 def count_words(texts: str | bytes | Iterable[str | bytes], separators: str | None = None) -> Iterator[tuple[str, int]]:
-    """Pairs `(word, how often it is there)`: what `str.split` and `collections.Counter` give, several times as fast.
+    """Pairs `(word, how often it is there)`: what `bytes.split` and `collections.Counter` give, several times as fast.
 
     Words end at the white space of ASCII, or at the ASCII characters in `separators` instead, and at the end of each
     text.  What is no UTF-8 comes as `surrogateescape` reads it.  Memory is bounded: once there are 262,144 different

@@ -15,6 +15,7 @@ class Block:
     read: int  # bytes of the file that they took
     place: Callable[[int], str]  # describes where item number n stands
     bad: Iterable[str] = ()  # a message for each record that is not an item
+    header: list[str] | None = None  # the names in the first line of a CSV file, unless --header was given
 
 
 class JsonLine(NamedTuple):

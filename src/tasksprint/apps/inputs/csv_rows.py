@@ -37,6 +37,8 @@ def csv_blocks(content: Content, options: ReadOptions, limit: int, warn: Warn) -
     layout = layout_of(Sample(data.decode("utf-8-sig", "surrogateescape"), is_whole), content.path, options)
     for warning in layout.warnings if content.span[0] == 0 else ():
         warn(warning)
+    if content.span[0] == 0 and layout.names and options.header is None and not options.legacy:
+        yield Block([], 0, str, header=layout.names)
     mark = len(BOM_UTF8) if data.startswith(BOM_UTF8) else 0
     data_start = mark + sum(map(len, data[mark:].splitlines(True)[: layout.skipped_lines]))
     yield from _Reader(content, unit, layout, data_start, options, warn).blocks()

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 WARNINGS_MAX = 10
 WARNING_CHARS = 900  # all of them fit into the 64 KiB that a scheduler may see of a result
 MORE = "there are more warnings than these"
+DIFFERENT_HEADERS = "have different headers"  # one pair of files is enough as an example
 
 
 class Warnings:
@@ -20,7 +21,7 @@ class Warnings:
 
     def add(self, message: str) -> None:
         message = message[:WARNING_CHARS].encode("utf-8", "backslashreplace").decode()
-        kind = re.sub(r"(?<=byte |line )[\d,]*\d", "", message)
+        kind = DIFFERENT_HEADERS if DIFFERENT_HEADERS in message else re.sub(r"(?<=byte |line )[\d,]*\d", "", message)
         if kind not in self._messages and len(self._messages) >= WARNINGS_MAX:
             kind = message = MORE
         self._messages.setdefault(kind, message)

@@ -87,7 +87,7 @@ def arguments(
     groups = [side for side, _ in sides] or _groups(paths, stages, is_shipped=bool(name))
     inputs = [selection.listing(path, group) for path, group in zip(paths, groups, strict=True)]
     files = list(_files(inputs, reads))
-    warnings = selection.warnings() + ([] if name else _tsv_warnings(files, stages))
+    warnings = selection.warnings() + ([] if name else _format_warnings(files, stages))
     found: dict[str, Any] = {"partitions": selection.partitions(), "skip_binary": selection.is_expanded}
     if name in shipped_jobs.FOR_ROWS:
         forms = {read.format_of(path) or "lines" for path, read in files}
@@ -167,13 +167,16 @@ def _files(inputs: list[Any], reads: list[ReadOptions]) -> Iterator[tuple[str, R
                 yield shown_path(path), read
 
 
-def _tsv_warnings(files: list[tuple[str, ReadOptions]], stages: list[Stage]) -> list[str]:
-    """Existing jobs split the lines of .tsv files themselves, so the name alone does not make such a file a table."""
+def _format_warnings(files: list[tuple[str, ReadOptions]], stages: list[Stage]) -> list[str]:
+    """Existing jobs parse the lines of .tsv and .json files themselves, so the name alone does not make a table."""
     if not stages or stages[0].blocks or isinstance(stages[0].map, Columns):
         return []
-    paths = [path for path, read in files if plain_name(path).endswith(".tsv") and not read.format_of(path)]
-    advice = "--input-format tsv reads it as rows, and --input-format lines turns this warning off"
-    return [f"{path} is read as lines: {advice}" for path in paths[:1]]
+    warnings = []
+    for suffix, form in ((".tsv", "tsv"), (".json", "jsonl")):
+        paths = [path for path, read in files if plain_name(path).endswith(suffix) and not read.format_of(path)]
+        advice = f"--input-format {form} reads it as rows, and --input-format lines turns this warning off"
+        warnings += [f"{path} is read as lines: {advice}" for path in paths[:1]]
+    return warnings
 
 
 def _default_split(total: int, files: list[tuple[str, ReadOptions]]) -> int:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint.apps.inputs.blocks import Block
+from tasksprint.apps.inputs.headers import Headers
 from tasksprint.apps.inputs.items import item_blocks, line_blocks, stored_blocks
 from tasksprint.apps.inputs.naming import TEXT_FORMATS
 from tasksprint.apps.inputs.notices import Warnings
@@ -75,6 +76,7 @@ class MapReduceNode(Node):
     """
 
     _warnings: Warnings  # of the task at hand
+    _headers: Headers
 
     @task
     def map(
@@ -89,7 +91,8 @@ class MapReduceNode(Node):
         write: dict[str, Any] | None = None,
     ) -> dict[str, Any]:
         """Make sorted records in `parts` parts, of which `together` share a file."""
-        self._warnings, bounds, skipped = Warnings(), None, 0
+        self._start_report()
+        bounds, skipped = None, 0
         if bounded:
             with inputs[0].open("rb") as file:
                 bounds, inputs = next(unpacker(file)), inputs[1:]
@@ -119,7 +122,7 @@ class MapReduceNode(Node):
         write: dict[str, Any] | None = None,
     ) -> dict[str, Any]:
         """Write what map gives as the output of a stage that has no reduce."""
-        self._warnings = Warnings()
+        self._start_report()
         outputs = OutputParts(self.folder, job, write, last, self._warnings.add)
         if job["mapper"]:
             with outputs.open_file(place) as file:
@@ -148,7 +151,8 @@ class MapReduceNode(Node):
         `places` has the first part's number and the one after the last.  For a join, `maps` says how many map tasks
         each input has.
         """
-        self._warnings, records = Warnings(), []
+        self._start_report()
+        records = []
         outputs = OutputParts(self.folder, job, write, last, self._warnings.add)
         inputs = [number for number, count in enumerate(maps) for _ in range(count)]
         found = [number for number, piece in zip(inputs, pieces, strict=False) if piece is not None]
@@ -172,7 +176,7 @@ class MapReduceNode(Node):
         self, *inputs: File, job: dict[str, Any], stage: int, share: dict[str, Any], write: dict[str, Any] | None = None
     ) -> dict[str, Any]:
         """Return some of the keys that this share has, always the same ones."""
-        self._warnings = Warnings()  # the map task of this share reports them
+        self._start_report()  # it is dropped, because the map task of this share reports the same
         code = self._code(job, stage)
         sampled = Sampled()
         self._map(sampled, code, job, some_of(self._blocks(code, job, share, inputs, large=True)))
@@ -217,15 +221,25 @@ class MapReduceNode(Node):
         total = None if None in records else sum(records)
         if warnings is None:
             return {"records": total, "skipped": sum(reports)}
-        messages = Warnings([*warnings, *(each for report in reports for each in report["warnings"])]).messages()
+        found = Warnings([*warnings, *(each for report in reports for each in report["warnings"])])
+        headers = Headers(found.add)
+        for report in reports:
+            headers.merge(report.get("headers", {}))
+        messages = found.messages()
         return {"records": total, "skipped": sum(report["skipped"] for report in reports), "warnings": messages}
 
     # --- what they share ----------------------------------------------------------------------------
 
+    def _start_report(self) -> None:
+        self._warnings = Warnings()
+        self._headers = Headers(self._warnings.add)
+
     def _report(self, write: dict[str, Any] | None, skipped: int) -> dict[str, Any]:
         if write is None:
             return {"skipped": skipped}
-        return {"report": {"skipped": skipped, "warnings": self._warnings.messages()}}
+        return {
+            "report": {"skipped": skipped, "warnings": self._warnings.messages(), "headers": self._headers.report()}
+        }
 
     def _code(self, job: dict[str, Any], stage: int) -> Stage:
         return loaded(job["file"], job["options"])[stage]
@@ -330,6 +344,8 @@ class MapReduceNode(Node):
             if code.blocks and (options.format_of(source.path) or "lines") not in TEXT_FORMATS:
                 raise TaskFailed(f"{source.path} has no lines, which map_blocks reads: use map or map_batch")
             for block in read(Range(*listed), options, job["memory"], self._warnings.add):
+                if block.header is not None:
+                    self._headers.add(source.path, number, block.header)
                 yield source, block
         for number, piece in enumerate(inputs):
             for block in stored_blocks(Path(piece), "the stage before", job["memory"]):

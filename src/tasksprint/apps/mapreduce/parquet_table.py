@@ -83,6 +83,8 @@ def _type_of(values: list[Any]) -> Any:
         return pyarrow.array(values).type
     except _CONVERSION_ERRORS:
         values = [value for value in values if value is not None]
+    if set(map(type, values)) == {int, float}:  # `write` then names the integer that is too large for a float
+        return pyarrow.float64()
     like_first = [value for value in values if type(value) is type(values[0])]
     if type(values[0]) is list:
         entries = list(chain.from_iterable(like_first))

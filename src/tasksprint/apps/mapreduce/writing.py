@@ -10,6 +10,7 @@ import contextlib
 import gzip
 import json
 import lzma
+from codecs import BOM_UTF8
 from collections.abc import Callable
 from datetime import date, time, timedelta
 from decimal import Decimal
@@ -104,7 +105,8 @@ class TextOutput(Output):
         super().__init__(file)
         self._strict = not options.legacy
         self._warn: Callable[[str], None] | None = warn
-        self._lines = Lines(file.write, self._refuse if self._strict else None)
+        self._is_at_start = True
+        self._lines = Lines(self._write, self._refuse if self._strict else None)
 
     def add(self, pairs: Pairs, whole: bool = False) -> int:
         return self._lines.add(pairs, whole)
@@ -113,12 +115,22 @@ class TextOutput(Output):
         count = 0
         with contextlib.suppress(ValueError):  # the remaining records are not plain lines, and go one by one
             while lines := merger.lines(strict=self._strict):
-                self._file.write(lines)
+                self._write(lines)
                 count += lines.count(b"\n")
         return count + super().add_all(merger)
 
     def _flush(self) -> None:
         self._lines.flush()
+
+    def _write(self, data: bytes) -> None:
+        if self._is_at_start and data:
+            self._is_at_start = False
+            if self._strict and self._warn is not None and data[:3] == BOM_UTF8:
+                self._warn(
+                    "a part starts with U+FEFF, which reads back as a byte order mark and is dropped: "
+                    "use --output-format jsonl"
+                )
+        self._file.write(data)
 
     def _refuse(self, key: Any, value: Any) -> None:
         """Raise for a pair that would be split wrongly.  A final CR only warns: terminal logs are full of them."""

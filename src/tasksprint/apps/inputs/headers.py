@@ -1,0 +1,54 @@
+"""Compares the headers of the CSV files of one table.  If they differ, the files probably have no header at all.
+
+Each task compares the files that it reads and reports one of each table.  The job's last task compares the reports.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+from tasksprint.apps.inputs.naming import without_query
+from tasksprint.apps.inputs.notices import DIFFERENT_HEADERS
+from tasksprint.apps.inputs.partitions import is_partition
+
+REPORTED_TABLES = 20  # with the warnings, they must fit into the 64 KiB that a scheduler may see of a result
+PATH_CHARS = 200
+
+_is_part = re.compile(r"part[-_.]?\d").match
+
+
+class Headers:
+    """Remembers the first header of each table, and calls `warn` for each one that differs from it."""
+
+    def __init__(self, warn: Callable[[str], None]) -> None:
+        self._warn = warn
+        self._first: dict[str, Sequence[str]] = {}  # for each table, the digest of a header and the path of its file
+
+    def add(self, path: str, input_number: int, names: Iterable[str]) -> None:
+        """Note a file's header.  A table is what one input has in one folder and in its partitions.
+
+        Files named like `part-00000` belong together in any case, because a shell may have made an input of each.
+        """
+        *folders, name = without_query(path).split("/")
+        table = [each for each in folders if not is_partition(each)], None if _is_part(name) else input_number
+        shown = path.encode("utf-8", "backslashreplace").decode()[-PATH_CHARS:]
+        self.merge({_digest(table): [_digest(sorted(names)), shown]})
+
+    def merge(self, report: Mapping[str, Sequence[str]]) -> None:
+        for table, (header, path) in report.items():
+            first_header, first_path = self._first.setdefault(table, [header, path])
+            if header != first_header:
+                self._warn(
+                    f"{first_path} and {path} {DIFFERENT_HEADERS}: if the files have no header, use --header none; "
+                    "--header 1 turns this warning off"
+                )
+
+    def report(self) -> dict[str, Sequence[str]]:
+        """Return what `merge` takes."""
+        return dict(list(self._first.items())[:REPORTED_TABLES])
+
+
+def _digest(value: object) -> str:
+    return hashlib.blake2b(ascii(value).encode(), digest_size=8).hexdigest()
