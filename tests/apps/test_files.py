@@ -9,8 +9,11 @@ from typing import Any
 import pytest
 
 from tasksprint import File, TaskFailed
-from tasksprint.apps.files.node import KEPT, UNUSED_S, Files, content_hash
+from tasksprint.apps.files.copies import MANIFEST, content_hash, manifest_of, name_of
+from tasksprint.apps.files.node import KEPT, UNUSED_S, Files
 from tasksprint.apps.inputs.listing import grouped, listed
+from tasksprint.apps.inputs.plan import files
+from tasksprint.apps.inputs.ranges import decoded
 
 
 @pytest.fixture
@@ -39,12 +42,17 @@ def test_copies_have_the_same_names_below_a_folder_of_the_client(listing: Any, t
     old = Path(KEPT) / "old"
     old.mkdir(parents=True)
     os.utime(old, (1, UNUSED_S))
-    keep = {"name": "copies", "listing": listing, "counts": [2]}
-    assert Files().has("copies") == {"answer": False}
+    copies = name_of(manifest_of(decoded(path) for path, _, _ in files(listing)))
+    keep = {"name": copies, "listing": listing, "counts": [2]}
+    assert Files().has(copies) == {"answer": False}
     assert Files().keep(File(tmp_path / "piece"), **keep) == {"answer": True}
-    place = os.fsencode(f"{KEPT}/copies{tmp_path}/") + b"\xff/"
+    place = os.fsencode(f"{KEPT}/{copies}{tmp_path}/") + b"\xff/"
     assert [Path(os.fsdecode(place + name)).read_text() for name in (b"a", b"b")] == ["one", "two!"]
-    assert os.listdir(KEPT) == ["copies"], "what was not used for long is gone, and nothing else is left"
-    (tmp_path / "piece").write_text("onet")
-    with pytest.raises(TaskFailed, match="have changed on their way"):
-        Files().keep(File(tmp_path / "piece"), **{**keep, "name": "others"})
+    assert os.listdir(KEPT) == [copies], "what was not used for long is gone, and nothing else is left"
+    Path(KEPT, copies, MANIFEST).unlink()  # as release 0.2 leaves them
+    assert Files().has(copies) == {"answer": False}
+    assert Files().keep(File(tmp_path / "piece"), **keep) == Files().has(copies) == {"answer": True}
+    for changed in ("onet", "onetwo?"):
+        (tmp_path / "piece").write_text(changed)
+        with pytest.raises(TaskFailed, match="have changed on their way"):
+            Files().keep(File(tmp_path / "piece"), **keep)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import subprocess
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
@@ -12,8 +13,10 @@ from typing import Any
 import pytest
 
 from tasksprint import File
+from tasksprint.apps.files.copies import MANIFEST
 from tasksprint.apps.files.node import KEPT, Files
 from tasksprint.apps.inputs.listing import grouped, listed
+from tasksprint.programs.child import expanded
 from tasksprint.submitter import files
 from tasksprint.submitter.calls import End
 from tasksprint.submitter.errors import SubmitterError
@@ -87,7 +90,7 @@ class FakeCluster:
 
     def copies(self, client: str) -> list[str]:
         kept = self.folder / client / "jobs" / "job" / "work" / KEPT
-        return sorted(path.read_text() for path in kept.rglob("*") if path.is_file())
+        return sorted(path.read_text() for path in kept.rglob("*") if path.is_file() and path.name != MANIFEST)
 
 
 def copied(source: Path, target: Path) -> Path:
@@ -198,4 +201,37 @@ def test_a_listing_that_is_too_large_for_an_argument_travels_as_a_piece(
         assert cluster.copies("one") == ["a", "b"]
 
     monkeypatch.setattr(cluster, "start", checked)
+    tell(cluster, story)
+
+
+@pytest.mark.parametrize("damage", ["Q", "", "longer", None])
+def test_a_damaged_copy_is_replaced_before_a_later_job_uses_it(cluster: FakeCluster, damage: str | None) -> None:
+    cluster.join("one", "two")
+    cluster.blind = {"one"}
+
+    async def story(submitted: SubmittedFiles) -> None:
+        assert cluster.copies("one") == cluster.copies("two") == ["a", "b"]
+
+    tell(cluster, story)
+    (copy,) = (cluster.folder / "two" / "files").rglob("a")
+    copy.unlink() if damage is None else copy.write_text(damage)
+    cluster.done.clear()
+    tell(cluster, story)
+    assert [client for name, client in cluster.done if name == "keep"] == ["two"]
+
+
+def test_no_node_starts_on_a_damaged_copy_that_the_submitter_has_not_asked_about(cluster: FakeCluster) -> None:
+    cluster.join("one", "two")
+    cluster.blind = {"one"}
+
+    def start_node(submitted: SubmittedFiles, client: str) -> bytes:
+        work = cluster.folder / client / "jobs" / "job" / "work"
+        command = expanded(submitted.guarded(["echo", "started"]))
+        return subprocess.run(command, cwd=work, capture_output=True, check=False).stdout
+
+    async def story(submitted: SubmittedFiles) -> None:
+        next((cluster.folder / "two" / "files").rglob("a")).write_text("Q")
+        assert [start_node(submitted, client) for client in cluster.clients] == [b"started\n", b""]
+        assert cluster.copies("two") == []
+
     tell(cluster, story)

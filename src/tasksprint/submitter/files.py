@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import json
 import math
 import os
@@ -19,7 +18,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from tasksprint.apps.files.node import COPY_BYTES, KEPT, content_hash
+from tasksprint.apps.files.copies import MANIFEST, content_hash, manifest_of, name_of
+from tasksprint.apps.files.node import COPY_BYTES, KEPT
 from tasksprint.apps.files.replication import group_sizes
 from tasksprint.apps.inputs.plan import files
 from tasksprint.apps.inputs.ranges import COPIES, decoded
@@ -32,10 +32,14 @@ from tasksprint.view.operations import JobSpec, StartTask
 from tasksprint.wire.messages import StatusRequest
 
 NODE = ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.files.node", "node"]
+NO_COPIES_YET = "this client takes no tasks of the job until the input files have been copied to it"
+# $0 is the interpreter, $1 the folder of the copies.  They are verified before the job first links to them on a client.
 GUARD = (
-    'test -e "$0" || { echo "the files of this job are not on this machine" >&2; exit 1; }; '
-    f'touch "$0"; test -e {COPIES} || ln -s "$0" {COPIES} 2>/dev/null; exec "$@"'
+    f'test -e {COPIES} || test ! -e "$1/{MANIFEST}" || "$0" -m tasksprint.apps.files.copies "$1" || exit 1; '
+    f'test -e "$1" || {{ echo "{NO_COPIES_YET}" >&2; exit 1; }}; '
+    f'touch -c "$1"; test -e {COPIES} || ln -s "$1" {COPIES} 2>/dev/null; shift; exec "$@"'
 )
+HASHED_BYTES_PER_S = 20 * MIB  # a slow client verifies its copies at this rate
 LOOK_S = 1.0  # between two looks at which clients there are
 ANSWER_S = 30.0  # a client that does not say for so long what it has is left out, until it does
 
@@ -80,7 +84,7 @@ class SubmittedFiles:
 
     def guarded(self, node: Sequence[str]) -> list[str]:
         """The command of the job's node: it starts only where the copies are."""
-        return ["sh", "-c", GUARD, f"{KEPT}/{self._name}", *node]
+        return ["sh", "-c", GUARD, "@python", f"{KEPT}/{self._name}", *node]
 
     async def hand_over(self, job_id: str, *, wait: bool) -> None:
         """Let the cluster serve the clients that join from now on, if it can.  `wait`: until it is ready to."""
@@ -105,8 +109,7 @@ class SubmittedFiles:
 
     def _named(self) -> str:
         """By names and contents."""
-        rows = [[os.fsencode(path).hex(), content_hash(path)] for path, _ in self._files]
-        return hashlib.sha256(json.dumps(rows).encode()).hexdigest()[:32]
+        return name_of(manifest_of(path for path, _ in self._files))
 
     async def _put_large_listing(self) -> None:
         text = json.dumps(self._listing).encode()
@@ -135,12 +138,12 @@ class SubmittedFiles:
         return [row["client"] for row in said["clients"]]
 
     async def _serve(self, clients: Collection[str]) -> None:
-        """Copies for those that have none."""
-        known = await self._at_each(clients, "has", {"name": self._name}, limit_s=ANSWER_S)
+        """Send copies to the clients that have none, or damaged ones."""
+        size = sum(size for _, size in self._files)
+        known = await self._at_each(clients, "has", {"name": self._name}, limit_s=ANSWER_S + size / HASHED_BYTES_PER_S)
         lacking = [client for client in clients if not known.get(client)]
         if lacking:
-            size = sum(size for _, size in self._files) / MIB
-            self._note(f"{len(self._files)} files ({size:.1f} MiB) are copied to {len(lacking)} clients")
+            self._note(f"{len(self._files)} files ({size / MIB:.1f} MiB) are copied to {len(lacking)} clients")
         if lacking and not self._pieces:
             await self._put()
         args = {"name": self._name, "listing": None if self._listed else self._listing, "counts": self._counts}

@@ -2,5 +2,5 @@
 
 `node` is a node program without a scheduler, which the submitter calls on each client (`submitter.files`).  Copies are
 stored in the client's folder under the hash of their names and contents, so a later job with the same files reuses
-them.  `replication` is a job that passes the copies on to clients that join later.
+them once `copies` has verified them.  `replication` is a job that passes the copies on to clients that join later.
 """

@@ -8,13 +8,14 @@ one too: KEPT is the same place, seen from each of them.
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import json
 import os
 import shutil
 import time
+from pathlib import Path
 from typing import Any
 
+from tasksprint.apps.files.copies import MANIFEST, content_hash, manifest_of, name_of, remove, verify
 from tasksprint.apps.inputs.plan import files
 from tasksprint.apps.inputs.ranges import decoded
 from tasksprint.sdk import File, Node, TaskFailed, task
@@ -33,8 +34,8 @@ class Files(Node):
 
     @task
     def has(self, name: str) -> dict[str, Any]:
-        """Whether the copies of this name are here."""
-        return {"answer": os.path.isdir(f"{KEPT}/{name}")}
+        """Answer whether the copies of this name are here and have the right content."""
+        return {"answer": verify(f"{KEPT}/{name}")}
 
     @task
     def keep(self, *pieces: File, name: str, listing: Any, counts: list[int]) -> dict[str, Any]:
@@ -51,10 +52,10 @@ class Files(Node):
                 for _ in range(count):
                     path, size, _ = next(listed)
                     _copy(source, new.encode() + os.fsencode(decoded(path)), size)
-        with contextlib.suppress(OSError):  # another job has brought the same meanwhile
-            os.rename(new, f"{KEPT}/{name}")
-        shutil.rmtree(new, ignore_errors=True)
-        return self.has(name)
+        try:
+            return {"answer": _install(new, listing, name)}
+        finally:
+            shutil.rmtree(new, ignore_errors=True)
 
     def _tidy(self) -> None:
         for entry in os.scandir(KEPT):
@@ -74,9 +75,18 @@ def _seen(path: str | bytes, size: int, mtime: str) -> str:
         return ""
 
 
-def content_hash(path: str | bytes) -> str:
-    with open(path, "rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
+def _install(new: str, listing: Any, name: str) -> bool:
+    """Verify the copies in the folder `new` and give it its name.  Return whether good copies are there afterwards."""
+    manifest, root = manifest_of((decoded(path) for path, _, _ in files(listing)), new), f"{KEPT}/{name}"
+    if name_of(manifest) != name:
+        raise TaskFailed("the files have changed on their way")
+    Path(new, MANIFEST).write_bytes(manifest)
+    if os.path.isdir(root) and not Path(root, MANIFEST).exists():
+        remove(root)
+    with contextlib.suppress(OSError):  # another job may have brought the same files meanwhile
+        os.rename(new, root)
+        return True
+    return verify(root)
 
 
 def _copy(source: Any, path: bytes, size: int) -> None:

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Any
 
+from tasksprint.apps.files.copies import paths_in
 from tasksprint.apps.files.node import KEPT, Files
 from tasksprint.apps.inputs.listing import encoded
 from tasksprint.sdk import File, Scheduler, Task, TaskFailed, task
@@ -119,10 +120,10 @@ class Packer(Files):
     def pack(self, name: str) -> dict[str, Any]:
         """Turn this client's copies into the pieces that `keep` takes."""
         if not self.has(name)["answer"]:
-            self.mark_unfit("it has no copy of the input files")
-            raise TaskFailed("no client has a copy of the input files any more")
+            self.mark_unfit("it has no intact copy of the input files")
+            raise TaskFailed("no client has an intact copy of the input files any more")
         root = f"{KEPT}/{name}"
-        paths = sorted(os.path.join(folder, file) for folder, _, files in os.walk(root) for file in files)
+        paths = [root + path for path in paths_in(root)]
         rows = [(encoded(path.removeprefix(root)), os.path.getsize(path), "") for path in paths]
         (self.folder / "listing").write_text(json.dumps([["", rows]]))
         counts, rest = group_sizes(size for _, size, _ in rows), iter(paths)
