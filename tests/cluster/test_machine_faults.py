@@ -103,3 +103,45 @@ def test_input_files_outlive_every_client_that_the_submitter_gave_them_to(growin
     client("last")
     assert json.loads(growing.command("submit", "--job", job_id)) == {"text": "aaabbbccc"}
     awaited(lambda: {job["state"] for job in json.loads(growing.command("jobs", "--json"))} == {"done"}, "not ended")
+
+
+def test_a_damaged_kept_output_is_repaired_and_fetch_ends_if_no_copy_is_intact(growing, tmp_path):
+    (tmp_path / "writer.py").write_text(dedent("""
+        from tasksprint import File, Node, Scheduler, task
+
+        class Writer(Scheduler):
+            def init(self, args):
+                self.start_task("write", {})
+
+            def task_done(self, task, values):
+                self.finish({}, files=[task["a"], task["b"]])
+
+        class Writing(Node):
+            @task
+            def write(self):
+                for name in "ab":
+                    (self.folder / name).write_text(name * 3)
+                return {name: File(name) for name in "ab"}
+    """))
+    token = growing.coordinator("a")
+    for name in ("x", "y"):
+        growing.start(name, "client", "--join", token, "--data-dir", name, "--slots", "1")
+    job_id = growing.command("submit", "writer.py", "--detach").strip()
+    awaited(lambda: len(json.loads(growing.command("jobs", "--json"))[0]["keepers"]) == 2, "not kept twice")
+    copies = {(name, place): tmp_path / name / "kept" / job_id / f"0000{place}" for name in "xy" for place in (0, 1)}
+
+    def damage(*which):
+        for each in which:
+            copies[each].unlink()  # clients on one machine may share the file
+            copies[each].write_text("QQQ")
+
+    def texts():
+        return sorted(path.read_text() for path in copies.values())
+
+    damage(("x", 0), ("y", 1))  # whichever client is asked first, one of its files is damaged
+    growing.command("fetch", job_id, "--output", "out")
+    assert sorted(path.read_text() for path in (tmp_path / "out").glob("0*")) == ["aaa", "bbb"]
+    awaited(lambda: texts().count("QQQ") < 2, "not repaired")
+    assert [path.read_text() for path in tmp_path.glob("?/kept/*/*.unreadable-1")] == ["QQQ"]
+    damage(*copies)
+    assert "is damaged on every connected client" in growing.command("fetch", job_id, "--output", "again", code=1)

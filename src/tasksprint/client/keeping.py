@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import shutil
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Protocol
 
@@ -17,6 +18,7 @@ from tasksprint import codec
 from tasksprint.client import effects
 from tasksprint.client.core import Client
 from tasksprint.client.permits import Permits
+from tasksprint.client.repair import repair
 from tasksprint.storage.kept_jobs import KeptFile, KeptJobs
 from tasksprint.storage.remover import Remover
 from tasksprint.submitter.asking import Asking
@@ -28,7 +30,10 @@ from tasksprint.transport import Identity
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Piece
 
+_logger = logging.getLogger(__name__)
+
 AT_ONCE = 4
+REPAIR_PAUSE_S = 10.0  # after a failed repair: keepers with damaged copies would otherwise ask each other forever
 KEPT = codec.digest(b"kept")  # stands for the result that a kept file was a part of
 
 
@@ -52,6 +57,7 @@ class Keeping:
         self._loop = asyncio.get_running_loop()
         self._turns = asyncio.Semaphore(AT_ONCE)
         self._under_way: dict[str, asyncio.Task[None]] = {}
+        self._repairs: dict[Path, asyncio.Task[None]] = {}
         self.performers: dict[type, Callable[..., None]] = {
             effects.KeepOutputs: self.keep,
             effects.DropOutputs: lambda effect: self.drop(effect.job_id),
@@ -83,7 +89,7 @@ class Keeping:
             self.drop(job_id)
 
     def close(self) -> None:
-        for task in self._under_way.values():
+        for task in (*self._under_way.values(), *self._repairs.values()):
             task.cancel()
 
     def _tell(self, what: Callable[[Client], None]) -> None:
@@ -118,17 +124,22 @@ class Keeping:
         folder = self._kept.folder(job_id)
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(mode=0o700, parents=True)
+        async with self._connections() as (asking, fetcher):
+            outcome = await follow(asking, job_id, folder, fetcher, keeps=True)
+        if outcome.state != "done":
+            raise _NoSuchPiece(outcome.error)
+        return await self._loop.run_in_executor(None, self._complete, outcome)
+
+    @contextlib.asynccontextmanager
+    async def _connections(self) -> AsyncIterator[tuple[Asking, Fetcher]]:
         asking = Asking(list(self._coordinators()), self._owner.identity)
         fetcher = Fetcher(self._owner.identity, permits=self._owner.permits)
         try:
-            outcome = await follow(asking, job_id, folder, fetcher, keeps=True)
+            yield asking, fetcher
         finally:
             fetcher.close()
             with contextlib.suppress(asyncio.CancelledError):
                 await asking.close()
-        if outcome.state != "done":
-            raise _NoSuchPiece(outcome.error)
-        return await self._loop.run_in_executor(None, self._complete, outcome)
 
     def _complete(self, outcome: Outcome) -> int:
         """In a thread: there may be very many."""
@@ -145,6 +156,22 @@ class Keeping:
             return None
         path, file = found
         return Piece(file.size, file.digest, True, path=path, checksum=file.checksum)
+
+    def damaged(self, message: wire.Fetch) -> None:
+        """Start to repair the requested output, whose file was found to be damaged."""
+        found = self._kept.find(message.job_id, message.task, message.key)
+        if found is not None and found[0] not in self._repairs:
+            self._repairs[found[0]] = self._loop.create_task(self._repair(message.job_id, *found))
+
+    async def _repair(self, job_id: str, path: Path, file: KeptFile) -> None:
+        repaired = False
+        with contextlib.suppress(SubmitterError, OSError):
+            async with self._connections() as (asking, fetcher):
+                repaired = await repair(asking, fetcher, job_id, file, path)
+        if not repaired:
+            _logger.warning("%(path)s is damaged, and no intact copy could be fetched", {"path": path})
+            await asyncio.sleep(REPAIR_PAUSE_S)
+        del self._repairs[path]
 
 
 class _NoSuchPiece(Exception):

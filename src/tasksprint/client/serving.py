@@ -161,13 +161,23 @@ class Serving:
             piece = self._owner.keeping.piece(each)
             if piece is None:
                 outgoing.gone(each.request, "lost", f"the outputs of job {each.job_id} are not here")
+            elif each.damaged or outgoing.shares_files:  # a receiver that links the file does not hash it
+                self._owner.checking.check([piece], partial(self._serve_kept, link.data, each, piece))
             else:
-                outgoing.send(each.request, KEPT, piece, offset=each.offset)
+                self._serve_kept(link.data, each, piece, [])
         rest = [each for each in asked if each.attempt]
         if isinstance(message, wire.Fetches):
             self._owner.core.fetches_requested(link.data, wire.Fetches(rest), now_ms)
         elif rest:
             self._owner.core.fetches_requested(link.data, message, now_ms)
+
+    def _serve_kept(self, link: int, message: wire.Fetch, piece: Piece, damaged: list[str]) -> None:
+        if damaged:
+            reason = f"the copy of {self._owner.identity.sender} is damaged"
+            self.gone(effects.ServeGone(link, message.request, "damaged", reason))
+            self._owner.keeping.damaged(message)
+        elif link in self._outgoing:
+            self._outgoing[link].send(message.request, KEPT, piece, offset=message.offset)
 
     def _sees(self, link: Link) -> Callable[[int], bool]:
         """Of which jobs, by their numbers, the other side may know more than that something runs."""

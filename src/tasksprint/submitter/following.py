@@ -65,6 +65,25 @@ class _Here:
         self.pieces += [fetched.pieces[output.task, output.key] for output in some]
 
 
+class _Damage:
+    """Which keepers have reported that their copy of an output is damaged."""
+
+    def __init__(self) -> None:
+        self._reasons: dict[tuple[int, str], set[str]] = {}  # each reason names its client
+
+    def check(self, job_id: str, outputs: Outputs) -> None:
+        """Raise SubmitterError if all connected keepers of one output have."""
+        for name, trouble in outputs.troubles.items():
+            if trouble.kind == "damaged":
+                reasons = self._reasons.setdefault(name, set())
+                reasons.add(trouble.reason)
+                if len(reasons) >= len(trouble.output.holders):
+                    raise SubmitterError(
+                        f"output {name[1]!r} of job {job_id} is damaged on every connected client that keeps it: "
+                        "submit the job again"
+                    )
+
+
 class Stillness:
     """Says when a job has not moved for STILL_S, and again as often while it stands still."""
 
@@ -124,7 +143,7 @@ async def follow(
     `keeps`: this is a client that keeps them for the cluster, and whose word ends the job.
     """
     known = published = 0
-    here = _Here()
+    here, damage = _Here(), _Damage()
     outputs = Outputs(job_id, folder, fetcher)
     clock = asyncio.get_running_loop().time
     still, unknown = Stillness(clock()), 0.0
@@ -148,6 +167,7 @@ async def follow(
             )
         if update.state in ("finishing", "done"):
             await outputs.fetch(update.outputs, len(here.files))
+            damage.check(job_id, outputs)
             wrong = outputs.hopeless(keeps=keeps)
             if wrong is not None:
                 return await _given_up(asking, update, wrong, keeps=keeps)
