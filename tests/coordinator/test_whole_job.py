@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 from tests.view.stage import ViewHarness, task
+from tests.view.test_calls import NAMED, Caller
 
 from tasksprint.coordinator.progress import Progress
 from tasksprint.coordinator.requests import status_answer
@@ -60,3 +61,11 @@ def test_a_finishing_job_names_the_output_that_is_missing() -> None:
     assert why(stage) == "job job is finishing: its 2 outputs are there, to be brought by `submit --job job`"
     stage.apply(CancelJob("job"))
     assert why(stage) == "job job is cancelled: it was cancelled"
+
+
+def test_named_work_without_open_calls_waits_for_its_caller() -> None:
+    stage = ViewHarness()
+    client = stage.join("a")
+    Caller(stage, called=NAMED).say(task(1))
+    client.done(1)
+    assert why(stage).endswith("1 of 1 tasks are done: it is idle, and waits for its caller")

@@ -14,7 +14,11 @@ from tasksprint.cli import machine_tables
 from tasksprint.cli.amounts import counted
 from tasksprint.cli.job_names import asked, job_id_of
 from tasksprint.cli.standing import StandingCluster, on_cluster
+from tasksprint.cli.why import undecided_clients, with_running_tasks
 from tasksprint.limits import MIB
+
+CLOCK_SKEW_S = 60.0  # allowed between this machine and the coordinators
+CLIENTS_NAMED = 5
 
 
 @click.command()
@@ -154,6 +158,7 @@ def _cell(value: Any) -> str:
 @on_cluster()
 def logs(job: str, cluster: StandingCluster) -> None:
     """What the job's scheduler and its nodes (on every client) have printed."""
+    from tasksprint.submitter.errors import SubmitterError
     from tasksprint.submitter.printed import client_log, scheduler_log
 
     async def work(asking: Any) -> None:
@@ -167,11 +172,28 @@ def logs(job: str, cluster: StandingCluster) -> None:
         found = write_log(f"scheduler, coordinator {said['id']}", text)
         for row in report["clients"]:
             found |= write_log(f"client {row['client']}", await client_log(asking, row["address"], job_id))
-        if not found:
-            await asked(asking, f"job:{job_id}")  # says so when there is no such job
+        try:
+            began_s = (await asked(asking, f"job:{job_id}"))["began_s"]
+        except SubmitterError:
+            if not found:
+                raise
+            began_s = 0  # clients may keep the logs of a job for longer than the coordinators keep its record
+        if missing := missing_output(report.get("departed", []), time.time() - began_s):
+            click.echo(missing, err=True)
+        elif not found:
             click.echo(f"job {job_id} has printed nothing", err=True)
 
     cluster.run(work)
+
+
+def missing_output(departed: list[dict[str, Any]], job_age_s: float) -> str:
+    """Return a note about the clients that have left since the job began, or "" if there are none."""
+    names = [row["client"] for row in departed if row["silent_ms"] / 1000 <= job_age_s + CLOCK_SKEW_S]
+    if not names:
+        return ""
+    more = f" and {len(names) - CLIENTS_NAMED} more" if len(names) > CLIENTS_NAMED else ""
+    who = f"client{'s' * (len(names) > 1)} {', '.join(names[:CLIENTS_NAMED])}{more}"
+    return f"{who} left the cluster: anything that this job printed there is missing here"
 
 
 def write_log(who: str, text: bytes) -> bool:
@@ -225,6 +247,12 @@ def why(job: str, task: int | None, cluster: StandingCluster) -> None:
 
     async def work(asking: Any) -> None:
         job_id = await job_id_of(asking, job)
-        click.echo(await asked(asking, f"why:{job_id}" if task is None else f"why:{job_id}:{task}"))
+        sentence = await asked(asking, f"why:{job_id}" if task is None else f"why:{job_id}:{task}")
+        if names := undecided_clients(sentence):
+            clients = [row for row in (await asked(asking, "cluster"))["clients"] if row["client"] in names]
+            await machine_tables.look(asking, clients)
+            number = (await asked(asking, f"job:{job_id}"))["number"]
+            sentence = with_running_tasks(sentence, number, clients, await asked(asking, "jobs"))
+        click.echo(sentence)
 
     cluster.run(work)

@@ -45,6 +45,9 @@ def cluster(world: World) -> dict[str, Any]:
         "client_timeout_ms": world.client_timeout_ms,
         "clients": [client_row(world, client) for client in world.clients.values() if client.alive],
         "dead": len(world.dead),
+        "departed": [
+            {"client": name, "silent_ms": world.time_ms - world.clients[name].heard_ms} for name in world.dead
+        ],
         "jobs": len(world.jobs) - len(world.ended),
         "refused": world.refused,
         "kept": {
@@ -161,6 +164,8 @@ def unmet_lanes(world: World, job: JobState) -> Iterator[Lane]:
 
 def idle(job: JobState) -> str:
     """Why nothing happens to the job, where nothing can; else nothing."""
+    if job.spec.caller and job.state == "running" and not job.open:  # it has no scheduler to answer its events
+        return "it is idle, and waits for its caller"
     if not is_idle(job) or not job.decided:
         return ""
     return "every task has ended, every event is answered and no timer is set: the scheduler has not called finish"
