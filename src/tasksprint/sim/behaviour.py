@@ -31,7 +31,8 @@ class Behaviour:
         self.world = world
         self.think_us = 1_000  # a scheduler answers within this
         self.answer_parts = 0  # a scheduler's answer is cut into parts
-        self.last_us = 2_500_000  # a task `last` takes up to this: a client may be declared dead meanwhile
+        # A task `last` takes up to this long, so that its client may be declared dead meanwhile.
+        self.last_us = 6_000_000 if "paused at work" in world.about else 2_500_000
         self.scheduler_crash = 0  # ... at a line of events
         self.node_crash = 0  # ... at the end of a task
         self.deaf = 0  # a task does not look at its input while it runs

@@ -101,6 +101,12 @@ class ClientFaults:
         least_us = 2_500 * MS_US if "client pause" in self.world.about else 0
         (client or self._any()).pause(max(self._spell_us(), least_us))
 
+    def began_task(self, machine: str) -> None:
+        """Pause the first client whenever its node begins a task, where the run is about that.  Others stay well."""
+        client = self.cluster.clients[0]
+        if "paused at work" in self.world.about and machine == client.name:
+            self.world.after(MS_US, self.world.injector.inject, "paused at work", client.pause, 5_000 * MS_US)
+
     def stall(self) -> None:
         """A call of the system hangs in the client's loop.  Its signs of life go on."""
         client = self._any()

@@ -20,6 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
+from typing import Any
 
 from tasksprint import limits
 from tasksprint.client import effects
@@ -207,6 +208,10 @@ class Cluster:
         self.faults.names.append(sender.name)
         listener.when_submitted = sender.start
 
+    def _works(self, task: tuple[str, int], node: Any) -> None:
+        self.watch.tell("works", self.shadow, task, node)
+        self.client_faults.began_task(node.machine)
+
     def _endure(self) -> None:
         """Run for as long as faults happen."""
         self.world.run(self.faults_us)
@@ -275,7 +280,7 @@ class Cluster:
         self.behaviour.misbehave()
         self.behaviour.has_retry = self.forgives_crash
         self.behaviour.has_spare = self.spares
-        self.behaviour.works = lambda task, node: self.watch.tell("works", self.shadow, task, node)
+        self.behaviour.works = self._works
         self.behaviour.rests = lambda task, node: self.watch.tell("rests", task, node)
         self.behaviour.hangs = self.causes.hangs
         self.faults.begin()

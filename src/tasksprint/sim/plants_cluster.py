@@ -187,7 +187,7 @@ def every_refusal_obeyed(patch: Patch) -> None:
     "stopped-client-lets-run",
     "nothing ends the tasks of a client that is stopped, while others get them",
     "lasting",
-    "client pause",
+    "paused at work",
 )
 def stopped_client_lets_run(patch: Patch) -> None:
     patch.set(NodeProcess, "end_by", lambda self, at_s: None)
