@@ -7,6 +7,7 @@ import sys
 from tests.peers.fetching import SWITCH
 
 from tasksprint.sim.campaign import WORLDS, run_seed, run_seeds
+from tasksprint.sim.hosts import folder_of
 
 SEEDS = 30 if os.environ.get(SWITCH) == "1" else 12  # of all worlds
 
@@ -32,6 +33,13 @@ def test_the_same_seed_gives_the_same_trace_in_every_process() -> None:
     assert elsewhere.stdout.split() == [outcome.trace_hash for outcome in here]
     assert len({outcome.trace_hash for outcome in here}) == len(WORLDS)
     assert all(len(outcome.trace) > 100 for outcome in here)
+
+
+def test_a_seed_that_runs_twice_at_once_has_paths_of_the_same_length() -> None:
+    folders = [folder_of(987_654) for _ in range(2)]
+    for folder in folders:
+        folder.rmdir()
+    assert len({len(str(folder)) for folder in folders}) == 1
 
 
 def test_a_failure_says_which_checker_found_it_and_repeats() -> None:

@@ -22,14 +22,17 @@ RESTART_MS = (100, 1_000)  # a supervisor starts again what has ended, after thi
 
 
 def folder_of(seed: int) -> Path:
-    """A new one for the disks of all machines.  Errors that go through the log name it, so it follows from the seed."""
+    """Create a directory for the disks of all machines.
+
+    Errors and messages name it, so it follows from the seed.  If another process runs the same seed, it gets another
+    name of the same length, since the size of a message affects its timing.
+    """
     place = MEMORY if MEMORY.is_dir() else Path(tempfile.gettempdir())
-    folder = place / f"tasksprint-sim-{seed}"
-    try:
-        folder.mkdir(mode=0o700)
-    except FileExistsError:  # another process runs the same seed
-        return Path(tempfile.mkdtemp(prefix="tasksprint-sim-", dir=place))
-    return folder
+    for word in ("sim", *(f"{number:03}" for number in range(1_000))):
+        with contextlib.suppress(FileExistsError):
+            (folder := place / f"tasksprint-{word}-{seed}").mkdir(mode=0o700)
+            return folder
+    raise FileExistsError(f"{place} is full of directories that earlier runs of seed {seed} have left")
 
 
 class Daemon(Protocol):
