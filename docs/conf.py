@@ -13,7 +13,7 @@ project = "TaskSprint"
 author = copyright = "The TaskSprint authors"
 release = version = tasksprint.__version__
 
-extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx_click", "sphinx_copybutton"]
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "sphinx_click", "sphinx_copybutton"]
 root_doc = "docs/index"
 include_patterns = ["*.md", "docs/**.md", "examples/**/README.md", "nodes/**/README.md"]
 exclude_patterns = ["README.md", ".*", "bench", "build", "dist", "src", "tests", "**/node_modules"]
