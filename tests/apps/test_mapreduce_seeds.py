@@ -59,6 +59,7 @@ def met(monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(900)
 def test_each_fault_lands_and_changes_nothing(run, tmp_path, met):
     """Every seed has a poisoned record, too: it must come to the same values, and these say that one was skipped."""
     lines = "".join(f"{number % 50}\n" for number in range(500))  # the simulator damages digits

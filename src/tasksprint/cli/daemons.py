@@ -8,7 +8,6 @@ import logging
 import os
 import shutil
 import signal
-import threading
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Literal, Protocol
@@ -21,7 +20,7 @@ from tasksprint.cli import garbage
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.confining import confined, default_user, run_as_option, sandbox_option, tell_of_root
 from tasksprint.cli.daemon_log import log_options, name_log
-from tasksprint.cli.ending import end_on_errors, raise_files_limit, show_stalls
+from tasksprint.cli.ending import end_on_errors, raise_files_limit, run_until_exit, show_stalls
 from tasksprint.cli.joining import address_options, join_option, parse_listen, reached_address, read_token
 from tasksprint.cli.settings import (
     HOME,
@@ -206,13 +205,11 @@ def admitted(token: Any, path: Path) -> Joined:
 
 def new_agent(config: Any, sandbox: Any) -> Daemon:
     """A client with real processes, and a thread for its signs of life."""
-    import uvloop
-
     from tasksprint.client.agent import Agent
     from tasksprint.programs.processes import SystemProcesses
 
     agent = Agent(config, processes=SystemProcesses(sandbox))
-    threading.Thread(target=lambda: uvloop.run(agent.lifeline.watch()), name="lifeline", daemon=True).start()
+    run_until_exit(agent.lifeline.watch(), "lifeline")
     return agent
 
 

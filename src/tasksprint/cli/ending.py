@@ -9,6 +9,7 @@ replaces it.
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
 import faulthandler
 import functools
@@ -16,6 +17,7 @@ import logging
 import os
 import resource
 import signal
+import threading
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -24,6 +26,7 @@ from tasksprint.limits import STALL_MS
 
 _logger = logging.getLogger(__name__)
 STALL_S = STALL_MS / 1_000
+THREAD_EXIT_S = 1.0
 ENDED_BY: dict[int, str] = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
 
 
@@ -56,6 +59,30 @@ def end_on_errors(
         leave(1)
 
     loop.set_exception_handler(told)
+
+
+def run_until_exit(work: Coroutine[Any, Any, None], name: str) -> None:
+    """Run a coroutine in a thread with its own event loop, and stop that thread before the interpreter exits.
+
+    A loop of uvloop that wakes up after the interpreter has been finalized crashes the process.
+    """
+    import uvloop
+
+    loop = uvloop.new_event_loop()
+    task = loop.create_task(work)
+
+    def run() -> None:
+        with contextlib.suppress(asyncio.CancelledError), asyncio.Runner(loop_factory=lambda: loop) as runner:
+            runner.get_loop().run_until_complete(task)
+
+    def stop() -> None:
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(task.cancel)
+        thread.join(THREAD_EXIT_S)
+
+    thread = threading.Thread(target=run, name=name, daemon=True)
+    thread.start()
+    atexit.register(stop)
 
 
 def show_stalls(loop: asyncio.AbstractEventLoop, after_s: float = STALL_S) -> None:
