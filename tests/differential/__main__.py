@@ -14,6 +14,7 @@ from tests.cluster.isolated import isolated_cluster
 from tests.differential.comparison import differences, generate
 
 CASES = 20
+LARGE_EVERY = 8  # programs with thousands of calls and values of many MiB take minutes
 PATIENCE_S = 900
 
 parser = argparse.ArgumentParser(description=__doc__)
@@ -28,7 +29,9 @@ with isolated_cluster(root) as cluster:
     for count, number in enumerate(itertools.count(arguments.from_seed), 1):  # noqa: B007
         folder = root / str(number)
         try:
-            found = differences(generate(number, CASES, is_large=True), folder, cluster, PATIENCE_S)
+            found = differences(
+                generate(number, CASES, is_large=number % LARGE_EVERY == 0), folder, cluster, PATIENCE_S
+            )
         except (AssertionError, subprocess.TimeoutExpired) as error:
             found = [str(error)]
         print(f"seed {number}:", *found or ["equal"], sep="\n" if found else " ", flush=True)
