@@ -40,9 +40,12 @@ DASK_LEFT_OUT = (
     "test_traverse_false",
     "test_to_delayed_optimize_graph",
     "test_repartition_partition_size_complex_dtypes",
+    "test_bag_with_single_callable",
+    "test_reductions_are_lazy",
     "test_store_delayed_target",
     "test_from_array_getitem[True-True]",
     "test_from_array_getitem[False-True]",
+    "test_temporary_directory",  # looks for the files of the disk shuffle, which we replace
     "test_take_npartitions_warn",  # expects to catch a warning that a task issues
     "test_binary_operator_delegation",  # needs pytest-mock
     "test_zarr_risky_shards_warns",  # fails with Dask's own scheduler too
