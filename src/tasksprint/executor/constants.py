@@ -1,4 +1,4 @@
-"""The top-level constants of an own module, which a script may change to configure it: `settings.RATE = 2`.
+"""The top-level constants of a user module, which a script may change to configure it: `settings.RATE = 2`.
 
 A forked worker would see such a change, and a worker that imports the module would silently compute with the old value.
 Only names that the module binds once, to a literal, count.  Any other value may rightly differ between processes.

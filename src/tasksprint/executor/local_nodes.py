@@ -70,7 +70,7 @@ class LocalNodes:
 
 
 def _duplicate(descriptor: int) -> int:
-    """Return a copy that is none of the standard descriptors, or one of the null device if the original is closed."""
+    """Duplicate a descriptor to a number above 2.  If it is closed, duplicate the null device instead."""
     try:
         return fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, 3)
     except OSError:

@@ -89,7 +89,7 @@ def _location(name: str) -> _Location | None:
 
 @dataclass(slots=True)
 class _Imported:
-    """An own module that the caller has imported, and what shows that it has changed since."""
+    """A user module that the caller has imported, with the state that reveals a later change to it."""
 
     module: ModuleType
     spec: Any  # a reload replaces it

@@ -249,7 +249,7 @@ class SimulatedClient(Host):
             if last >= 0:
                 self.world.counters.hit("result damaged")
                 digit = data[last] - ord("0")
-                data[last] = ord("0") + (digit + 1) % 10  # it stays a number, and no later damage mends it
+                data[last] = ord("0") + (digit + 1) % 10  # it stays a number, and later damage cannot undo it
                 with self.cluster.behaviour.writing():
                     # A new file: another client may have linked the old one, and has it in memory for all it knows.
                     other = piece.path.with_name(f"{piece.path.name}.damaged")

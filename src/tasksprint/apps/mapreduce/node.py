@@ -75,7 +75,7 @@ class MapReduceNode(Node):
     A job that was submitted before version 0.3 has no `write`: it keeps its keys, its formats and its results' pieces.
     """
 
-    _warnings: Warnings  # of the task at hand
+    _warnings: Warnings  # of the current task
     _headers: Headers
 
     @task
