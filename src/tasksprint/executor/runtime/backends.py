@@ -9,10 +9,12 @@ import sys
 import tempfile
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
+
+import uvloop
 
 from tasksprint.api.connect import ClusterAddress, start_local
 from tasksprint.apps.calls import given
@@ -38,6 +40,27 @@ class OpenBackend:
     listening: Callable[[], Awaitable[None]] | None = None
 
 
+class Backend(Protocol):
+    """Gives an Executor's session its cluster and its event loop, which is also its clock.
+
+    The simulator has a backend of its own, so the session must reach the network only through this loop.
+    """
+
+    @property
+    def nodes(self) -> LocalNodes | None:
+        """The direct channels to the nodes, if the cluster runs on this machine and belongs to the Executor."""
+
+    @property
+    def is_temporary(self) -> bool:
+        """Whether the cluster and its files are removed when the Executor shuts down."""
+
+    def new_loop(self) -> asyncio.AbstractEventLoop:
+        """Create the event loop that the session's thread runs."""
+
+    def open(self) -> AbstractAsyncContextManager[OpenBackend]:
+        """Start the cluster or connect to it, for the duration of an `async with` block."""
+
+
 class LocalBackend:
     """A cluster on this machine that belongs to the Executor. With a `folder`, its data persists between runs."""
 
@@ -46,6 +69,7 @@ class LocalBackend:
             warnings.warn(f"TaskSprint is {warning}", RuntimeWarning, stacklevel=3)
         self.slots, self.coordinators, self.folder = slots, coordinators, folder
         self.nodes = LocalNodes()
+        self.is_temporary = folder is None
         self._environment = {
             **os.environ,  # Copy the environment now, because the cluster starts later in another thread.
             **environment,
@@ -56,6 +80,9 @@ class LocalBackend:
             given.PATH: os.pathsep.join(map(os.path.abspath, sys.path)),
             given.FOLDER: os.getcwd(),
         }
+
+    def new_loop(self) -> asyncio.AbstractEventLoop:
+        return uvloop.new_event_loop()
 
     def _cluster(self) -> LocalCluster:
         return LocalCluster(
@@ -84,6 +111,11 @@ class RemoteBackend:
     """A long-running cluster that the Executor connects to."""
 
     address: ClusterAddress
+    nodes = None
+    is_temporary = False
+
+    def new_loop(self) -> asyncio.AbstractEventLoop:
+        return uvloop.new_event_loop()
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[OpenBackend]:
@@ -93,6 +125,3 @@ class RemoteBackend:
                 yield OpenBackend(connection, folder, is_local=False)
             finally:
                 shutil.rmtree(folder, ignore_errors=True)
-
-
-Backend = LocalBackend | RemoteBackend

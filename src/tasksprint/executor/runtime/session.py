@@ -18,8 +18,6 @@ from concurrent.futures.process import BrokenProcessPool
 from pathlib import Path
 from typing import Any, TypeVar
 
-import uvloop
-
 from tasksprint import limits
 from tasksprint.apps.calls import blobs
 from tasksprint.apps.calls.file_memory import MAP_BYTES
@@ -27,7 +25,7 @@ from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call, CallRequest, settle
 from tasksprint.executor.pickling import Pickled, Shared
 from tasksprint.executor.runtime import task_builder
-from tasksprint.executor.runtime.backends import NODE_MODULE, Backend, LocalBackend, OpenBackend
+from tasksprint.executor.runtime.backends import NODE_MODULE, Backend, OpenBackend
 from tasksprint.executor.runtime.callbacks import Callbacks
 from tasksprint.executor.runtime.cancellation import Cancellation
 from tasksprint.executor.runtime.nested_calls import NestedCallTracker
@@ -64,8 +62,8 @@ class ExecutorSession:
 
     def __init__(self, backend: Backend, settings: ExecutorSettings) -> None:
         self.settings = settings
-        self.is_local = isinstance(backend, LocalBackend)
-        self.is_temporary = isinstance(backend, LocalBackend) and backend.folder is None
+        self.is_local = backend.nodes is not None
+        self.is_temporary = backend.is_temporary
         self.spool = Spool(lambda: self._new_file()[1]) if self.is_temporary else None
         self.broken = ""  # The reason why the session cannot run calls any more, or "".
         self.opened: Future[None] = Future()  # Resolved when the cluster has accepted the job.
@@ -75,7 +73,7 @@ class ExecutorSession:
         self.is_closing = False
         self.calls: CallerJob
         self._backend = backend
-        self._local = backend.nodes if isinstance(backend, LocalBackend) else None
+        self._local = backend.nodes
         self._process = os.getpid()
         self._numbers = itertools.count(1)
         self._data_numbers = itertools.count(1)
@@ -104,7 +102,7 @@ class ExecutorSession:
         self._fetching: set[asyncio.Task[None]] = set()
         self._fetch_slots = asyncio.Semaphore(FETCHES)
         self._main_task: asyncio.Task[None]
-        self._loop = uvloop.new_event_loop()
+        self._loop = backend.new_loop()
         self._is_stopped = False  # Whether the loop has stopped accepting coroutines.
         self._thread = threading.Thread(target=self._run, name="tasksprint-executor", daemon=True)
         self._thread.start()
