@@ -15,12 +15,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, TypeVar
 
-import uvloop
-
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.local.errors import LocalError
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
+from tasksprint.transport.background_loop import new_background_loop
 
 CLOSED = "the Cluster is closed"
 _T = TypeVar("_T")
@@ -44,7 +43,7 @@ class BlockingConnection:
         self._closing = asyncio.Event()
         self._calls: set[asyncio.Task[Any]] = set()
         self._connection: concurrent.futures.Future[ClusterConnection] = concurrent.futures.Future()
-        self._loop = uvloop.new_event_loop()
+        self._loop = new_background_loop()
         self._thread = threading.Thread(target=self._run, args=(connect,), name="tasksprint-cluster", daemon=True)
         self._thread.start()
 

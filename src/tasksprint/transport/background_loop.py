@@ -1,0 +1,30 @@
+"""Create an event loop for a background thread without disturbing the thread that asks for it."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from concurrent.futures import Future
+
+import uvloop
+
+
+def new_background_loop() -> asyncio.AbstractEventLoop:
+    """Return a new event loop, which another thread must run and close.
+
+    On Linux, libuv gives each loop an io_uring. Shortly after the loop is closed, the kernel interrupts the thread that
+    created it. A blocked `write` then returns early, and an unbuffered `print` silently loses the rest of its text. The
+    loop is therefore created in a thread that exits at once.
+    """
+    created: Future[asyncio.AbstractEventLoop] = Future()
+
+    def create() -> None:
+        try:
+            created.set_result(uvloop.new_event_loop())
+        except BaseException as error:
+            created.set_exception(error)
+
+    thread = threading.Thread(target=create, name="tasksprint-new-loop", daemon=True)
+    thread.start()
+    thread.join()
+    return created.result()
