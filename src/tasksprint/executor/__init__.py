@@ -6,6 +6,7 @@
 - `caller_code/` captures the script, modules and settings that the workers need.
 - `runtime/` is the background thread that sends calls to the cluster and resolves their futures.
 - `integrations/` contains the joblib backend and the Dask scheduler.
+- `pool/` is `tasksprint.Pool`, which offers the interface of `multiprocessing.Pool`.
 
 `submit` pickles the arguments before it returns, so later changes to them have no effect. Every call gets exactly one
 outcome, regardless of failures.

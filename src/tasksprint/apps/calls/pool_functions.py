@@ -1,0 +1,45 @@
+"""The wrappers in which a `Pool` sends the user's function to the workers. Their names are part of stored pickles."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from pickle import PicklingError
+from typing import Any
+
+# The attribute that marks a `PicklingError` as raised by the user's function. A `PicklingError` that comes from a
+# worker without this mark means that the function's result could not be pickled.
+FROM_FUNCTION = "raised_by_pool_function"
+
+
+class Plain:
+    """Calls the function once. `name` is the name under which the calls appear in messages and in `status`."""
+
+    def __init__(self, function: Callable[..., Any], name: str) -> None:
+        self.function = function
+        self.__qualname__ = name
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        try:
+            return self.run(*args, **kwargs)
+        except PicklingError as error:
+            vars(error)[FROM_FUNCTION] = True
+            raise
+
+    def run(self, /, *args: Any, **kwargs: Any) -> Any:
+        return self.function(*args, **kwargs)
+
+
+class Chunk(Plain):
+    """Calls the function on each item of a chunk, and returns the list of results."""
+
+    def run(self, items: Iterable[Any]) -> list[Any]:
+        function = self.function
+        return [function(item) for item in items]
+
+
+class StarChunk(Plain):
+    """Like `Chunk`, but each item is unpacked into the function's arguments."""
+
+    def run(self, items: Iterable[Iterable[Any]]) -> list[Any]:
+        function = self.function
+        return [function(*item) for item in items]

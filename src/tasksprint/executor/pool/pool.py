@@ -1,0 +1,351 @@
+"""`Pool`, which has the interface of `multiprocessing.Pool`."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import operator
+import warnings
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
+from types import MappingProxyType
+from typing import Any, NoReturn, Self, TypeVar
+
+from tasksprint.apps.calls import given
+from tasksprint.apps.calls.pool_functions import Chunk, Plain, StarChunk
+from tasksprint.executor.executor import Executor
+from tasksprint.executor.pool.dispatcher import Dispatcher
+from tasksprint.executor.pool.iterators import ResultIterator
+from tasksprint.executor.pool.results import ApplyResult, AsyncResult, ErrorCallback, MapResult
+from tasksprint.executor.requests import name_of
+
+CHUNKS_PER_SLOT = 4  # The standard pool divides a map into this many chunks for each worker.
+# The arguments of `Executor` that a Pool passes on.
+EXECUTOR_SETTINGS = ("cluster", "secret_file", "seed", "environment", "requirements", "files", "grace_s")
+_NO_KEYWORDS: Mapping[str, Any] = MappingProxyType({})
+_S = TypeVar("_S")
+_T = TypeVar("_T")
+
+
+class Pool:
+    """A replacement for `multiprocessing.Pool` that runs the calls on a cluster.
+
+    Parameters:
+        processes: How many calls run at a time. The default is the number of cores, or of the cluster's slots.
+        initializer: A function that each worker process calls before its first call.
+        initargs: The arguments for `initializer`.
+        maxtasksperchild: The number of calls or chunks after which a worker process is replaced.
+        context: Accepted for compatibility, and ignored.
+        address: The coordinators of a running cluster as `"host:port,host:port"`, or `"login"` for the cluster of
+            `tasksprint login`. By default the Pool starts a cluster on this machine.
+        **settings: `cluster`, `secret_file`, `seed`, `environment`, `requirements`, `files` and `grace_s`, as for
+            `Executor`.
+
+    Raises:
+        BrokenProcessPool: The cluster cannot be reached, or refuses the job.
+        PicklingError: The initializer or its arguments cannot be pickled.
+        RuntimeError: This process is itself a worker.
+        TypeError: An argument is unknown or has the wrong type.
+        ValueError: An argument is out of range, or the address is malformed.
+    """
+
+    _state = "INIT"  # It becomes "RUN", and then "CLOSE" or "TERMINATE", as in the standard pool.
+
+    def __init__(
+        self,
+        processes: int | None = None,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[Any] = (),
+        maxtasksperchild: int | None = None,
+        context: object = None,
+        *,
+        address: str | None = None,
+        **settings: Any,
+    ) -> None:
+        if isinstance(processes, str):
+            raise TypeError(f"processes must be an integer: to use a cluster, write Pool(address={processes!r})")
+        if processes is not None and processes < 1:
+            raise ValueError("Number of processes must be at least 1")
+        if maxtasksperchild is not None and (not isinstance(maxtasksperchild, int) or maxtasksperchild < 1):
+            raise ValueError("maxtasksperchild must be a positive int or None")
+        if address is not None and not isinstance(address, str):
+            raise TypeError(f'address must be a string such as "host:port", not {address!r}')
+        if unknown := sorted(settings.keys() - EXECUTOR_SETTINGS):
+            raise TypeError(f"Pool() got an unexpected keyword argument {unknown[0]!r}")
+        if given.is_node:
+            raise RuntimeError("a worker process cannot create a Pool: use tasksprint.Executor for nested calls")
+        executor = Executor(
+            address,
+            max_workers=None if processes is None else operator.index(processes),
+            initializer=initializer,
+            initargs=() if initializer is None else tuple(initargs),
+            max_tasks_per_child=None if maxtasksperchild is None else int(maxtasksperchild),
+            **settings,
+        )
+        self._dispatcher = Dispatcher(executor)
+        self._state = "RUN"
+
+    # --- Calls ---
+
+    def apply(self, func: Callable[..., _T], args: Iterable[Any] = (), kwds: Mapping[str, Any] = _NO_KEYWORDS) -> _T:
+        """Run `func(*args, **kwds)` in a worker, and wait for it.
+
+        Parameters:
+            func: The function to call.
+            args: Its positional arguments.
+            kwds: Its keyword arguments.
+
+        Returns:
+            The function's result.
+
+        Raises:
+            ValueError: The Pool is closed or terminated.
+            Exception: The exception of the call.
+        """
+        return self.apply_async(func, args, kwds).get()
+
+    def apply_async(
+        self,
+        func: Callable[..., _T],
+        args: Iterable[Any] = (),
+        kwds: Mapping[str, Any] = _NO_KEYWORDS,
+        callback: Callable[[_T], object] | None = None,
+        error_callback: ErrorCallback | None = None,
+    ) -> AsyncResult[_T]:
+        """Like `apply`, but do not wait. The function and its arguments are pickled before this returns.
+
+        Parameters:
+            func: The function to call.
+            args: Its positional arguments.
+            kwds: Its keyword arguments.
+            callback: Called with the result. All callbacks of a Pool run in one background thread.
+            error_callback: Called with the exception, if the call fails.
+
+        Returns:
+            An object whose `get` returns the result.
+
+        Raises:
+            ValueError: The Pool is closed or terminated.
+        """
+        self._check_running()
+        result = ApplyResult(self._dispatcher, name_of(func), callback, error_callback)
+        result.start(Plain(func, name_of(func)), args, kwds)
+        return result
+
+    def map(self, func: Callable[[_S], _T], iterable: Iterable[_S], chunksize: int | None = None) -> list[_T]:
+        """Call `func` on each item in parallel, and wait for all calls.
+
+        Parameters:
+            func: The function to call.
+            iterable: The items.
+            chunksize: The number of items that form one call. By default there are four calls for each worker.
+
+        Returns:
+            The results in input order.
+
+        Raises:
+            ValueError: The Pool is closed or terminated, or `chunksize` is less than 1.
+            Exception: The exception of the first call that failed.
+        """
+        return self.map_async(func, iterable, chunksize).get()
+
+    def map_async(
+        self,
+        func: Callable[[_S], _T],
+        iterable: Iterable[_S],
+        chunksize: int | None = None,
+        callback: Callable[[list[_T]], object] | None = None,
+        error_callback: ErrorCallback | None = None,
+    ) -> AsyncResult[list[_T]]:
+        """Like `map`, but do not wait. The function and the items are pickled before this returns.
+
+        Parameters:
+            func: The function to call.
+            iterable: The items.
+            chunksize: The number of items that form one call.
+            callback: Called with the list of results, unless there are no items.
+            error_callback: Called with the exception of the first call that failed, once all calls have ended.
+
+        Returns:
+            An object whose `get` returns the results in input order.
+
+        Raises:
+            ValueError: The Pool is closed or terminated, or `chunksize` is less than 1.
+        """
+        return self._map(Chunk, func, iterable, chunksize, callback, error_callback)
+
+    def starmap(
+        self, func: Callable[..., _T], iterable: Iterable[Iterable[Any]], chunksize: int | None = None
+    ) -> list[_T]:
+        """Like `map`, but call `func(*item)`.
+
+        Parameters:
+            func: The function to call.
+            iterable: The arguments of each call.
+            chunksize: The number of items that form one call.
+
+        Returns:
+            The results in input order.
+
+        Raises:
+            ValueError: The Pool is closed or terminated, or `chunksize` is less than 1.
+            Exception: The exception of the first call that failed.
+        """
+        return self.starmap_async(func, iterable, chunksize).get()
+
+    def starmap_async(
+        self,
+        func: Callable[..., _T],
+        iterable: Iterable[Iterable[Any]],
+        chunksize: int | None = None,
+        callback: Callable[[list[_T]], object] | None = None,
+        error_callback: ErrorCallback | None = None,
+    ) -> AsyncResult[list[_T]]:
+        """Like `map_async`, but call `func(*item)`.
+
+        Parameters:
+            func: The function to call.
+            iterable: The arguments of each call.
+            chunksize: The number of items that form one call.
+            callback: Called with the list of results, unless there are no items.
+            error_callback: Called with the exception of the first call that failed, once all calls have ended.
+
+        Returns:
+            An object whose `get` returns the results in input order.
+
+        Raises:
+            ValueError: The Pool is closed or terminated, or `chunksize` is less than 1.
+        """
+        return self._map(StarChunk, func, iterable, chunksize, callback, error_callback)
+
+    def imap(self, func: Callable[[_S], _T], iterable: Iterable[_S], chunksize: int = 1) -> ResultIterator[_T]:
+        """Like `map`, but read the items in a background thread, and deliver each result when it is ready.
+
+        Parameters:
+            func: The function to call.
+            iterable: The items. It may block, and may be infinite.
+            chunksize: The number of items that form one call. Short calls are sent many at a time in any case.
+
+        Returns:
+            An iterator over the results in input order. Its method `next` takes a timeout.
+
+        Raises:
+            ValueError: The Pool is closed or terminated, or `chunksize` is less than 1.
+        """
+        return self._imap(func, iterable, chunksize, is_ordered=True)
+
+    def imap_unordered(
+        self, func: Callable[[_S], _T], iterable: Iterable[_S], chunksize: int = 1
+    ) -> ResultIterator[_T]:
+        """Like `imap`, but deliver the results in the order in which they arrive.
+
+        Parameters:
+            func: The function to call.
+            iterable: The items. It may block, and may be infinite.
+            chunksize: The number of items that form one call.
+
+        Returns:
+            An iterator over the results. Its method `next` takes a timeout.
+
+        Raises:
+            ValueError: The Pool is closed or terminated, or `chunksize` is less than 1.
+        """
+        return self._imap(func, iterable, chunksize, is_ordered=False)
+
+    def _map(
+        self,
+        kind: type[Plain],
+        func: Callable[..., _T],
+        iterable: Iterable[Any],
+        chunksize: int | None,
+        callback: Callable[[list[_T]], object] | None,
+        error_callback: ErrorCallback | None,
+    ) -> AsyncResult[list[_T]]:
+        self._check_running()
+        items: Any = iterable if isinstance(iterable, Sized) else list(iterable)
+        name = name_of(func)
+        result = MapResult(self._dispatcher, name, callback, error_callback)
+        if len(items) == 0:
+            result.set_empty()
+            return result
+        if chunksize is None:
+            chunksize = math.ceil(len(items) / (CHUNKS_PER_SLOT * self._processes))
+        _check_chunksize(chunksize)
+        if chunksize == 1 and kind is Chunk:  # Items and results that are not in a list are cheaper to send.
+            result.start(Plain(func, name), items, are_chunks=False)
+        else:
+            result.start(kind(func, name), _chunks(items, chunksize), are_chunks=True)
+        return result
+
+    def _imap(
+        self, func: Callable[..., _T], iterable: Iterable[Any], chunksize: int, *, is_ordered: bool
+    ) -> ResultIterator[_T]:
+        self._check_running()
+        _check_chunksize(chunksize)
+        kind, arguments = (Plain, iterable) if chunksize == 1 else (Chunk, _chunks(iterable, chunksize))
+        results: ResultIterator[_T] = ResultIterator(self._dispatcher, kind(func, name_of(func)), is_ordered=is_ordered)
+        results.start(arguments)
+        return results
+
+    # --- Shutdown and state ---
+
+    def close(self) -> None:
+        """Stop accepting work. The workers are released when the submitted work has finished."""
+        if self._state == "RUN":
+            self._state = "CLOSE"
+            self._dispatcher.close()
+
+    def terminate(self) -> None:
+        """Kill the running calls, discard the waiting ones, and release the workers. Their callbacks do not run."""
+        self._state = "TERMINATE"
+        self._dispatcher.terminate()
+
+    def join(self) -> None:
+        """Wait until all work and callbacks have finished, and the workers are released.
+
+        Raises:
+            ValueError: Neither `close` nor `terminate` has been called.
+        """
+        if self._state == "RUN":
+            raise ValueError("Pool is still running")
+        self._dispatcher.join()
+
+    def __enter__(self) -> Self:
+        self._check_running()
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        """Terminate the Pool. As in the standard pool, this does not wait for unfinished calls."""
+        self.terminate()
+
+    # `warn` is bound here, because the module's globals may be gone when this runs at exit.
+    def __del__(self, warn: Callable[..., None] = warnings.warn) -> None:
+        if self._state == "RUN":
+            self._dispatcher.close()
+            warn(f"unclosed running multiprocessing pool {self!r}", ResourceWarning, source=self)
+
+    def __reduce__(self) -> NoReturn:
+        raise NotImplementedError("pool objects cannot be passed between processes or pickled")
+
+    def __repr__(self) -> str:
+        size = 0 if self._state == "INIT" else self._processes
+        return f"<tasksprint.Pool state={self._state} pool_size={size}>"
+
+    @property
+    def _processes(self) -> int:
+        """The number of workers. Libraries read the standard pool's attribute of this name."""
+        return self._dispatcher.executor.slots
+
+    def _check_running(self) -> None:
+        if self._state != "RUN":
+            raise ValueError("Pool not running")
+
+
+def _check_chunksize(chunksize: int) -> None:
+    if chunksize < 1:
+        raise ValueError(f"Chunksize must be 1+, not {chunksize!r}")
+
+
+def _chunks(iterable: Iterable[_S], size: int) -> Iterator[list[_S]]:
+    items = iter(iterable)
+    while chunk := list(itertools.islice(items, size)):
+        yield chunk
