@@ -439,7 +439,9 @@ class Agent:
         if kind == "error":
             self.logs.add_details(attempt_id, RunDetails(self._peak_bytes(node)))
         self.logs.ended(attempt_id, error=error)
-        self.integrity.ended(node.number, attempt_id, partial(self.result_failed, attempt_id, error, kind), failed=True)
+        fail = partial(self.result_failed, attempt_id, error, kind)
+        fail_later = partial(self.result_builder.after_checkpoints, attempt_id, fail)
+        self.integrity.ended(node.number, attempt_id, fail_later, failed=True)
 
     def node_cancelled(self, node: NodeProcess, run: Run) -> None:
         self.logs.stopped(self._attempt(node, run))
@@ -449,6 +451,8 @@ class Agent:
     def node_progress(self, node: NodeProcess, run: Run, progress: node_protocol.Progress) -> None:
         if progress.fraction is not None:
             self.core.progressed(self._attempt(node, run), progress.fraction, self.now_ms())
+        if progress.call_report is not None:
+            self.logs.reported(self._attempt(node, run), *progress.call_report)
 
     def node_checkpoint(self, node: NodeProcess, run: Run, checkpoint: node_protocol.Checkpoint) -> None:
         self.result_builder.checkpoint(self._attempt(node, run), run, checkpoint.content)

@@ -19,10 +19,10 @@ from pickle import PicklingError
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
 
 from tasksprint.api.connect import resolve_address
-from tasksprint.apps.calls import given, inner
+from tasksprint.apps.calls import given, inner, running
 from tasksprint.executor import map_iterator
 from tasksprint.executor.caller_code.context import Preparation
-from tasksprint.executor.futures import Call, InnerCall
+from tasksprint.executor.futures import NO_NESTED_REPORTS, Call, InnerCall
 from tasksprint.executor.integrations.libraries import require
 from tasksprint.executor.items import CallSubmitter, ItemSubmitter, OnDone, Submitter, allow_ranges
 from tasksprint.executor.options import DEFAULTS, CallOptions, updated
@@ -30,7 +30,7 @@ from tasksprint.executor.pickling import LARGE_ARRAY_BYTES, Arrays, pickled
 from tasksprint.executor.progress import ItemCounter, bar_for
 from tasksprint.executor.requests import Function, Requests, name_of
 from tasksprint.executor.runtime.backends import Backend, LocalBackend, RemoteBackend
-from tasksprint.executor.runtime.range_session import RangeSession
+from tasksprint.executor.runtime.full_session import FullSession
 from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.programs.cores import available_cores
 from tasksprint.submitter.caller_job import GRACE_S
@@ -125,7 +125,7 @@ class Executor(futures.Executor):
         # future. Nor can an Executor with `max_tasks_per_child`, because a worker counts tasks and not calls.
         self._sends_ranges = not name and max_tasks_per_child is None
         self._where = "this machine" if address is None else address
-        self._session = RangeSession(backend, settings)
+        self._session = FullSession(backend, settings)
         self._end = weakref.finalize(self, self._session.close, wait=False)
         self._end.atexit = False
         _sessions.add(self._session)
@@ -427,9 +427,32 @@ class Executor(futures.Executor):
         Raises:
             ValueError: The future does not come from this Executor.
         """
+        self._session.kill(self._own(future, "kill"))
+
+    def as_reported(
+        self, futures: Iterable[Future[_T]], timeout: float | None = None
+    ) -> Iterator[tuple[Call[_T], dict[str, Any]]]:
+        """Iterate over the values that calls pass to `tasksprint.report`, as they arrive.
+
+        The reports of one call are in order, and begin with its first. A retry does not repeat earlier reports.
+
+        Parameters:
+            futures: Futures that this Executor returned.
+            timeout: The time limit in seconds for the whole iteration.
+
+        Returns:
+            An iterator over pairs of a future and the values of one report. It ends when all calls have ended, and
+            raises `TimeoutError` if it has to wait beyond `timeout`.
+
+        Raises:
+            ValueError: A future does not come from this Executor.
+        """
+        return self._session.reports.stream([self._own(future, "as_reported") for future in futures], timeout)
+
+    def _own(self, future: Future[_T], method: str) -> Call[_T]:
         if not isinstance(future, Call) or future.owner is not self._session:
-            raise ValueError("kill() needs a future that this Executor returned")
-        self._session.kill(future)
+            raise ValueError(f"{method}() needs a future that this Executor returned")
+        return future
 
     def __call__(self, graph: Any, keys: Any, **options: Any) -> Any:
         """Compute a Dask graph, so that `dask.compute(..., scheduler=executor)` works.
@@ -625,6 +648,9 @@ class NestedExecutor(Executor):
         """Cancel the call. A nested call never runs in the background, so there is no running call to kill."""
         future.cancel()
 
+    def as_reported(self, futures: Any, timeout: float | None = None) -> Any:
+        raise RuntimeError(NO_NESTED_REPORTS)
+
     @property
     def _broken(self) -> str:
         return ""
@@ -680,10 +706,14 @@ class Chunk:
         self.__qualname__ = name_of(function)
 
     def __call__(self, chunk: list[tuple[Any, ...]]) -> list[Any]:
-        return [self._function(*each) for each in chunk]
+        results = []
+        for position, arguments in enumerate(chunk):
+            running.start_item(position)
+            results.append(self._function(*arguments))
+        return results
 
 
-_sessions: weakref.WeakSet[RangeSession] = weakref.WeakSet()
+_sessions: weakref.WeakSet[FullSession] = weakref.WeakSet()
 
 
 @atexit.register

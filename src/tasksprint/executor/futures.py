@@ -7,7 +7,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeVar
+from typing import Any, NoReturn, Protocol, TypeVar, cast
 
 from tasksprint.apps.calls import blobs, inner
 from tasksprint.executor import outcomes
@@ -15,10 +15,12 @@ from tasksprint.executor.caller_code.context import SentContext
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.options import Options
 from tasksprint.executor.pickling import Pickled
+from tasksprint.executor.reports import ReportHistory
 
 # The maximum size of an argument's temporary file that a future keeps, so that a lost result can be recomputed. The
 # limit is the size of a small pickle plus the file's header.
 KEPT_BYTES = blobs.SMALL_BYTES + blobs.ALIGNMENT_BYTES
+NO_NESTED_REPORTS = "the reports of nested calls cannot be read, because they run only while the outer call waits"
 _T = TypeVar("_T")
 
 
@@ -32,6 +34,12 @@ class CallOwner(Protocol):
     def run_callbacks(self, invoke: Callable[[], None]) -> None: ...
 
     def dropped(self, task: int, size: int) -> None: ...
+
+
+class ResultReader(Protocol):
+    """The further methods of the session that the futures of the user's own calls need."""
+
+    def reports_of(self, call: Call[Any], *, only_last: bool) -> list[dict[str, Any]]: ...
 
 
 @dataclass(slots=True)
@@ -86,6 +94,8 @@ class Call(Future[_T]):
         task: The task number for commands such as `tasksprint replay`. It is 0 until the call is sent to the cluster.
     """
 
+    history: ReportHistory | None = None  # Set once the call is known to have reported.
+
     def __init__(self, owner: CallOwner, number: int, name: str, request: CallRequest | None) -> None:
         super().__init__()
         self.owner = owner
@@ -121,6 +131,24 @@ class Call(Future[_T]):
             assigned to a client and its arguments are ready.
         """
         return not self.done() and self.owner.has_started(self) and not self.done()
+
+    @property
+    def reports(self) -> list[dict[str, Any]]:
+        """The values of each `tasksprint.report` in the call so far, oldest first. The last 1,000 are kept.
+
+        A report arrives after about 0.1 s. Once the call has ended, the list includes its last report. After a retry,
+        it continues from the call's checkpoint, or starts again if there is none.
+        """
+        return self._reader.reports_of(self, only_last=False)
+
+    @property
+    def reported(self) -> dict[str, Any]:
+        """The values of the call's latest `tasksprint.report`, or an empty dictionary."""
+        return next(iter(self._reader.reports_of(self, only_last=True)), {})
+
+    @property
+    def _reader(self) -> ResultReader:
+        return cast(ResultReader, self.owner)
 
     def set_cancelled(self) -> None:
         """Mark the future as cancelled and wake its waiters. This is for the Executor's internal use."""
@@ -180,6 +208,12 @@ class InnerCall(Future[Any]):
     @_condition.setter
     def _condition(self, condition: threading.Condition) -> None:
         self._own_condition = condition
+
+    @property
+    def reports(self) -> NoReturn:
+        raise RuntimeError(NO_NESTED_REPORTS)
+
+    reported = reports
 
     def cancel(self) -> bool:
         """Cancel the call unless it has already run.

@@ -128,6 +128,9 @@ class TaskContext:
         share = "" if fraction is None else f'"fraction":{dumps(float(fraction))},'
         self.send(f'{{"type":"progress","task":{self._inbox.current[0]},{share}"read":{self.read}}}\n')
 
+    def report(self, number: int, text: str) -> None:
+        self.send(f'{{"type":"progress","task":{self.task},"call_report":[{number},{json.dumps(text)}]}}\n')
+
     def checkpoint(self, state: Any) -> None:
         if isinstance(state, File):
             name = self._relative_path("checkpoint", os.fspath(state))

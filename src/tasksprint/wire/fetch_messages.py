@@ -66,6 +66,7 @@ class GetLog(WireMessage, tag="get_log", frozen=True, gc=False):
     - "times": the task timings (`wire.task_times`).
     - "program": the job's packed program files.
     - "said": the recent output of a running job's nodes (`wire.node_output`).
+    - "reports": the values that a running job's calls have reported (`wire.call_reports`).
     - "recent": the activity of the nodes of all jobs since `offset`, which is then a Unix time in milliseconds
       (`client.logs.recent_activity`).
     """

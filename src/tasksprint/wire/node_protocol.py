@@ -33,6 +33,7 @@ QUOTED_BYTES = 120  # The maximum number of bytes of an invalid line that an err
 LARGE_BYTES = 256 * KIB
 # The maximum number of characters that are kept of an error text that a task returns as its result (`Done.raised`).
 RAISED_CHARS = 4_000
+REPORT_CHARS = 4_000  # The maximum length of a report from an Executor's call that a client accepts.
 UNFIT_CHARS = 800  # The maximum length of the reason that a node gives for why its machine cannot run a task.
 
 _keys_seen = [0]  # The number of result keys decoded so far. `_count_keys` resets it, and `_AnyKey` increments it.
@@ -148,6 +149,8 @@ class Progress(Struct, tag_field="type", tag="progress"):
     task: int
     fraction: float | None = None
     read: Count | None = None  # The bytes of input processed so far.
+    # The number and the text of a report from an Executor's call (see `wire.call_reports`).
+    call_report: tuple[Count, Annotated[str, Meta(max_length=REPORT_CHARS)]] | None = None
 
 
 class _Checkpoint(Struct, tag_field="type", tag="checkpoint"):

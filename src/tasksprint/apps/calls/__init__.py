@@ -7,6 +7,7 @@
 - `by_value` and `exceptions` pickle what the standard library cannot. `given` resolves references in pickles.
 - `inner` runs nested calls, which a call submits to an Executor.
 - `ranges` runs several items of a `map` in one task, and `range_journal` records how far that task has got.
+- `running` has `report`, `checkpoint` and `restored` for the running call, and `report_values` encodes a report.
 - `legacy` and `modules` run calls in the format of release 0.2.
 
 Pickles are loaded only here and in the caller's process. Whatever a function does, its node either replies or exits. An

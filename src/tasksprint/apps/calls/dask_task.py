@@ -7,7 +7,10 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from tasksprint.apps.calls import running
 from tasksprint.apps.calls.task_seeds import reseed
+
+NO_CHECKPOINTS = "Dask merges tasks, so they cannot have their own checkpoints; use Executor.submit for this function"
 
 
 class NotShared(Exception):
@@ -52,7 +55,8 @@ class Runner:
         self.__qualname__ = name
 
     def __call__(self, deferred: Deferred) -> Any:
-        return deferred.compute()
+        with running.without_checkpoints(NO_CHECKPOINTS, mutes=True):
+            return deferred.compute()
 
 
 def inode_of(path: str) -> int | None:

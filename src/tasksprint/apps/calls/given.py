@@ -34,6 +34,7 @@ spreads = 0  # The number of nested calls that the cluster can run at once.
 rounds: Sequence[Any] = ()
 began_s = 0.0  # The monotonic time at which the current run of this call started.
 current_calls: Any = None  # The `inner.InnerCalls` of the running call, or None until it submits a nested call.
+nested_count = 0  # The number of nested calls that the running call has submitted.
 # The nested calls that must move to the cluster, as (pickle, buffers, number of groups of calls), or None.
 handover: Any = None
 
@@ -51,9 +52,9 @@ class InputFailed(Exception):
 
 def begin(*call: Any) -> None:
     """Reset the per-call state. The arguments are the new `work`, `spreads` and `rounds`."""
-    global work, spreads, rounds, began_s, current_calls, handover
+    global work, spreads, rounds, began_s, current_calls, nested_count, handover
     work, spreads, rounds = call
-    began_s, current_calls, handover = time.monotonic(), None, None
+    began_s, current_calls, nested_count, handover = time.monotonic(), None, 0, None
 
 
 def take(inputs: Mapping[int, str | File]) -> None:

@@ -21,7 +21,7 @@ from math import ceil
 from types import FunctionType, SimpleNamespace
 from typing import Any, NamedTuple
 
-from tasksprint.apps.calls import blobs, by_value, given, script, unpickling
+from tasksprint.apps.calls import blobs, by_value, given, running, script, unpickling
 from tasksprint.sdk.faults import describe_error
 
 GROUP_S = 0.05  # Short nested calls are grouped into tasks that each take about this many seconds.
@@ -32,6 +32,7 @@ REPEATED_MAX_S = 1.0
 RESTART_S = 0.1  # The estimated overhead of aborting and restarting the outer call.
 # If the pickled nested calls are larger than this, they run in this process instead of on the cluster.
 ARGUMENTS_BYTES = 64 << 20
+NO_CHECKPOINTS = "a nested call may share a task with other calls; save its result in the outer call's checkpoint"
 WRITEABLE = SimpleNamespace(writeable=True)
 
 # How a nested call ended: either (VALUE, return value) or (ERROR, (pickled exception, message, traceback)).
@@ -70,7 +71,6 @@ class InnerCalls:
         self._spreads, self._began_s = spreads, began_s
         self._seed = given.work.seed
         self._spent_s = 0.0  # The time spent in nested calls. Restarting the outer call does not repeat this work.
-        self._count = 0
         self._pending: dict[int, Inner] = {}
         self._outcomes: dict[int, Outcome] = {}
         # For calls that ran on the cluster: call number → (input number, index in that input).
@@ -86,8 +86,8 @@ class InnerCalls:
                 self._remote |= {number: (result, index) for index, number in enumerate(numbers)}
 
     def submit(self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Inner:
-        self._count += 1
-        inner = self._pending[self._count] = Inner(self._count, function, args, kwargs)
+        given.nested_count += 1
+        inner = self._pending[given.nested_count] = Inner(given.nested_count, function, args, kwargs)
         return inner
 
     def forget(self, inner: Inner) -> None:
@@ -137,6 +137,8 @@ class InnerCalls:
         count, mean_s = len(self._pending), _means_s.get(_name(inner))
         if self._spreads < 2 or count < 2 or threading.current_thread() is not threading.main_thread():
             return False
+        if running.uses_checkpoints():  # The restarted call would be a new task, which has no checkpoint.
+            return False
         repeated_s = time.monotonic() - self._began_s - self._spent_s
         if mean_s is None:
             is_faster = count <= 4 * self._spreads and repeated_s < REPEATED_MAX_S
@@ -176,9 +178,9 @@ def current_calls() -> InnerCalls:
 def run(seed: int, inner: Inner) -> Outcome:
     """Run a nested call in this process, together with any calls that it submits."""
     own_seed = int.from_bytes(hashlib.sha256(f"{seed} {inner.number}".encode()).digest()[:8])
-    outer, began_s = given.current_calls, time.monotonic()
-    with given.work.seeded(own_seed):
-        given.current_calls = InnerCalls()
+    outer, outer_count, began_s = given.current_calls, given.nested_count, time.monotonic()
+    with given.work.seeded(own_seed), running.without_checkpoints(NO_CHECKPOINTS, mutes=True):
+        given.current_calls, given.nested_count = InnerCalls(), 0
         try:
             function = inner.function if outer is None else outer.copy_of(inner.function)
             args, kwargs = inner.args, inner.kwargs
@@ -191,7 +193,7 @@ def run(seed: int, inner: Inner) -> Outcome:
         except BaseException as error:
             outcome = blobs.ERROR, (script.dumps_error(error), *describe_error(error))
         finally:
-            given.current_calls = outer
+            given.current_calls, given.nested_count = outer, outer_count
     name, took_s = _name(inner), time.monotonic() - began_s
     _means_s[name] = (_means_s.get(name, took_s) + took_s) / 2
     return outcome

@@ -7,6 +7,7 @@ from typing import Any
 
 from joblib.parallel import BACKENDS, ParallelBackendBase, SequentialBackend, register_parallel_backend
 
+from tasksprint.apps.calls import running
 from tasksprint.apps.calls.task_seeds import derive, reseed
 
 NAME = "tasksprint"
@@ -29,14 +30,15 @@ def run(batch: Any, seed: int | None = None, first: int = 0) -> list[Any]:
     """
     if NAME not in BACKENDS:
         register_parallel_backend(NAME, InPlaceBackend)
-    if seed is not None:
-        batch.items = _reseeding(batch.items, seed, first)
+    batch.items = _separated(batch.items, seed, first)
     results: list[Any] = batch()
     return results
 
 
-def _reseeding(tasks: Iterable[Any], seed: int, first: int) -> Iterator[Any]:
-    """Yield the tasks, and seed the random sources just before the batch runs each one."""
+def _separated(tasks: Iterable[Any], seed: int | None, first: int) -> Iterator[Any]:
+    """Yield the tasks, and give each its own seed and checkpoints just before the batch runs it."""
     for index, task in enumerate(tasks, first):
-        reseed(derive(seed, index))
+        running.start_item(index)
+        if seed is not None:
+            reseed(derive(seed, index))
         yield task

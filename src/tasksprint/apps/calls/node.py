@@ -11,7 +11,7 @@ from functools import partial
 from time import monotonic
 from typing import Any
 
-from tasksprint.apps.calls import blobs, by_value, given, inner, legacy, range_journal, ranges
+from tasksprint.apps.calls import blobs, by_value, given, inner, legacy, range_journal, ranges, running
 from tasksprint.apps.calls.context import Blob
 from tasksprint.apps.calls.script import ResultPickler, dumps_error
 from tasksprint.apps.calls.worker import InitializerFailed, Worker
@@ -19,6 +19,7 @@ from tasksprint.sdk import File, Node, task
 from tasksprint.sdk.faults import RECURSION_FRAMES, TaskFailed, describe_error, truncate_recursion
 
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
+NO_CHECKPOINTS = "the call has a quorum, and one wrong checkpoint would corrupt the votes of all its replicas"
 
 
 class Unfit(Exception):
@@ -42,6 +43,14 @@ def _blames_machine(error: BaseException) -> bool:
     from tasksprint.apps.calls.requirements import NotInstalled
 
     return any(isinstance(each, Unfit | ImportError | NotInstalled) for each in (error, error.__cause__))
+
+
+def _reported(call: running.RunningCall | None, voted: bool) -> dict[str, Any]:
+    """Return the piece that tells the caller to collect the call's last reports, if there are any.
+
+    A call with a quorum has no such piece, because its replicas must agree on the result even if their reports differ.
+    """
+    return {"reported": True} if call is not None and call.report_count and not voted else {}
 
 
 class Calls(Node):
@@ -80,6 +89,7 @@ class Calls(Node):
         limit_s: float = 0.0,
         moved: tuple[int, int] | None = None,
         journals: dict[str, bool] | None = None,
+        voted: bool = False,
     ) -> dict[str, Any]:
         """Run one call. The task is named after the function.
 
@@ -105,6 +115,7 @@ class Calls(Node):
             limit_s: The time after which a range starts no more items.
             moved: The input and the group count of nested calls that this call has handed over while in a range.
             journals: If set, the task only reads these journals. The values say whether their ranges have crashed.
+            voted: Whether the call has a quorum.
         """
         if data:
             return {"value": self._file(*blobs.unpacked(data), [])}
@@ -113,6 +124,7 @@ class Calls(Node):
         worker, local, self._is_legacy = self._worker, self._worker.local, not context
         if local is not None and not local.may_start(gate, self._sprint.task):
             raise TaskFailed("cancelled")
+        call = None
         try:
             if python != PYTHON:
                 raise Unfit(
@@ -130,6 +142,7 @@ class Calls(Node):
             if journal:
                 return self._run_range(function, arguments, spreads, journal, limit_s)
             began_s = monotonic()
+            call = running.begin(self._sprint, refusal=NO_CHECKPOINTS if voted else "")
             called, positional, named = (
                 self._load(function, arguments) if group is None else (inner.run_group, group, {})
             )
@@ -141,14 +154,18 @@ class Calls(Node):
             if os.getpid() != self._process:
                 os._exit(0)  # The function forked and this is the child. Only the parent may reply.
             result = {"value": self._piece(blobs.VALUE, *self._pickled_result(value, called, durable))}
+            result |= _reported(call, voted)
             took_s = monotonic() - began_s
             # Omit the duration of a restarted call. It is too low, because its nested calls have run in other tasks.
-            return {**result, "took_s": took_s} if took_s < short_s and not rounds else result
+            # Also omit it if the call uses checkpoints, so that a `map` keeps sending each item in a task of its own.
+            is_short = took_s < short_s and not rounds and not call.uses_checkpoints
+            return {**result, "took_s": took_s} if is_short else result
         except BaseException as error:  # This includes SystemExit, which must not end the node.
             if os.getpid() != self._process:
                 os._exit(1)
-            return self._raised(error, retries, durable)
+            return self._raised(error, retries, durable) | _reported(call, voted)
         finally:
+            running.end()
             if local is not None:
                 local.flush()
 
@@ -218,6 +235,7 @@ class Calls(Node):
         """Run one call out of a batch of `map` calls, and return its result or exception, encoded as `ranges`
         describes.
         """
+        call = running.begin(self._sprint, is_range=True)
         try:
             self._sprint._seed(seed)
             called = copies.take()
@@ -228,10 +246,15 @@ class Calls(Node):
                 given.current_calls.complete()
             if os.getpid() != self._process:
                 os._exit(0)
+            if call.uses_checkpoints:  # The function has caught `NeedsOwnTask`, so its value cannot be trusted.
+                raise running.NeedsOwnTask
             return value if type(value) in blobs.SIMPLE else (blobs.VALUE, *self._pickled_result(value, called, False))
         except BaseException as error:
             if os.getpid() != self._process:
                 os._exit(1)
+            if call.uses_checkpoints:
+                given.handover = None
+                return ranges.ALONE, b"", []
             if given.handover is not None:
                 return ranges.MOVED, given.handover[2], []
             explained = _explained(error)

@@ -18,10 +18,11 @@ from typing import Any
 from tasksprint.apps.calls import blobs
 from tasksprint.apps.calls.range_journal import Journal
 
-# Two further ways in which a call of a batch can end, besides `blobs.VALUE` and `blobs.ERROR`. UNFIT means that the
+# Three further ways in which a call of a batch can end, besides `blobs.VALUE` and `blobs.ERROR`. UNFIT means that the
 # call raised an exception that another machine might not raise. MOVED means that the call has handed its nested calls
-# over to the cluster. For MOVED, the number of groups of nested calls is stored in place of a pickle.
-UNFIT, MOVED = "u", "m"
+# over to the cluster. For MOVED, the number of groups of nested calls is stored in place of a pickle. ALONE
+# means that the call was aborted because it uses checkpoints, for which it needs a task of its own.
+UNFIT, MOVED, ALONE = "u", "m", "a"
 # A range (a task that runs several items of a `map`) stops once its results total this many bytes.
 RESULT_BYTES = 1 << 20
 
@@ -34,8 +35,8 @@ def run(
 ) -> list[Any]:
     """Run items, each given as (seed, arguments), in order, and return the result or exception of each item that ran.
 
-    Stop early if the results grow too large, if an item moves its nested calls to the cluster, or if the journal says
-    to stop.
+    Stop early if the results grow too large, if an item moves its nested calls to the cluster or needs its own task, or
+    if the journal says to stop.
     """
     outcomes: list[Any] = []
     total = 0
@@ -43,7 +44,7 @@ def run(
         outcome = run_item(seed, arguments)
         if type(outcome) is tuple:
             kind, pickled, buffers = outcome
-            if kind == MOVED or total + len(pickled) + sum(each.nbytes for each in buffers) > RESULT_BYTES:
+            if kind in (MOVED, ALONE) or total + len(pickled) + sum(each.nbytes for each in buffers) > RESULT_BYTES:
                 return [*outcomes, _without_copies(*outcome)]
             # The buffers are copied, because the next item may write to the same memory.
             outcome = kind, pickled, [bytes(each) if each.readonly else bytearray(each) for each in buffers]

@@ -45,6 +45,8 @@ class ResultBuilder:
     ) -> None:
         self._store, self._listener, self._spawn = store, listener, spawn
         self._saves = 0
+        # For each (attempt, checkpoint number) that is being hashed, the functions to call afterwards.
+        self._hashing: dict[tuple[AttemptId, int], list[Callable[[], None]]] = {}
 
     def result(self, attempt_id: AttemptId, run: Run, done: node_protocol.Done, run_us: int) -> None:
         if len(done.result) > PIECES_AT_ONCE and any(not isinstance(made, bytes) for made in done.result.values()):
@@ -124,6 +126,7 @@ class ResultBuilder:
             elif size <= INLINE_HASH_BYTES:
                 piece = digest_file(path)
             else:
+                self._hashing[attempt_id, self._saves] = []
                 self._spawn(self._hash_checkpoint(attempt_id, self._saves, path))
                 return
         except (ResultFileError, OSError) as error:
@@ -136,5 +139,19 @@ class ResultBuilder:
             piece = await asyncio.get_running_loop().run_in_executor(None, digest_file, path)
         except OSError as error:
             self._listener.not_saved(attempt_id, str(error))
-            return
-        self._listener.saved(attempt_id, number, piece)
+        else:
+            self._listener.saved(attempt_id, number, piece)
+        for action in self._hashing.pop((attempt_id, number)):
+            action()
+
+    def after_checkpoints(self, attempt_id: AttemptId, action: Callable[[], None]) -> None:
+        """Call `action` once the attempt's latest checkpoint has been passed to the listener.
+
+        The failure of an attempt must wait for this. Otherwise a large checkpoint that the task saved just before it
+        failed would be discarded.
+        """
+        pending = [actions for (each, _), actions in self._hashing.items() if each == attempt_id]
+        if pending:
+            pending[-1].append(action)
+        else:
+            action()

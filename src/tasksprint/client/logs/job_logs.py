@@ -20,10 +20,12 @@ from tasksprint.client.logs.log_retention import LogRetention
 from tasksprint.client.logs.node_output_file import NodeOutputFile
 from tasksprint.client.logs.node_output_tail import NodeOutputTail
 from tasksprint.client.logs.recent_activity import OTHERS, Answer, RecentActivity, Running
+from tasksprint.client.logs.report_buffer import ReportBuffer
 from tasksprint.client.logs.task_times import TaskTimes
 from tasksprint.client.task_inputs import STEP_INPUTS
 from tasksprint.names import folder_name
 from tasksprint.view.client_changes import JobInfo
+from tasksprint.wire.call_reports import CallReport
 from tasksprint.wire.task_log import VALUE_BYTES, InputLine, JobLine, TaskLine, decode, encode
 from tasksprint.wire.task_times import DONE, FAILED, STOPPED, now_record
 
@@ -176,6 +178,7 @@ class JobLogs:
         self._epoch_s = self._old.clock() - clock()
         self._logs: dict[int, _OpenLogs] = {}
         self._tails: dict[int, NodeOutputTail] = {}
+        self._reports: dict[int, ReportBuffer] = {}
         # The timings of the jobs that ended most recently.
         self._recently_ended: deque[tuple[int, TaskTimes]] = deque(maxlen=RECENT_JOBS_KEPT)
         self._recent, self._load = RecentActivity(), MachineLoad(programs.parent, self._old)
@@ -197,6 +200,13 @@ class JobLogs:
         if job in self._logs:
             self._logs[job].output.add(source, text)
             self._tails.setdefault(job, NodeOutputTail()).add(task, text)
+
+    def reported(self, attempt: AttemptId, number: int, text: str) -> None:
+        """Keep a report from an Executor's call until the caller asks for it."""
+        job, task, attempt_number = attempt
+        if job in self._logs:
+            buffer = self._reports[job] = self._reports.get(job) or ReportBuffer()
+            buffer.add(CallReport(task, attempt_number, number, text), int((self._epoch_s + self._clock()) * 1e6))
 
     def begun(self, run: Run) -> None:
         logs = self._logs.get(run.assign.job)
@@ -238,6 +248,7 @@ class JobLogs:
         if job in self._logs:
             printed, tasks, times = self._logs.pop(job)
             self._tails.pop(job, None)
+            self._reports.pop(job, None)
             printed.close()
             tasks.flush()
             times.flush()
@@ -253,13 +264,15 @@ class JobLogs:
         if what == "times":
             return self._times(job_id)
         if what == "said":
-            return self._tail_since(job_id, offset)
+            return self._tails.get(self._number(job_id), NodeOutputTail()).since(offset)
+        if what == "reports":
+            return self._reports.get(self._number(job_id), ReportBuffer()).since(offset)
         return NodeOutputFile.read_file(self._folder(job_id) / PRINTED, offset)
 
-    def _tail_since(self, job_id: str, offset: int) -> bytes:
+    def _number(self, job_id: str) -> int:
+        """Return the number of the active job with this id, or -1."""
         folder = self._folder(job_id)
-        found = (tail for job, tail in self._tails.items() if self._logs[job].tasks.path.parent == folder)
-        return next(found, NodeOutputTail()).since(offset)
+        return next((job for job, logs in self._logs.items() if logs.tasks.path.parent == folder), -1)
 
     def owner(self, job_id: str) -> str | None:
         """Return the job's owner according to its task log, or None if there is no readable log."""

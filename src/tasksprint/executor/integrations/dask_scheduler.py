@@ -25,8 +25,8 @@ from dask.local import finish_task, get_sync, nested_get, start_state_from_dask
 from dask.optimization import cull
 from dask.order import order
 
-from tasksprint.apps.calls import given
-from tasksprint.apps.calls.dask_task import NotShared
+from tasksprint.apps.calls import given, running
+from tasksprint.apps.calls.dask_task import NO_CHECKPOINTS, NotShared
 from tasksprint.apps.calls.task_seeds import derive
 from tasksprint.executor.dask_graph import Graph, Key, materialize
 from tasksprint.executor.integrations.dask_annotations import Annotations, Requirements
@@ -49,7 +49,8 @@ def compute(executor: GraphExecutor, graph: Any, keys: Any, *, graph_number: int
     defaults to the number of graphs that the Executor has computed before.
     """
     if given.is_node:  # Inside a call, compute in this process: waiting for other calls could deadlock the cluster.
-        return get_sync(graph, keys, **options)
+        with running.without_checkpoints(NO_CHECKPOINTS):
+            return get_sync(graph, keys, **options)
     if graph_number is None:
         graph_number = next(_graph_numbers.setdefault(executor._session, itertools.count()))
     wanted = set(flatten([keys]))

@@ -69,8 +69,8 @@ def apply_outcome(item: Item, outcome: tuple[Any, ...], call: ItemsCall, *, is_l
         item.request, item.is_alone = replace(item.request, moved=(call, pickled)), True
         return False
     # The machine that got the item lacks something that the item needs. Send the item again in a task of its own, which
-    # the cluster can move to another machine.
-    if kind == ranges.UNFIT and not is_local:
+    # the cluster can move to another machine. An item that uses checkpoints needs such a task too.
+    if kind == ranges.ALONE or (kind == ranges.UNFIT and not is_local):
         item.is_alone = True
         return False
     if kind != blobs.VALUE and _use_retry(item):

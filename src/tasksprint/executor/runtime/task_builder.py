@@ -57,6 +57,7 @@ def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str
         "journal": request.journal,
         "limit_s": request.limit_s,
         "moved": moved,
+        "voted": options["quorum"] > 1,
     }
     fields = option_encoding.log_fields(options)
     fields["cache"] = request.identity
@@ -69,6 +70,8 @@ def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str
         keys = []
     else:
         keys = ["raised"] if request.stays else ["value", "left"] if spreads else ["value"]
+        if not request.identity:  # The cluster caches only results that have all of the requested pieces.
+            keys.append("reported")
     if request.short_s or request.journal:
         keys.append("took_s")
     return StartTask(

@@ -1,0 +1,32 @@
+"""The format in which a client sends the values that an Executor's calls have passed to `tasksprint.report`.
+
+It is the reply to a `GetLog` request whose field `what` is "reports".
+"""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec import Struct
+
+REPORTS_KEPT = 1_000  # The number of a call's latest reports that its client and its future keep.
+
+
+class CallReport(Struct, array_like=True, frozen=True, gc=False):
+    """One report of a call."""
+
+    task: int
+    attempt: int
+    # The position among the call's reports, from 1. An attempt that resumes from a checkpoint continues the count.
+    number: int
+    text: str  # The values as a JSON object, which may contain NaN and Infinity.
+
+
+class RecentReports(Struct, array_like=True, gc=False):
+    """The reports that one client has received since the requested offset, and the offset for the next request."""
+
+    next_offset: int
+    reports: list[CallReport]
+
+
+encode = msgspec.msgpack.Encoder().encode
+decode = msgspec.msgpack.Decoder(RecentReports).decode
