@@ -1,6 +1,6 @@
 """TaskSprint: a general-purpose, fault-tolerant distributed computation system.
 
-- `Executor` runs Python functions on a cluster.
+- `Executor` runs Python functions on a cluster. These may call `report`, `checkpoint` and `restored`.
 - `Scheduler`, `Node`, `task` and `File` are for writing a job.
 - `Cluster` submits jobs and manages them.
 
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from tasksprint.api.errors import InvalidJob, JobCancelled, JobFailed, JobNotFound
     from tasksprint.api.job import Job
     from tasksprint.api.records import ClientInfo, JobSummary, LogOutput, MemberInfo
+    from tasksprint.apps.calls.running import checkpoint, report, restored
     from tasksprint.executor.executor import Executor
     from tasksprint.executor.futures import Call
     from tasksprint.executor.mapreduce import MapReduceFailed
@@ -27,7 +28,8 @@ if TYPE_CHECKING:
 __all__ = [
     "Call", "CallFailed", "CallKilled", "CallTimeout", "ClientInfo", "Cluster", "ClusterError", "ClusterUnavailable",
     "Executor", "File", "InvalidJob", "Job", "JobCancelled", "JobFailed", "JobNotFound", "JobSummary", "LogOutput",
-    "MapReduceFailed", "MemberInfo", "Node", "Scheduler", "Task", "TaskFailed", "count_words", "task",
+    "MapReduceFailed", "MemberInfo", "Node", "Scheduler", "Task", "TaskFailed", "checkpoint", "count_words", "report",
+    "restored", "task",
 ]  # fmt: skip
 __version__ = "0.3.0"
 
@@ -50,7 +52,10 @@ _HOMES = {  # The module that defines each name. All other names are in the SDK.
     "LogOutput": "api.records",
     "MapReduceFailed": "executor.mapreduce",
     "MemberInfo": "api.records",
+    "checkpoint": "apps.calls.running",
     "count_words": "native.pieces",
+    "report": "apps.calls.running",
+    "restored": "apps.calls.running",
 }
 
 
