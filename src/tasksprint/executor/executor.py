@@ -394,6 +394,8 @@ class Executor(futures.Executor):
             replicas: How many machines run the call at the same time. Without a quorum, the first result counts.
             quorum: How many of the replicas must return the same result. The cluster needs that many clients.
             same_processor: Whether a quorum compares only results from the same kind of processor.
+            limit: A name and a count, such as `("db", 4)`. At most that many calls with this name in their limit run
+                at a time in the cluster. Waiting calls occupy no slot.
 
         Returns:
             An Executor with the new options that shares this one's cluster and calls.
