@@ -14,8 +14,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
-import uvloop
-
 from tasksprint.api.connect import ClusterAddress, start_local
 from tasksprint.apps.calls import given
 from tasksprint.executor.runtime.local_nodes import LocalNodes
@@ -23,6 +21,7 @@ from tasksprint.local.cluster import LocalCluster
 from tasksprint.native.installation import fallback_warning
 from tasksprint.sdk import inheritance
 from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.transport.background_loop import new_background_loop
 
 NODE_MODULE = "tasksprint.apps.calls.node"
 
@@ -82,7 +81,7 @@ class LocalBackend:
         }
 
     def new_loop(self) -> asyncio.AbstractEventLoop:
-        return uvloop.new_event_loop()
+        return new_background_loop()
 
     def _cluster(self) -> LocalCluster:
         return LocalCluster(
@@ -115,7 +114,7 @@ class RemoteBackend:
     is_temporary = False
 
     def new_loop(self) -> asyncio.AbstractEventLoop:
-        return uvloop.new_event_loop()
+        return new_background_loop()
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[OpenBackend]:
