@@ -19,15 +19,21 @@ from tasksprint.wire.scheduler_messages import action_of, parse
 PROJECT = Path(__file__).parents[1]
 GIVEN = {
     "cores": 2, "memory": 1024, "gpus": 1, "labels": ["fast"], "retries": 5, "timeout_s": 1.5, "side_effects": True,
-    "cache": "v1", "replicas": 3, "quorum": 2, "same_processor": True,
+    "cache": "v1", "replicas": 3, "quorum": 2, "same_processor": True, "limit": ("db", 4),
 }  # fmt: skip
 LOGGED = {
     "cores": 2, "memory": 1024, "labels": ["fast", "gpus:1"], "retries": 5, "timeout_ms": 1500, "side_effects": True,
-    "cache": "v1", "replicas": 3, "quorum": 2, "same_processor": True,
+    "cache": "v1", "replicas": 3, "quorum": 2, "same_processor": True, "limit": ("db", 4),
 }  # fmt: skip
+# Some options exclude each other, so each test runs once without each of these groups.
+each_combination = pytest.mark.parametrize(
+    "left_out",
+    [{"quorum": 1, "replicas": 1, "same_processor": False}, {"side_effects": False, "limit": None}],
+    ids=", ".join,
+)
 JAVASCRIPT_NAMES = {"timeout_s": "timeout", "side_effects": "sideEffects", "same_processor": "sameProcessor"}
 CONVERSATION = [
-    {"type": "hello", "version": 1, "job": "j", "seed": "0000000000000007", "folder": "."},
+    {"type": "hello", "version": 1, "job": "j", "seed": "0000000000000007", "folder": ".", "limits": True},
     {"events": [{"event": "init", "seq": 1, "now": 0, "args": {}}]},
     {"type": "bye"},
 ]
@@ -64,35 +70,41 @@ def test_every_option_is_in_the_manual():
     assert [name for name in OPTIONS if f"| `{name}` |" not in page] == []
 
 
-def test_the_python_sdk_passes_every_option_on(tmp_path):
+@each_combination
+def test_the_python_sdk_passes_every_option_on(tmp_path, left_out):
     program = tmp_path / "program.py"
     program.write_text(
         "from tasksprint import Scheduler\n"
         "class Starts(Scheduler):\n"
-        f"    def init(self, args): self.start_task('work', **{GIVEN!r})\n"
+        f"    def init(self, args): self.start_task('work', **{GIVEN | left_out!r})\n"
     )
-    assert logged(first_task([sys.executable, "-m", "tasksprint.sdk", program, "scheduler"])) == LOGGED
+    assert logged(first_task([sys.executable, "-m", "tasksprint.sdk", program, "scheduler"])) == LOGGED | left_out
 
 
 @pytest.mark.skipif(not shutil.which("node"), reason="Node.js is not installed")
-def test_the_javascript_sdk_passes_every_option_on():
-    options = json.dumps({JAVASCRIPT_NAMES.get(name, name): value for name, value in GIVEN.items()})
+@each_combination
+def test_the_javascript_sdk_passes_every_option_on(left_out):
+    options = json.dumps({JAVASCRIPT_NAMES.get(name, name): value for name, value in (GIVEN | left_out).items()})
     sdk = json.dumps(str(PROJECT / "nodes" / "javascript" / "tasksprint.js"))
     program = f"require({sdk}).scheduler({{ init(job) {{ job.startTask('work', null, {options}) }} }})"
-    assert logged(first_task(["node", "-e", program])) == LOGGED
+    assert logged(first_task(["node", "-e", program])) == LOGGED | left_out
+    if "limit" not in left_out:
+        hello = {name: value for name, value in CONVERSATION[0].items() if name != "limits"}
+        lines = "".join(json.dumps(message) + "\n" for message in [hello, *CONVERSATION[1:]])
+        done = subprocess.run(["node", "-e", program], input=lines, capture_output=True, text=True, timeout=60)
+        assert "would ignore the option 'limit'" in done.stdout + done.stderr
 
 
-@pytest.mark.parametrize("left_out", ["quorum", "side_effects"])
+@each_combination
 def test_the_executor_passes_every_option_on(left_out):
-    """These two options exclude each other."""
-    options = call_options.updated(call_options.DEFAULTS, {**GIVEN, left_out: DEFAULTS[left_out]})
+    options = call_options.updated(call_options.DEFAULTS, GIVEN | left_out)
     part = SimpleNamespace(blob="")
     request = SimpleNamespace(
         options=options, inputs={}, function=part, arguments=part, context=part, table=part, stays=False,
         identity="v1", crash_retries=0, moved=None, short_s=0, journal="", limit_s=0,
     )  # fmt: skip
     task = order(SimpleNamespace(request=request, name="f", number=1), 1, workers=2, is_named=False, gate="")
-    assert logged(task) == {**LOGGED, left_out: DEFAULTS[left_out]}
+    assert logged(task) == LOGGED | left_out
 
 
 @pytest.mark.parametrize(
@@ -100,6 +112,9 @@ def test_the_executor_passes_every_option_on(left_out):
     [
         ({"quorum": 2}, "cannot be more than replicas=1"),
         ({"quorum": 2, "replicas": 2, "side_effects": True}, "cannot have a quorum"),
+        ({"limit": ("db", 4), "replicas": 2}, "cannot have replicas"),
+        ({"limit": ("db", 0)}, "must be from 1 to 10000"),
+        ({"limit": ("", 4)}, "must have 1 to"),
         ({"replicas": 0}, "replicas=0 must be from 1"),
     ],
 )

@@ -209,10 +209,12 @@ function node(tasks) {
 const OPTIONS = {
   keys: 'keys', cores: 'cores', memory: 'memory', gpus: 'gpus', labels: 'labels', retries: 'retries', timeout: 'timeout_s',
   sideEffects: 'side_effects', cache: 'cache', replicas: 'replicas', quorum: 'quorum', sameProcessor: 'same_processor',
+  limit: 'limit',
 }
 
 class Job {
-  constructor(seed) {
+  constructor(seed, hasLimits) {
+    this._hasLimits = hasLimits
     this.state = {}
     this.now = 0
     this._source = new Random(seed)
@@ -231,6 +233,7 @@ class Job {
       else if (Object.hasOwn(OPTIONS, key)) action[OPTIONS[key]] = value
       else throw new TypeError(`startTask has no option '${key}'; it has: prerequisites, ${Object.keys(OPTIONS).join(', ')}`)
     }
+    if (action.limit && !this._hasLimits) throw new Error("this coordinator would ignore the option 'limit': upgrade it")
     this._actions.push(action)
     return taskOf(this._next++, name)
   }
@@ -321,7 +324,7 @@ function scheduler(handlers) {
 
   readLines((message) => {
     if (message.type === 'hello') {
-      job = new Job(BigInt(`0x${message.seed}`))
+      job = new Job(BigInt(`0x${message.seed}`), message.limits)
       send({ ready: { version: VERSION, ordered: Boolean(handlers.ordered), save: true } })
     } else if ('events' in message) answer(message.events)
     else if ('restore' in message) {

@@ -256,6 +256,7 @@ FETCHES_IN_FLIGHT: Final = 4  # The maximum number of unacknowledged fetch reque
 FETCH_TRIES: Final = 3
 REPLICAS_MAX: Final = 7  # The maximum number of coordinators.
 TASK_REPLICAS_MAX: Final = 8
+PERMITS_MAX: Final = 10_000  # The largest count in the task option `limit`.
 PREREQUISITES_MAX: Final = 100_000  # The maximum number of prerequisites of a task.
 GPUS_MAX: Final = 64  # The maximum number of GPUs of a task or a client.
 LABELS_MAX: Final = 100  # The maximum number of labels of a task or a client.

@@ -90,3 +90,17 @@ def test_a_connection_to_or_from_release_0_1_fails_with_an_explanation(tmp_path)
         new.start("new", "coordinator", "--id", 1, "--peers", f"1={address}", "--data-dir", "new")
         old.launch("client", "client", "--coordinators", address)
         wait_until(lambda: "the other side is TaskSprint 0.1" in new.log("new"), "the old client is recognised")
+
+
+@pytest.mark.slow
+def test_a_call_with_a_limit_fails_on_a_coordinator_of_release_0_2(tmp_path):
+    script = (
+        "import sys, tasksprint\n"
+        "with tasksprint.Executor(sys.argv[1]) as ex:\n"
+        "    print(ex.options(limit=('db', 4)).submit(abs, -1).exception())\n"
+    )
+    with Installation(tmp_path, checkout("0.2", tmp_path / "release")) as old, Installation(tmp_path) as new:
+        old.start_coordinator()
+        address = old.environment["TASKSPRINT_COORDINATORS"]
+        new.start("client", "client", "--coordinators", address, "--slots", 1)
+        assert "the option `limit` needs a release later than 0.2" in new.python("-c", script, address).stdout

@@ -145,13 +145,16 @@ class Play:
         if self.chance(30) and all(one in usable for one in self.inputs):
             inputs = self.inputs  # Share the inputs of the previous task, as in a shuffle.
         self.inputs = inputs
+        replicas = self.random.choice([1, 1, 1, 1, 2, 3])
+        limit = self.random.choice("xy"), self.random.choice([1, 2, 4])
         return StartTask(
             number,
             "work",
             b"x" * self.random.choice([2, 2, 300_000 if self.chance(3) else 5]),
             [(one, self.random.choice("pq")) for one in inputs],
             keys=["k"] if self.chance(50) else [],
-            replicas=self.random.choice([1, 1, 1, 1, 2, 3]),
+            replicas=replicas,
+            limit=limit if replicas == 1 and self.chance(25) else None,
             retries=self.random.choice([0, 1, 3]),
             cores=self.random.choice([1, 1, 1, 1, 0, 2]),
             labels=(["gpu"] if self.chance(5) else []) + self.some(["near", "c0", "c1", "c2"], 20),

@@ -47,6 +47,8 @@ def hint(report: dict[str, Any]) -> str:
     if waiting:
         more = f" (and {len(waiting) - 1} more kinds of task)" if len(waiting) > 1 else ""
         return f"{waiting[0]}{more}"
+    for row in report.get("limited_tasks", ()):
+        return f"task {row['task']} {row['reason']}"
     if report.get("idle"):
         return str(report["idle"])
     if report.get("held_back"):

@@ -129,6 +129,7 @@ class Scheduler:
         quorum: int = 1,
         same_processor: bool = False,
         gpus: int = 0,
+        limit: tuple[str, int] | None = None,
     ) -> Task:
         """Start one call of the node's task `name`.
 
@@ -154,6 +155,8 @@ class Scheduler:
             same_processor: Whether a quorum compares only results from the same kind of processor, since different
                 kinds may round differently.
             gpus: How many GPUs it gets for itself. `CUDA_VISIBLE_DEVICES` names them.
+            limit: A name and a count, such as `("db", 4)`. At most that many tasks with this name in their limit run
+                at a time in the cluster.
 
         Returns:
             The task, which can be indexed to name the pieces of its result.
@@ -171,7 +174,7 @@ class Scheduler:
         options = {
             "cores": cores, "memory": memory or 0, "gpus": int(gpus or 0), "labels": labels or (), "retries": retries,
             "timeout_s": timeout_s, "side_effects": side_effects, "cache": str(cache or ""), "replicas": replicas,
-            "quorum": quorum, "same_processor": same_processor and quorum != 1,
+            "quorum": quorum, "same_processor": same_processor and quorum != 1, "limit": limit,
         }  # fmt: skip
         text = "" if options == task_options.DEFAULTS else _options_json(name, options)
         started = sdk.answers.start(name, args, prerequisites, keys, text)

@@ -8,7 +8,17 @@ import operator
 from collections.abc import Callable, Iterable, Mapping
 from typing import Annotated, Any, NamedTuple, TypedDict
 
-from tasksprint.limits import CACHE_CHARS, CORES_MAX, GPUS_MAX, LABELS_MAX, MEMORY_MAX, RETRIES_MAX, TASK_REPLICAS_MAX
+from tasksprint.limits import (
+    CACHE_CHARS,
+    CORES_MAX,
+    GPUS_MAX,
+    LABELS_MAX,
+    MEMORY_MAX,
+    NAME_CHARS,
+    PERMITS_MAX,
+    RETRIES_MAX,
+    TASK_REPLICAS_MAX,
+)
 from tasksprint.sdk.sizes import in_bytes
 
 TIMEOUT_MAX_S = 1e9
@@ -40,6 +50,7 @@ class TaskOptions(TypedDict, total=False):
     replicas: Annotated[int, Option("count", 1, least=1, most=TASK_REPLICAS_MAX)]
     quorum: Annotated[int, Option("count", 1, least=1, most=TASK_REPLICAS_MAX)]
     same_processor: Annotated[bool, Option("flag", False)]
+    limit: Annotated[tuple[str, int] | None, Option("named count", None, least=1, most=PERMITS_MAX)]
 
 
 OPTIONS: dict[str, Option] = {name: hint.__metadata__[0] for name, hint in TaskOptions.__annotations__.items()}
@@ -59,6 +70,8 @@ def updated(options: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str,
         result[name] = _CHECKS[option.kind](name, value, option)
     if result["quorum"] > result["replicas"]:
         raise ValueError(f"quorum={result['quorum']} cannot be more than replicas={result['replicas']}")
+    if result["limit"] and result["replicas"] > 1:
+        raise ValueError("a task with a limit runs on one machine at a time, so it cannot have replicas")
     return result
 
 
@@ -102,11 +115,22 @@ def _version(name: str, value: Any, option: Option) -> str:
     return value
 
 
+def _named_count(name: str, value: Any, option: Option) -> tuple[str, int] | None:
+    if value is None:
+        return None
+    if not (isinstance(value, tuple | list) and len(value) == 2 and isinstance(value[0], str)):
+        raise TypeError(f'{name}={value!r} must be a name and a count, such as {name}=("db", 4)')
+    if not 1 <= len(value[0]) <= NAME_CHARS or not value[0].isprintable():
+        raise ValueError(f"the name in {name}={value!r} must have 1 to {NAME_CHARS} printable characters")
+    return str(value[0]), _count(f"{name}[1]", value[1], option)
+
+
 _CHECKS: dict[str, Callable[[str, Any, Option], Any]] = {
     "count": _count,
     "size": lambda name, value, option: _count(name, in_bytes(value), option),
     "seconds": _seconds,
     "names": _names,
     "version": _version,
+    "named count": _named_count,
     "flag": lambda name, value, option: bool(value),
 }

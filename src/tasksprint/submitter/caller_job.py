@@ -35,6 +35,7 @@ from tasksprint.transport.addresses import is_network_down
 from tasksprint.view.jobs.caller_jobs import GONE
 from tasksprint.view.operations import (
     GIVEN,
+    NO_LIMITS,
     WITHDRAWN,
     AnyCall,
     Finish,
@@ -91,7 +92,9 @@ class CallerJob:
         # A pair: the number of this process's actions that have taken effect, and the job's latest event number at that
         # time.
         self._settled = (0, 0)
-        self._can_withdraw = False  # Whether the cluster supports withdrawing calls.
+        # Whether the cluster's rules are newer than those of release 0.2, so that it supports withdrawals and limits.
+        self._has_new_rules = False
+        self._unlimitable: set[int] = set()  # The unfinished calls whose limit the cluster cannot enforce.
         # For each `withdraw` in progress, the calls withdrawn since it began.
         self._withdrawals: dict[int, set[int]] = {}
         self._link: Link | None = None  # The connection on which the job is open.
@@ -185,6 +188,10 @@ class CallerJob:
         """Start a call, whose `task` must equal `next_task`. Calls made in one event loop iteration share a batch."""
         assert call.task == self.next_task, f"the next call is {self.next_task}, not {call.task}"
         self.next_task += 1
+        if call.limit and not self._has_new_rules:
+            # The cluster would ignore the limit. Send a call that it refuses instead, so that dependent calls fail too.
+            self._unlimitable.add(call.task)
+            call = StartTask(call.task, call.name, b"null", replicas=0)
         self._add(call)
 
     def kill(self, task: int) -> None:
@@ -197,7 +204,7 @@ class CallerJob:
         Return the calls that were withdrawn. Their outcomes arrive as `killed`. A cluster with coordinators of an
         earlier release withdraws none. Raises ClusterError if the job is over.
         """
-        if not (self._can_withdraw and tasks):
+        if not (self._has_new_rules and tasks):
             return set()
         withdrawn: set[int] = set()
         self._withdrawals[id(withdrawn)] = withdrawn
@@ -218,7 +225,7 @@ class CallerJob:
 
         A cluster with coordinators of an earlier release reports none.
         """
-        if not self._can_withdraw:
+        if not self._has_new_rules:
             return set()
         spans = await self._connection.query(queries.AssignedTasks(self.job_id))
         return {task for first, last in spans for task in range(first, last + 1)}
@@ -460,7 +467,7 @@ class CallerJob:
             self.job_id, self._job = opened.job_id, opened.job
             self.next_task, self.names = opened.next_task, opened.names
             self.running = [task for first, last in opened.running for task in range(first, last + 1)]
-        self._link, self._can_withdraw = link, opened.withdraws
+        self._link, self._has_new_rules = link, opened.withdraws
         self._close_silent()
         self._batches.acknowledged(opened.number)
         self._send_again(link)
@@ -478,7 +485,7 @@ class CallerJob:
         self._settled = (self._batches.applied, message.latest)
         if message.last_event > self._last_received:
             self._last_received = message.last_event
-            self._ends += message.ends
+            self._ends += map(self._with_limit_error, message.ends) if self._unlimitable else message.ends
             for withdrawn in self._withdrawals.values():
                 withdrawn.update(end.task for end in message.ends if end.error == WITHDRAWN)
             for end in message.ends if self._uploads.busy else ():
@@ -491,6 +498,13 @@ class CallerJob:
         self._changed.set()
         if self._flushing is None:
             self._flush()
+
+    def _with_limit_error(self, end: End) -> End:
+        """Return the outcome with the real reason if `start` made the cluster refuse the call."""
+        if end.task not in self._unlimitable:
+            return end
+        self._unlimitable.remove(end.task)
+        return msgspec.structs.replace(end, error=f"refused: {NO_LIMITS}")
 
     def _end(self, state: str, reason: str) -> None:
         if not self._over:

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from tasksprint.limits import CHANGES_KEPT, MEMORY_MAX, PARKED_REPORTS
 from tasksprint.view.jobs.jobs import size_of_ended
-from tasksprint.view.placement import capacity, task_queues
+from tasksprint.view.placement import capacity, permits, task_queues
 from tasksprint.view.results import result_locations
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import (
@@ -30,7 +30,7 @@ from tasksprint.view.tasks import dependencies, tombstones, vote_tally
 
 def check(state: ClusterState) -> list[str]:
     """Return a description of each violated invariant."""
-    return [*clients(state), *slots(state), *jobs(state), *queues(state), *sleeping_queues(state)]
+    return [*clients(state), *slots(state), *jobs(state), *queues(state), *sleeping_queues(state), *limits(state)]
 
 
 def clients(state: ClusterState) -> Iterator[str]:
@@ -233,11 +233,37 @@ def queues(state: ClusterState) -> Iterator[str]:
                 yield f"task {job.number}/{number} can be placed, but is in no queue"
         for task in job.tasks.values():
             waits = task.state is AGAIN and not task.attempts and not job.counting(task).missing
-            if not waits or (job.number, task.number) in state.urgent:
+            if not waits or (job.number, task.number) in state.urgent or (task.spec.limit and not task.has_permit):
                 continue
             needs = [task_queues.need_of(task).with_memory(memory) for memory in (0, task.spec.memory, MEMORY_MAX)]
             if not any(task.number in state.reruns.get((job.number, need), ()) for need in needs):
                 yield f"task {job.number}/{task.number} must be recomputed, but is not queued for that"
+
+
+def limits(state: ClusterState) -> Iterator[str]:
+    """Check that the records of the limits match the tasks, and that no limit is exceeded."""
+    taken = Counter((one.name, one.most) for one in state.permits.cooldowns)
+    holders, waiting = set(), set()
+    for job in state.jobs.values():
+        for task in (task for task in job.tasks.values() if task.spec.limit):
+            name, is_ready = permits.limit_of(task)[0], task.active and not job.counting(task).missing
+            if len(task.attempts) > task.has_permit or (task.has_permit and not (is_ready or task.attempts)):
+                yield f"task {job.number}/{task.number} has an attempt without a permit, or a permit that it cannot use"
+            if task.has_permit:
+                holders.add((name, job.number, task.number))
+                taken[permits.limit_of(task)] += 1
+            elif is_ready:
+                waiting.add((name, permits.waiters_of(job, task), task.number))
+    known = state.permits.limits.items()
+    if holders != {(name, *holder) for name, limit in known for holder in limit.holders}:
+        yield "the recorded holders of permits differ from the tasks that have one"
+    if waiting != {(name, key, one) for name, limit in known for key, queue in limit.waiting.items() for one in queue}:
+        yield "the tasks that are queued for a permit differ from those that lack only a permit"
+    if taken != {(name, most): count for name, limit in known for most, count in limit.taken.items()}:
+        yield "the recorded numbers of permits differ from those of the holders and cooldowns"
+    for name, limit in known:
+        if not (limit.taken or limit.waiting) or any(limit.in_use > most for most in limit.taken):
+            yield f"the limit {name!r} is unused or exceeded"
 
 
 def sleeping_queues(state: ClusterState) -> Iterator[str]:

@@ -26,6 +26,7 @@ Version 5 is that of release 0.2. Compared with version 6:
 - The first copy of its retained outputs ends a job, and outdated checks of retained outputs count towards the limit of
   a tick. A forgotten client's copies stay on record until their next check.
 - If one of two attempts of an upload ends, the caller is not asked to upload to the other.
+- The `limit` of a task is ignored. Leaders and callers therefore do not log such a task.
 """
 
 from __future__ import annotations

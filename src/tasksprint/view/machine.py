@@ -255,7 +255,8 @@ class Machine:
     @property
     def has_more_to_do(self) -> bool:
         """Whether the last entry deferred some placement or other work to the next entry."""
-        return (self.index > 0 and self.world.placement_budget <= 0) or bool(self.world.backlog)
+        state = self.world
+        return (self.index > 0 and state.placement_budget <= 0) or bool(state.backlog or state.permits.due)
 
     def is_linking(self, job: int) -> bool:
         """Return whether the scheduler's next decision for this job must wait for work deferred to later log entries.

@@ -48,6 +48,8 @@ class StartTask(Action, tag="start", frozen=True, gc=False):
     quorum: int = 1  # The number of clients that must agree on the result.
     # Whether the results that form the quorum must come from clients with the same kind of CPU.
     same_processor: bool = False
+    # A name and a count: at most that many tasks with this name run at a time (see view/placement/permits.py).
+    limit: tuple[str, int] | None = None
 
 
 class LongStart(StartTask, tag="start", frozen=True, gc=False):
@@ -57,6 +59,13 @@ class LongStart(StartTask, tag="start", frozen=True, gc=False):
 
 
 GIVEN = "$given"  # The name of a task whose result is not computed, but uploaded by the Executor that drives the job.
+
+
+# The error of a task with a limit while the rules in force cannot enforce it.
+NO_LIMITS = (
+    "the option `limit` needs a release later than 0.2 on all coordinators, and each of them must have been online "
+    "since it was installed"
+)
 
 
 class KillTask(Action, tag="kill", frozen=True, gc=False):
@@ -132,10 +141,25 @@ LONG_BYTES = 1 << 16
 # The index of the prerequisites in an encoded StartTask, which begins with its tag.
 PREREQUISITES = 1 + StartTask.__struct_fields__.index("prerequisites")
 START, FINISH = pack("start"), pack("finish")
+# The number of fields that StartTask has in release 0.2, and the defaults of the fields after them.
+FIELDS_IN_0_2 = StartTask.__struct_fields__.index("limit")
+LATER_DEFAULTS = msgspec.structs.astuple(StartTask(0, "", b""))[FIELDS_IN_0_2:]
+
+
+def pack_answered(action: AnyAction) -> bytes:
+    """Encode an action of a scheduler, without the fields that release 0.2 lacks if they have their defaults.
+
+    Schedulers are compared by a digest of these bytes, so every release must encode the same decision in the same way.
+    """
+    if isinstance(action, StartTask):
+        fields = msgspec.structs.astuple(action)
+        if fields[FIELDS_IN_0_2:] == LATER_DEFAULTS:
+            return pack(("start", *fields[:FIELDS_IN_0_2]))
+    return pack(action)
 
 
 def pack_actions(actions: Sequence[AnyAction]) -> bytes:
-    return pack(actions)
+    return codec.array([pack_answered(action) for action in actions])
 
 
 def unpack_actions(data: bytes, *, in_slices: bool = False) -> list[AnyAction]:

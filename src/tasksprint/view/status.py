@@ -15,7 +15,7 @@ from tasksprint.view.jobs import stage_counts
 from tasksprint.view.jobs.decisions import cannot_run, is_idle
 from tasksprint.view.jobs.fingerprint import fingerprint
 from tasksprint.view.operations import GIVEN
-from tasksprint.view.placement import backoff, gpu_labels, task_queues
+from tasksprint.view.placement import backoff, gpu_labels, permits, task_queues
 from tasksprint.view.placement.capacity import eligible, fits
 from tasksprint.view.results import checkpoints, result_copies, result_locations
 from tasksprint.view.state.cluster_state import ClusterState
@@ -40,6 +40,7 @@ from tasksprint.view.tasks import vote_status, vote_tally
 PAUSES_SHOWN = 3  # The maximum number of paused clients (in backoff after failures) that one explanation lists.
 NEEDS_SHOWN = 20  # The maximum number of resource requirements that are listed because no client meets them.
 BUSY_CLIENTS_NAMED = 8  # The maximum number of clients that an explanation lists because their queues are full.
+LIMITS_READ = 1_000  # The maximum number of limits that are read to find those that a job waits for.
 INPUTS_READ = 1_000  # The maximum number of a task's inputs that are read to find one that the task waits for.
 
 
@@ -55,6 +56,7 @@ class Obstacle(StrEnum):
     SCHEDULER = "scheduler"
     PAUSED = "paused"
     BUSY = "busy"
+    LIMIT = "limit"
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,6 +226,7 @@ def job(state: ClusterState, job: JobState) -> dict[str, Any]:
         "held_back": task_queues.held_back(job),
         "unplaceable": [why(state, job, task.number) for task in stuck],
         "unplaceable_tasks": [unplaceable_row(state, job, task) for task in stuck],
+        "limited_tasks": [unplaceable_row(state, job, task) for task in limited(state, job)],
         "idle": idle(job),
         "paused": backoff.sentences(state, job),
         "handovers": [cannot_run(leader, reason) for _, leader, reason in job.handovers],
@@ -238,6 +241,16 @@ def unplaceable(state: ClusterState, job: JobState) -> list[Task]:
     keys = list(islice(unmet_queues(state, job), NEEDS_SHOWN))
     queued = [task for key in sorted(keys) if (task := task_queues.first_of(state, key)) is not None]
     return queued + vote_status.stuck_tasks(state, job)[:NEEDS_SHOWN]
+
+
+def limited(state: ClusterState, job: JobState) -> list[Task]:
+    """Return the job's next task for each of a few limits of which the job waits for a permit and holds none."""
+    found = []
+    for limit in islice(state.permits.limits.values(), LIMITS_READ):
+        queue = next((queue for key, queue in limit.waiting.items() if key.job == job.number), None)
+        if queue is not None and not any(number == job.number for number, _ in limit.holders):
+            found += [job.tasks[number] for number in [queue.first()] if number is not None]
+    return found[:NEEDS_SHOWN]
 
 
 def unplaceable_row(state: ClusterState, job: JobState, task: Task) -> dict[str, object]:
@@ -447,9 +460,22 @@ def obstacle(state: ClusterState, job: JobState, task: Task) -> tuple[Obstacle, 
                 f"the scheduler is ordered, and the ends of {len(job.withheld)} tasks wait for an earlier one",
             )
         return Obstacle.SCHEDULER, f"the scheduler is behind: {job.last_event - job.decided} events are unanswered"
+    if task.spec.limit and not task.has_permit:
+        return Obstacle.LIMIT, limit_text(state, task)
     if state.pauses and has_only_paused_clients(state, job, task):
         return Obstacle.PAUSED, "every client that can still run it is paused"
     return Obstacle.BUSY, "every client that could run it has a full queue"
+
+
+def limit_text(state: ClusterState, task: Task) -> str:
+    """Return a phrase that says why the task has no permit of its limit."""
+    name, most = permits.limit_of(task)
+    limit = state.permits.limits[name]
+    text = f"it waits for its limit {name!r} of {most} at a time: {limit.in_use} in use"
+    if cancelled := limit.in_use - len(limit.holders):
+        text += f", {cancelled} by cancelled tasks that may still be stopping"
+    least = min(limit.allowed(most), next(iter(limit.waiting)).most)
+    return text + (f"; another task gives this limit a count of {least}" if least < most else "")
 
 
 def has_only_paused_clients(state: ClusterState, job: JobState, task: Task) -> bool:

@@ -45,4 +45,6 @@ def _json_type(option: Option) -> Any:
             return Annotated[tuple[Name, ...], Meta(max_length=option.most)]
         case "version":
             return Annotated[str, Meta(max_length=option.most)]
+        case "named count":
+            return tuple[Name, Annotated[int, Meta(ge=option.least, le=option.most)]] | None
     return bool

@@ -70,7 +70,8 @@ _json = msgspec.json.Encoder().encode
 
 def hello(job: str, seed: int, folder: str) -> bytes:
     message = {
-        "type": "hello", "version": SCHEDULER_PROTOCOL_VERSION, "job": job, "seed": f"{seed:016x}", "folder": folder
+        "type": "hello", "version": SCHEDULER_PROTOCOL_VERSION, "job": job, "seed": f"{seed:016x}", "folder": folder,
+        "limits": True,
     }  # fmt: skip
     return _json(message) + b"\n"
 

@@ -81,6 +81,7 @@ class SchedulerInstance:
     # this instance, so that this is proposed only once.
     given_up: bool = False
     fed_bytes: int = 0  # The total size in bytes of the events sent to the scheduler since it last saved its state.
+    uses_limits: bool = False  # Whether the scheduler has started a task with the option `limit`.
     warned: bool = False
     error: str = ""
 

@@ -52,6 +52,7 @@ from tasksprint.coordinator.schedulers.scheduler_instance import AnswerChunk, De
 from tasksprint.defects import describe_defect
 from tasksprint.view import Changed, JobState, Machine, chain_digest, is_idle
 from tasksprint.view.operations import (
+    NO_LIMITS,
     AnyAction,
     AnyOperation,
     Ballot,
@@ -59,7 +60,8 @@ from tasksprint.view.operations import (
     FailJob,
     Restart,
     Save,
-    pack,
+    StartTask,
+    pack_answered,
 )
 from tasksprint.wire.messages import InstanceQuery, InstanceStatus
 
@@ -248,7 +250,8 @@ class SchedulerInstances:
                 self._finish_event(instance)
                 instance.partial_seq = event
             for action in actions:
-                packed = pack(action)
+                packed = pack_answered(action)
+                instance.uses_limits |= isinstance(action, StartTask) and action.limit is not None
                 instance.partial.append(packed)
                 instance.partial_bytes += len(packed)
                 instance.partial_work += work_of(action)
@@ -484,6 +487,10 @@ class SchedulerInstances:
         if idle and instance.state == "good":
             self._limit_unsaved(instance, state, ballot)
         if instance.state != "good" or job in self.in_flight or self.machine.is_linking(job):
+            return
+        if instance.uses_limits and not self.machine.world.rules.since_6:
+            self.in_flight.add(job)
+            self.operations.append(FailJob(ballot, job, NO_LIMITS))
             return
         decide = self._next_decide(instance, state, ballot, idle)
         if decide is not None:

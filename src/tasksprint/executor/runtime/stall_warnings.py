@@ -1,4 +1,4 @@
-"""Warns the user about calls that are stuck because no machine can run them, or too few for their quorum."""
+"""Warns the user about calls that are stuck because of missing machines, or because other jobs use up their limit."""
 
 from __future__ import annotations
 
@@ -38,6 +38,7 @@ async def report_stalls(
             for a local cluster, which cannot gain machines.
     """
     reported: set[tuple[int, str]] = set()
+    has_reported_limit = False
     last, stalled_s, delay_s = (0, 0), 0.0, CHECK_S
     while True:
         await asyncio.sleep(CHECK_S)
@@ -61,6 +62,11 @@ async def report_stalls(
                 # Do not warn that a local cluster has no client, since its client is just still starting.
                 elif fail is None or row["code"] != Obstacle.NO_CLIENT:
                     _logger.warning("%s", f"{call} {reason}" if call is not None else row["sentence"])
+            # Waiting for a limit is normal, so one warning is enough.
+            for row in report.get("limited_tasks", ()) if fail is None else ():
+                if not has_reported_limit and (call := calls.get(row["task"])) is not None:
+                    has_reported_limit = True
+                    _logger.warning("%s %s", call, row["reason"])
 
 
 def _unplaceable(report: dict[str, Any]) -> list[dict[str, Any]]:

@@ -16,6 +16,7 @@ from tasksprint.sim.checkers.kills import KillChecker
 from tasksprint.sim.checkers.leader_log import LeaderLogChecker
 from tasksprint.sim.checkers.leaders import LeaderChecker
 from tasksprint.sim.checkers.leftovers import LeftoverChecker
+from tasksprint.sim.checkers.limits import LimitChecker
 from tasksprint.sim.checkers.order import IndexOrderChecker
 from tasksprint.sim.checkers.parting import DivergenceChecker
 from tasksprint.sim.checkers.progress import ProgressChecker
@@ -35,5 +36,5 @@ def cluster_checkers() -> list[Checker]:
         LeaderLogChecker(), IndexOrderChecker(), DigestChecker(), BoundsChecker(), SyncChecker(), ClusterTimeChecker(),
         ClientTimeoutChecker(), SideEffectChecker(), AttemptChecker(), DecisionChecker(), SessionChecker(),
         KillChecker(), DivergenceChecker(), StateChecker(), DiscardChecker(), LeftoverChecker(), ProgressChecker(),
-        ExplanationChecker(), SlowLeaderChecker(),
+        ExplanationChecker(), SlowLeaderChecker(), LimitChecker(),
     ]  # fmt: skip

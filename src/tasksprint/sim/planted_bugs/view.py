@@ -17,12 +17,12 @@ from tasksprint.view import Machine, machine
 from tasksprint.view.clients import liveness
 from tasksprint.view.jobs import decisions, events, jobs
 from tasksprint.view.operations import Done, Reports, StartTask
-from tasksprint.view.placement import backoff, placement
+from tasksprint.view.placement import admission, backoff, permits, placement
 from tasksprint.view.results import checkpoints
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import DONE, KILLED, Attempt, Client, JobState, Pacing, Task
 from tasksprint.view.state.task_pages import TaskTable
-from tasksprint.view.tasks import reports, tasks, vote_tally
+from tasksprint.view.tasks import dependencies, reports, tasks, vote_tally
 from tasksprint.wire import messages as wire
 
 Old = Callable[..., Any]
@@ -40,6 +40,21 @@ def tick_by_non_leader(patch: Patch) -> None:
     patch.wrap(Coordinator, "_stop_leading", make)
     patch.set(ProposalQueue, "clear", lambda self: None)
     patch.set(liveness, "from_leader", lambda world, ballot: True)
+
+
+@plant("limit-of-the-newcomer", "a task is admitted although a running task gives its limit a smaller count", "limited")
+def limit_of_the_newcomer(patch: Patch) -> None:
+    patch.set(admission, "has_free_permit", lambda limit, most: limit.in_use < most)
+
+
+@plant("permit-freed-at-kill", "the permit of a killed task is reused while the task still runs", "limited")
+def permit_freed_at_kill(patch: Patch) -> None:
+    patch.set(permits, "cool_down", lambda state, job, task, client_id: permits.release(state, job, task))
+
+
+@plant("permit-kept-without-input", "a task keeps the permit that the recomputation of its input needs", "limited")
+def permit_kept_without_input(patch: Patch) -> None:
+    patch.set(dependencies, "give_up_permit", lambda state, job, task: None)
 
 
 @plant("time-jumps", "a tick advances cluster time by more than the maximum step")

@@ -19,6 +19,7 @@ TASKS_MAX = 12
 # The names of the invalid answers with which `IllegalScheduler` can make its own job fail.
 VIOLATIONS = [*ILLEGAL_ANSWERS, *WRONG_ANSWERS]
 CURSED = "cursed"
+LIMITED = "limited"
 FAST = "fast"  # A label that every client has in runs that include the `Choosy` scheduler.
 
 
@@ -251,6 +252,6 @@ LATER_SCRIPTS: dict[str, type[ScriptBase]] = {
 # of the other seeds.
 FIRST_JOBS = {
     5: "mistaken", 13: "bulk", 11: "heavy", 9: "single_try", 3: "lasting", 15: "voted", 7: CURSED, 1: "choosy",
-    6: "unsaved",
+    6: "unsaved", 10: LIMITED,
 }  # fmt: skip
 LIAR = "client-d"  # The client that returns wrong results in jobs of the script `voted`.

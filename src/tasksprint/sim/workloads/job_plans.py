@@ -8,7 +8,7 @@ from pathlib import Path
 from tasksprint import limits
 from tasksprint.sim.participants.submitters import Plan
 from tasksprint.sim.runtime.world import MS_US, World
-from tasksprint.sim.workloads.edge_case_scripts import FIRST_JOBS, TASKS_MAX
+from tasksprint.sim.workloads.edge_case_scripts import FIRST_JOBS, LIMITED, TASKS_MAX
 from tasksprint.sim.workloads.scripts import ALL_SCRIPTS, SCRIPTS
 from tasksprint.storage.programs import pack_program
 
@@ -28,6 +28,8 @@ def plan_job(world: World, number: int, folder: Path) -> Plan:
     if number == 0:
         script = FIRST_JOBS.get(world.seed % 16, script)
         script = next((name for name in world.about if name in ALL_SCRIPTS), script)
+    elif LIMITED in (FIRST_JOBS.get(world.seed % 16), *world.about):
+        script = LIMITED  # The jobs of this run compete for one limit.
     count = world.between(3, 25) if world.chance(600) else world.between(20, 70)
     return plan_script(world, number, folder, script, count, world.between(0, 2_000))
 

@@ -179,7 +179,7 @@ def _action(action: AnyAction) -> bytes:
                 "prerequisites": action.prerequisites, "replicas": action.replicas, "retries": action.retries,
                 "cores": action.cores, "labels": action.labels, "side_effects": action.side_effects,
                 "timeout_s": action.timeout_ms / 1000 or None, "cause": None if action.cause < 0 else action.cause,
-                "quorum": action.quorum, "memory": action.memory,
+                "quorum": action.quorum, "memory": action.memory, "limit": action.limit,
             }  # fmt: skip
             return b'%b,"args":%b}' % (json.dumps(fields).encode()[:-1], action.args)
         case Finish():

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tasksprint.codec import seed64
-from tasksprint.sim.workloads.edge_case_scripts import LATER_SCRIPTS, ODD_SCRIPTS
+from tasksprint.sim.workloads.edge_case_scripts import LATER_SCRIPTS, LIMITED, ODD_SCRIPTS, TASKS_MAX
 from tasksprint.sim.workloads.extreme_output import extreme_pieces
 from tasksprint.sim.workloads.programs import NodeFailure
 from tasksprint.sim.workloads.script import ScriptBase
@@ -161,6 +161,21 @@ class Killer(ScriptBase):
         return self.finish(survivors) if self.killed == self.total // 3 and whole else []
 
 
+class Limited(Killer):
+    """Runs chains of tasks under one limit, and kills some of them. Jobs of different sizes give different counts."""
+
+    def init(self, args: Any) -> list[AnyAction]:
+        return super().init({**args, "n": TASKS_MAX - args["n"] % 4})
+
+    def start(self, name: str, args: Any = None, **options: Any) -> StartTask:
+        number = self.started + 1
+        if name == "step":
+            name = "last" if number % 3 == 0 else name
+            options["prerequisites"] = [(number - 3, "value")] if number > 3 and number % 3 else []
+        limit = ("db", 2 + self.total % 2)
+        return super().start(name, args, limit=limit, side_effects=number % 4 > 0, cores=min(number % 5, 1), **options)
+
+
 class Failing(ScriptBase):
     """Starts tasks that always fail, tasks that depend on those, and tasks that fail often but are retried."""
 
@@ -247,7 +262,7 @@ SCRIPTS: dict[str, type[ScriptBase]] = {
     "hopeless": FailsItself,
     **ODD_SCRIPTS,
 }
-ALL_SCRIPTS = {**SCRIPTS, **LATER_SCRIPTS}
+ALL_SCRIPTS: dict[str, type[ScriptBase]] = {**SCRIPTS, **LATER_SCRIPTS, LIMITED: Limited}
 
 
 # --- computing the expected answer --------------------------------------------------------------------------

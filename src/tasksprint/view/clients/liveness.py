@@ -25,7 +25,7 @@ from tasksprint.view.clients import clients, draining, pacing
 from tasksprint.view.jobs import events, jobs, retained_outputs
 from tasksprint.view.jobs.decisions import from_leader
 from tasksprint.view.operations import Begin, Tick
-from tasksprint.view.placement import backoff, fair_share, rebalancing
+from tasksprint.view.placement import admission, backoff, fair_share, rebalancing
 from tasksprint.view.placement.task_queues import tasks_wait
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import READY, Client
@@ -92,6 +92,8 @@ def tick(state: ClusterState, operation: Tick) -> None:
         if state.rules.since_6:
             rebalancing.check_stalls(state)
         adapt_windows(state, step)
+    if state.permits.limits:
+        admission.tick(state)
     clients.balance(state)
     if state.rules.since_5:
         speculation.check_slow_tasks(state)

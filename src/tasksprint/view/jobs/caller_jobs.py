@@ -162,7 +162,7 @@ def start(state: ClusterState, job: JobState, action: StartTask) -> None:
     if action.task != job.next_task:
         state.refuse("not the next call", job)
         return
-    problem = decisions.validate_task(job, action)
+    problem = decisions.validate_task(state, job, action)
     job.next_task += 1
     if problem:
         action = StartTask(action.task, action.name[:NAME_CHARS], b"null")

@@ -23,6 +23,7 @@ from tasksprint.limits import (
     LABELS_MAX,
     MEMORY_MAX,
     NAME_CHARS,
+    PERMITS_MAX,
     RETRIES_MAX,
     SAVE_BYTES,
     TASK_REPLICAS_MAX,
@@ -239,7 +240,7 @@ def act(state: ClusterState, job: JobState, seq: int, action: Action) -> str:
 def start_task(state: ClusterState, job: JobState, seq: int, action: StartTask) -> str:
     if action.task == 0 and job.next_task == 1 and not job.started:
         job.next_task = job.next_end = 0  # A scheduler may number its tasks from 0 instead of 1.
-    problem = validate_task(job, action)
+    problem = validate_task(state, job, action)
     if problem:
         return f"start_task {action.task} ({action.name[:NAME_CHARS]}): {problem}"
     job.next_task += 1
@@ -262,7 +263,7 @@ def cause_of(job: JobState, seq: int, action: StartTask) -> tuple[int | str, ...
     return event.kind, seq, job.caused - 1
 
 
-def validate_task(job: JobState, action: StartTask) -> str:
+def validate_task(state: ClusterState, job: JobState, action: StartTask) -> str:
     """Return why a start_task action is invalid, or "" if it is valid."""
     if action.task != job.next_task:
         return f"the next task of the job is {job.next_task}"
@@ -280,6 +281,10 @@ def validate_task(job: JobState, action: StartTask) -> str:
         return f"replicas must be 1 to {TASK_REPLICAS_MAX}, cores at most {CORES_MAX}"
     if not 1 <= action.quorum <= action.replicas or (action.quorum > 1 and action.side_effects):
         return "quorum must be 1 to its replicas, and what has side effects cannot be voted on"
+    if action.limit and state.rules.since_6:
+        name, most = action.limit
+        if not (1 <= len(name) <= NAME_CHARS and 1 <= most <= PERMITS_MAX) or action.replicas > 1:
+            return f"a limit needs a name of 1 to {NAME_CHARS} characters, a count of 1 to {PERMITS_MAX} and replicas=1"
     if action.keys or action.labels:
         if len(action.keys) > KEYS_MAX or len(action.labels) > LABELS_MAX:
             return f"more than {KEYS_MAX} keys or {LABELS_MAX} labels"

@@ -37,6 +37,7 @@ from tasksprint.view.operations import (
     unpack_names,
     unpack_prerequisites,
 )
+from tasksprint.view.placement import permits
 from tasksprint.view.placement.task_queues import FEW, drop_queues, place_again, rebuild_queues
 from tasksprint.view.results import result_copies, result_locations
 from tasksprint.view.state.bitsets import TaskSet
@@ -374,6 +375,8 @@ def over(state: ClusterState, job: JobState, outcome: str, error: str) -> None:
         job.outputs, job.output_names = [], []
     state.note("over", job.number, outcome)
     state.touch(job)
+    if state.permits.limits:
+        permits.job_over(state, job)
     for client_id in job.clients:
         remove_from_client(state, job, client_id)
     if state.draining:

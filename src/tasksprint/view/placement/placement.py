@@ -21,6 +21,7 @@ Complications:
   applies if it would leave no client for the task.
 - While a job's scheduler is far behind, no more of its tasks are placed, except the one that an ordered scheduler is
   waiting for.
+- A task with a `limit` reaches the queues only once it has a permit (`permits`).
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from tasksprint.limits import (
     SHUNNED_MAX_MS,
     SHUNNED_MS,
 )
-from tasksprint.view.placement import backoff, fair_share
+from tasksprint.view.placement import admission, backoff, fair_share
 from tasksprint.view.placement.capacity import (
     IGNORE_PAUSES,
     has_capacity,
@@ -251,6 +252,8 @@ def fill(state: ClusterState, kind: int) -> bool:
 def place(state: ClusterState, fill: Callable[[ClusterState, int], bool] = fill) -> None:
     """Place as many tasks as the budget of one log entry allows. The next entry continues with the rest."""
     state.placement_budget = PLACED_PER_ENTRY
+    if state.permits.due:
+        admission.admit(state)
     if state.urgent and state.urgent_due:
         place_urgent(state)
     if state.reruns:

@@ -7,6 +7,7 @@ very many entries removes them at once (`withdraw`), so that no later log entry 
 from __future__ import annotations
 
 from tasksprint.limits import EVENTS_BYTES, EVENTS_UNANSWERED
+from tasksprint.view.placement import permits
 from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import AGAIN, ASIDE, OPEN, READY, WAITING, JobState, Need, QueueKey, Task
@@ -33,11 +34,18 @@ def held_back(job: JobState) -> bool:
     return events >= EVENTS_UNANSWERED or job.unanswered_bytes + job.withheld_bytes >= EVENTS_BYTES
 
 
+def is_paced(job: JobState, number: int) -> bool:
+    """Return whether the job keeps this queued task from being placed, because it is stopping or held back."""
+    return bool(job.stopping) or (held_back(job) and not (job.ordered and number == job.next_end))
+
+
 def attempt_kind(task: Task, counting: Task) -> int | None:
     """Return the kind of attempt that the task would get at the moment, or None if it cannot be assigned yet.
 
     `counting` is the task that holds its input counts; see `JobState.counting`.
     """
+    if task.spec.limit and (counting.missing or not task.has_permit):
+        return None
     if not counting.missing:
         return READY if task.spec.cores else ASIDE
     return None if counting.unsupplied or task.spec.side_effects else WAITING
@@ -69,7 +77,9 @@ def place_again(state: ClusterState, job: JobState, task: Task) -> None:
 
 
 def enqueue(state: ClusterState, job: JobState, task: Task) -> None:
-    """Queue an active task that has no live attempt, if its inputs allow it to be assigned."""
+    """Queue an active task that has no live attempt, if its inputs and its limit allow it to be assigned."""
+    if task.spec.limit and not permits.request(state, job, task):
+        return
     is_rerun = task.state is AGAIN
     if task.shunned or is_urgent(state, job, task) or (is_rerun and not state.rules.since_5):
         make_urgent(state, job, task)
@@ -124,6 +134,8 @@ def waits_here(state: ClusterState, job: JobState, task: Task, kind: int) -> boo
     """Return whether the task's entry in a queue of this attempt kind is still valid."""
     if task.attempts or task.state is not OPEN or task.shunned or is_urgent(state, job, task):
         return False
+    if task.spec.limit and not task.has_permit:
+        return False
     counting = job.counting(task)
     if kind == WAITING:
         return counting.missing > 0 and counting.unsupplied == 0
@@ -145,7 +157,7 @@ def first_of(state: ClusterState, key: QueueKey) -> Task | None:
     while (number := queue.first()) is not None:
         task = None if is_stale and number not in job.open else job.tasks.get(number)
         if task is not None and waits_here(state, job, task, key.kind):
-            if job.stopping or (held_back(job) and not (job.ordered and number == job.next_end)):
+            if is_paced(job, number):
                 return None
             return task
         queue.discard(number)

@@ -19,6 +19,7 @@ from tasksprint.view.placement.capacity_index import CapacityIndex
 from tasksprint.view.placement.task_queue_index import TaskQueueIndex
 from tasksprint.view.rules import FIRST, RULES, Rulebook
 from tasksprint.view.state.bitsets import HeldResults, TaskSet
+from tasksprint.view.state.permit_records import Permits
 from tasksprint.view.state.records import (
     ASIDE,
     READY,
@@ -187,6 +188,7 @@ class ClusterState:
         self.served: list[QueueKey] = [QueueKey(kind, 0, Need(0, (), 0)) for kind in range(3)]
         self.refused = 0  # The number of refused operations.
         self.backlog = Backlog()
+        self.permits = Permits()
         # --- indexes, caches and scheduling hints ---------------------------------------------------
         self.specs: dict[TaskSpec, TaskSpec] = {}  # Recently used task specs, interned so that tasks share them.
         self.holder_tuples: dict[

@@ -181,6 +181,7 @@ class TaskSpec(Struct, array_like=True, frozen=True, gc=False):
     memory: int
     quorum: int = 1
     same_processor: bool = False
+    limit: tuple[str, int] | None = None
 
     @classmethod
     def of(cls, action: StartTask) -> TaskSpec:
@@ -188,6 +189,7 @@ class TaskSpec(Struct, array_like=True, frozen=True, gc=False):
         return cls(
             action.name, tuple(action.keys), action.replicas, action.retries, action.timeout_ms, action.cores,
             tuple(action.labels), action.side_effects, action.memory, action.quorum, action.same_processor,
+            action.limit,
         )  # fmt: skip
 
 
@@ -254,6 +256,7 @@ class Task(Struct, array_like=True, gc=False):
     readers: int = 0
     unfit: tuple[str, ...] = ()  # The clients that cannot run the task (see view/tasks/failover.py).
     setbacks: int = 0  # The number of attempts that failed because of a transient machine fault.
+    has_permit: bool = False  # Whether the task holds a permit of its limit (see view/placement/permits.py).
 
     @property
     def active(self) -> bool:

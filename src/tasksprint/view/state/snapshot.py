@@ -32,7 +32,7 @@ from tasksprint.view.placement import backoff, fair_share
 from tasksprint.view.placement.task_queues import attempt_kind, need_of
 from tasksprint.view.results.result_cache import CacheEntry, size_of
 from tasksprint.view.rules import FIRST, RULES, Rulebook, UnknownRules
-from tasksprint.view.state import task_pages
+from tasksprint.view.state import permit_records, task_pages
 from tasksprint.view.state.bitsets import HeldResults, TaskSet
 from tasksprint.view.state.cluster_state import ClusterState, Corrupt
 from tasksprint.view.state.records import (
@@ -174,6 +174,8 @@ class Writer:
         self._add(("head", 0, 0), SnapshotChunk(_encode(head(state))))
         if state.pacing != Pacing():
             self._add(("pacing", 0, 0), SnapshotChunk(_encode(state.pacing)))
+        if state.permits.limits:
+            self._add(("permits", 0, 0), SnapshotChunk(permit_records.encode(state.permits)))
         for place, program in enumerate(state.programs.values()):
             for part, data in enumerate(program.parts):
                 self._add(("program", place, part), self._same(("program", place, part), data, data))
@@ -380,6 +382,8 @@ def read_piece(state: ClusterState, row: Row, piece: SnapshotChunk) -> None:
         list(state.programs.values())[number].parts.append(data)
     elif kind == "pacing":
         state.pacing = _pacing.decode(data)
+    elif kind == "permits":
+        state.permits = permit_records.decode(data)
     elif kind == "clients":
         read_clients(state, _clients.decode(data))
     elif kind == "known":

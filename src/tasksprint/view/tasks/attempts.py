@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from tasksprint.view.client_changes import Assign, Cancel, JobInfo
 from tasksprint.view.operations import GIVEN
-from tasksprint.view.placement import gpu_labels
+from tasksprint.view.placement import gpu_labels, permits
 from tasksprint.view.results import checkpoints, result_locations
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import PARKED, Attempt, Client, JobState, Task
@@ -132,6 +132,8 @@ def detach(state: ClusterState, job: JobState, task: Task, attempt: Attempt, *, 
     client = state.clients.get(attempt.client)
     if cancel and client is not None and client.alive:
         state.notify(client, Cancel(job.number, task.number, attempt.number))
+        if task.has_permit and attempt.kind != PARKED:
+            permits.cool_down(state, job, task, client.id)
     if task.number in job.parked:
         state.parked_to_check[job.number, task.number] = None
     if task.needed:

@@ -32,6 +32,7 @@ from operator import lt
 
 from tasksprint.limits import NAME_CHARS, PREREQUISITES_MAX
 from tasksprint.view.operations import cut_prerequisites, unpack_prerequisites
+from tasksprint.view.placement import backoff, permits
 from tasksprint.view.placement.task_queues import attempt_kind, enqueue, place_again, withdraw
 from tasksprint.view.results import result_locations
 from tasksprint.view.rules import UNLIMITED
@@ -339,6 +340,8 @@ def move(state: ClusterState, job: JobState, task: Task, first: Task, before: Su
     withdrawn = sharing(job, first) if leaves and state.rules.since_5 else ()
     for consumer in withdrawn:
         withdraw(state, job, consumer, attempt_kind(consumer, first))
+        if consumer.spec.limit:
+            give_up_permit(state, job, consumer)
     first.missing += missing
     first.unsupplied += unsupplied
     # Tell the consumers' clients where the result now is. That is needless if the result has just been computed (COMING
@@ -355,6 +358,17 @@ def move(state: ClusterState, job: JobState, task: Task, first: Task, before: Su
     if (unsupplied < 0 or missing > 0) and not first.unsupplied:
         return supplied(state, job, first)
     return len(withdrawn)
+
+
+def give_up_permit(state: ClusterState, job: JobState, task: Task) -> None:
+    """Free the permit of a task that has lost an input, because recomputing that input may need the permit.
+
+    An attempt that has started already has its inputs, so its client ignores the request to give it back.
+    """
+    for attempt in task.attempts:
+        backoff.ask_one_back(state, state.clients[attempt.client], job, task.number, attempt)
+    if not task.attempts:
+        permits.release(state, job, task)
 
 
 def supplied(state: ClusterState, job: JobState, first: Task) -> int:

@@ -9,7 +9,7 @@ Complications:
 - "Most of a stage" means three quarters, or all tasks but one. The only task of a stage is never considered slow.
 - The replicated state does not know when a node starts a task, so the time counts from when a free slot was first seen.
 - A caller's functions may have undeclared side effects, so they get no speculative attempts. Nor do tasks with side
-  effects, tasks with replicas, or tasks with cores=0.
+  effects, replicas or a limit, or tasks with cores=0.
 - Each tick checks only a few jobs, and only their first open tasks. Near the end of a stage, those are the slow ones.
 """
 
@@ -53,7 +53,7 @@ def may_speculate(state: ClusterState, job: JobState, task: Task) -> bool:
     spec = task.spec
     if task.state is not OPEN or len(task.attempts) != 1 or task.attempts[0].kind != READY:
         return False
-    if spec.side_effects or spec.replicas > 1 or spec.quorum > 1:
+    if spec.side_effects or spec.replicas > 1 or spec.quorum > 1 or spec.limit:
         return False
     counts = job.stages.get(spec.name)
     if counts is None:

@@ -10,12 +10,14 @@ recursion, because a chain of dependencies may be a million tasks long.
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from tasksprint import codec
 from tasksprint.limits import CLIENT_DEATHS, ERROR_BYTES, INTERRUPTED_KEPT, NAME_CHARS
 from tasksprint.view.client_changes import Drop
 from tasksprint.view.jobs import events, stage_counts
 from tasksprint.view.operations import Done, LongStart, StartTask, pack_prerequisites
-from tasksprint.view.placement import backoff, placement
+from tasksprint.view.placement import backoff, permits, placement
 from tasksprint.view.placement.task_queues import attempt_kind, enqueue, place_again, withdraw
 from tasksprint.view.results import checkpoints, result_cache, result_locations
 from tasksprint.view.state.bitsets import TaskSet
@@ -95,6 +97,8 @@ def begin(state: ClusterState, job: JobState, task: Task) -> None:
 def spec_of(state: ClusterState, action: StartTask) -> TaskSpec:
     """Return the interned TaskSpec for the action."""
     spec = TaskSpec.of(action)
+    if spec.limit and not state.rules.since_6:
+        spec = replace(spec, limit=None)  # Release 0.2 ignores the field, and all replicas must agree.
     if len(state.specs) >= SPECS_KEPT:
         state.specs.clear()
     return state.specs.setdefault(spec, spec)
@@ -190,6 +194,8 @@ def stop(state: ClusterState, job: JobState, task: Task) -> None:
     task.state = DONE
     for attempt in task.attempts:
         attempts.detach(state, job, task, attempt, cancel=True)
+    if task.spec.limit:
+        permits.release(state, job, task)
     if job.checkpoints and state.rules.since_5:
         checkpoints.forget(state, job, task)
 
@@ -263,6 +269,8 @@ def result_here(state: ClusterState, job: JobState, task: Task, *, changed: bool
     """Handle a result that has become available: cancel the task's other attempts and update its consumers."""
     for other in task.attempts:
         attempts.detach(state, job, task, other, cancel=True)
+    if task.spec.limit:
+        permits.release(state, job, task)
     if job.checkpoints:
         checkpoints.forget(state, job, task)
     if task.number in job.parked:
@@ -372,6 +380,8 @@ def resume(state: ClusterState, job: JobState, task: Task, client: Client, numbe
     found = next((one for one in task.interrupted if (one.number, one.client) == (number, client.id)), None)
     if found is None or not task.active or task.number in client.attempts.get(job.number, {}):
         return
+    if task.spec.limit and (task.attempts or not task.has_permit):
+        return  # A permit covers one attempt, so the client must stop this one.
     task.interrupted = tuple(one for one in task.interrupted if one is not found)
     task.deaths -= found.counted
     kind = WAITING if job.counting(task).missing else READY if task.spec.cores else ASIDE
@@ -442,6 +452,8 @@ def end(state: ClusterState, job: JobState, task: Task, outcome: State, error: s
     job.open.discard(task.number)
     for attempt in task.attempts:
         attempts.detach(state, job, task, attempt, cancel=True)
+    if task.spec.limit:
+        permits.release(state, job, task)
     if job.checkpoints:
         checkpoints.forget(state, job, task)
     deactivate(state, job, task)
