@@ -94,3 +94,28 @@ def test_a_holder_that_has_failed_is_not_tried_for_later_outcomes() -> None:
         assert holders.requested == ["dead:1"]
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize(("is_up", "expected"), [(False, "b:1"), (True, "c:1")], ids=["reset", "silent"])
+def test_a_caller_redials_its_leader_after_a_reset_but_not_after_silence(
+    is_up: bool, expected: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    dialed: list[str] = []
+
+    async def open_at(calls: CallerJob, address: str) -> bool:
+        dialed.append(address)
+        link: Any = SimpleNamespace(up=is_up)
+        calls._link = link
+        if len(dialed) == 2:
+            calls._end("closed", "the test is over")
+        return False
+
+    async def scenario() -> None:
+        connection: Any = SimpleNamespace(
+            identity=Identity(b"s", "c", "command"), patience_ms=300, coordinators=["a:1", "b:1", "c:1"]
+        )
+        await CallerJob(connection, JobSpec("calls", [], [], b"null", 0), "job")._stay_connected()
+
+    monkeypatch.setattr(CallerJob, "_open_at", open_at)
+    asyncio.run(scenario())
+    assert dialed == ["b:1", expected]

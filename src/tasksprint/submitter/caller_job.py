@@ -1,7 +1,7 @@
 """A job whose scheduler is this process (the caller). It sends calls in batches and gets their outcomes in log order.
 
 The caller keeps one connection to the leader. If that connection breaks, or is silent for CLIENT_SWITCH_MS, the job is
-reopened at the next coordinator and the unacknowledged batches are resent. No call or outcome is lost or duplicated.
+reopened and the unacknowledged batches are resent. No call or outcome is lost or duplicated.
 
 A coordinator treats a closed connection as the death of the caller (`coordinator/requests/callers.py`). A silent
 connection therefore stays open until a new one works, since its coordinator may only have stalled.
@@ -374,6 +374,9 @@ class CallerJob:
                     self._end("lost", reason)
                     return
             if self._link is not None:
+                if not (self._link.up or self._was_redirected):
+                    # If the network reset the connection, this coordinator still leads, and will soon end the job.
+                    self._target = address
                 self._link, pause_ms, down_s, waited_s = None, 0, 0.0, 0.0
             else:
                 await asyncio.sleep(pause_ms / 1000)

@@ -10,7 +10,7 @@ from tests.coordinator.harness import COMMAND, JOB_ID, CoreHarness
 
 from tasksprint import limits
 from tasksprint.coordinator.core.coordinator import Coordinator
-from tasksprint.coordinator.requests.callers import HUNG_UP_MS
+from tasksprint.coordinator.requests.callers import HUNG_UP_MAX_MS, HUNG_UP_MS
 from tasksprint.view import RULES
 from tasksprint.view.operations import Done, JobSpec, SetTimer, StartTask, Withdraw, pack, pack_actions
 from tasksprint.wire import messages as wire
@@ -94,6 +94,19 @@ def test_an_attached_job_ends_soon_after_its_caller_disconnects() -> None:
     cluster.later(HUNG_UP_MS + 2 * limits.TICK_IDLE_MS)
     assert (cluster.job(leader).state, cluster.job(leader).error) == ("cancelled", "its caller has gone")
     assert "is cancelled: its caller has gone" in opened(cluster, leader, reconnecting=True).error
+
+
+def test_after_a_reset_a_caller_has_time_to_dial_unreachable_coordinators_first() -> None:
+    cluster = CoreHarness(lambda id, event: [])
+    leader = cluster.leader()
+    opened(cluster, leader)
+    leader.link_closed(COMMAND, was_reset=True)
+    # The caller misses the reset. It notices the silence, and its connections to both other coordinators time out.
+    cluster.later(2 * limits.CLIENT_SWITCH_MS + 2 * limits.CONNECT_MS)
+    assert not opened(cluster, leader, link=OTHER, reconnecting=True).error
+    leader.link_closed(OTHER, was_reset=True)
+    cluster.later(HUNG_UP_MAX_MS + 2 * limits.TICK_IDLE_MS)
+    assert cluster.job(leader).state == "cancelled"
 
 
 @pytest.mark.parametrize("silence", ["link stays", "link times out", "leader changes"])

@@ -197,9 +197,12 @@ class Coordinator:
         if version >= limits.WIRE_PACE:
             self.waiting.stretches[link] = 1
 
-    def link_closed(self, link: int, *, hung_up: bool = True) -> None:
-        """Drop the requests of a closed connection. `hung_up` is True if the other side closed it."""
-        self.waiting.drop_link(link, hung_up=hung_up)
+    def link_closed(self, link: int, *, hung_up: bool = True, was_reset: bool = False) -> None:
+        """Drop the requests of a closed connection.
+
+        `hung_up` is True if the other side closed it, and `was_reset` if that was a reset instead of an orderly close.
+        """
+        self.waiting.drop_link(link, hung_up=hung_up, was_reset=was_reset)
 
     def slow_disk(self, now_ms: int) -> None:
         """Resign the leadership, because the disk is too slow or almost full."""

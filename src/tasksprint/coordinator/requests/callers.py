@@ -9,7 +9,8 @@ The job of an attached caller ends when the caller dies. There are two ways to d
 
 - The caller's machine closes the connection, as it does when the process is killed. The job ends HUNG_UP_MS later,
   unless the caller has opened it on another connection. A live caller never closes a connection before the next one
-  works.
+  works. A reset is weaker evidence, because the network may cause one too. The job then ends after HUNG_UP_MAX_MS,
+  which leaves a live caller the time to dial unreachable coordinators first, or to wait for a short outage to end.
 - The caller sends nothing for its grace time (`JobSpec.grace_ms`). This covers a suspended laptop, a broken network and
   a change of leader, none of which shows whether the caller is alive.
 
@@ -230,14 +231,15 @@ class Callers:
 
     # --- Connection and leadership changes ---
 
-    def drop_link(self, link: int, *, hung_up: bool) -> None:
-        """Drop the sessions of a closed connection. `hung_up` is False for a local timeout or error."""
+    def drop_link(self, link: int, *, hung_up: bool, was_reset: bool) -> None:
+        """Drop the sessions of a closed connection (see `Coordinator.link_closed`)."""
         for number in [number for number, caller in self._callers.items() if caller.link == link]:
             caller, job = self._callers.pop(number), self._core.machine.job(number)
             if job is not None and hung_up:
                 silent_ms = self._core.machine.time_ms - caller.last_received_ms if job.spec.grace_ms else 0
                 least_ms = HUNG_UP_MS * self._core.replica.timing.election_ms // limits.ELECTION_MS
-                self._end_after(job, max(least_ms, min(silent_ms, HUNG_UP_MAX_MS)))
+                wait_ms = HUNG_UP_MAX_MS if was_reset else min(silent_ms, HUNG_UP_MAX_MS)
+                self._end_after(job, max(least_ms, wait_ms))
             elif job is not None and not job.spec.grace_ms:
                 self._end_after(job, OLD_GRACE_MS)
 

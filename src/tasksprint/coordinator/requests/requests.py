@@ -356,9 +356,9 @@ class HeldRequests:
                 del self.watches[job_id]
         self.acknowledge(machine)
 
-    def drop_link(self, link: int, *, hung_up: bool = True) -> None:
+    def drop_link(self, link: int, *, hung_up: bool = True, was_reset: bool = False) -> None:
         self.refused.pop(link, None)
-        self.callers.drop_link(link, hung_up=hung_up)
+        self.callers.drop_link(link, hung_up=hung_up, was_reset=was_reset)
         self.stretches.pop(link, None)
         for client in self.clients_on.pop(link, ()):
             for requests in (self.polls, self.registering):

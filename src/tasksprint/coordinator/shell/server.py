@@ -367,7 +367,8 @@ class CoordinatorServer:
             self._backups.drop_link(link.data)
             # A peer whose credential is revoked or has expired cannot reconnect, so treat it like a peer that has
             # closed the connection itself.
-            self.core.link_closed(link.data, hung_up=link.hung_up or link.access_ended)
+            was_reset = link.hung_up and not link.closed_normally
+            self.core.link_closed(link.data, hung_up=link.hung_up or link.access_ended, was_reset=was_reset)
             level = logging.DEBUG if link.closed_normally else logging.WARNING
             self.logger.log(
                 level, "the connection to %(sender)s closed: %(reason)s", {"sender": link.sender, "reason": reason}
