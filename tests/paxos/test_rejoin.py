@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from tasksprint.members import Member, founders
 from tasksprint.paxos import Replica, Timing
 from tasksprint.paxos import messages as messages
+from tasksprint.paxos.membership import removal_step
 from tasksprint.paxos.messages import ZERO, AnyMessage, AnyRecord, Appended, Founded, Owes, Promised
 
 TIMING = Timing(heartbeat_ms=10, election_ms=100)
@@ -581,3 +582,21 @@ def test_a_disk_that_rejoined_before_the_first_election_is_not_empty_at_its_next
     answer_twice(replica, {2: founded, 3: founded})
     restarted = Replica(1, founders((1, 2, 3)), TIMING, 4, 0, records=replica.take().records, disk=1)
     assert not restarted.rejoining.is_new
+
+
+def test_a_voter_that_may_have_removed_the_only_other_one_cannot_refill_its_disk_from_it() -> None:
+    cluster = Cluster(2)
+    kept, removed = cluster.begin()
+    leader = cluster.up[kept]
+    assert leader.change(removal_step(leader.membership.last, removed)) == ""
+    while leader.voters != (kept,):
+        if leader.membership.decided is leader.membership.last:
+            cluster.held = {(kept, removed), (removed, kept)}
+        cluster.run(1)
+    cluster.choose(b"acknowledged")
+    cluster.stop(kept, removed)
+    cluster.lose_disk(kept)
+    cluster.held = set()
+    cluster.start(kept, removed)
+    cluster.assert_no_leader()
+    assert "may have been the only voter" in cluster.up[kept].rejoining.why()

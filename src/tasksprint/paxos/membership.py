@@ -119,6 +119,20 @@ def caught_up(proposer: Proposer, since_ms: int) -> set[int]:
     return {proposer.id, *[follower.id for follower in followers if follower.match >= enough]}
 
 
+def removal_step(members: Members, removed: int) -> Members:
+    """Return the table that removes a member, or that announces its removal if it is one of two voters.
+
+    The remaining voter would decide that removal alone, and no other disk need show it. So that voter is first marked
+    as the replacement of the other, which both must accept. `next_table` then removes the other (see rejoin.py).
+    """
+    if len(members.voters) != 2 or removed not in members.voters:
+        return members.without(removed)
+    return members.changed(
+        member.changed(replaces=0 if member.id == removed else removed) if member.votes else member
+        for member in members.table
+    )
+
+
 def next_table(members: Members, ready: Collection[int]) -> Members | None:
     """Return the table after the next promotion or replacement step, or None if no step is possible yet.
 

@@ -48,9 +48,10 @@ The complications:
 * The answers must reveal a successor of that table, if one was decided. A change is decided by a majority of the *new*
   voters. If the table has three or more voters, that majority includes one of them besides us. If it has two, we and a
   newly promoted member are a majority without the other voter. So one of two voters also waits for the members that do
-  not vote. Their logs count towards the debt only if some table makes them voters, since only voters can campaign. One
-  of two voters can also remove the other, and then admit members that the table does not name. No answer need reveal
-  that, and docs/reliability.md lists it as a limit.
+  not vote. Their logs count towards the debt only if some table makes them voters, since only voters can campaign.
+* One of two voters can also remove the other, and then decide entries alone. Both must first accept a table that
+  announces this (`membership.removal_step`), and an empty disk is never refilled from such a table. An old copy of the
+  disk cannot be told from a directory that was moved, which docs/reliability.md lists as a limit.
 * The membership table names the disk of a new member. If an answer names our disk and it is still empty, it has never
   voted.
 """
@@ -207,6 +208,11 @@ class Rejoining:
             return f"its data directory is a copy and may be outdated; {waits}; {remedy}"
         if not nonempty:
             return f"it is waiting for {missing}; a new cluster starts once all its coordinators are running"
+        if self._may_have_been_alone():
+            return (
+                "its disk is empty, and it may have been the only voter, so jobs may be lost; put its data directory "
+                "back, or start a new cluster with `tasksprint restore`"
+            )
         if missing:
             lost = f"its disk is empty, but not that of {format_voters(nonempty)}"
             return f"{lost}; it is waiting for {missing} to report the latest state"
@@ -336,9 +342,17 @@ class Rejoining:
         intact disk.
         """
         witnesses = self._witnesses()
-        return all(
+        return not self._may_have_been_alone() and all(
             len(witnesses.intersection(members.voters)) > len(members.voters) - (len(members.voters) // 2 + 1)
             for members in self._tables()
+        )
+
+    def _may_have_been_alone(self) -> bool:
+        """Return whether this replica was about to remove the only other voter, and so may have decided alone."""
+        return any(
+            member.id == self._id and set(members.voters) == {member.id, member.replaces}
+            for members in self._tables()
+            for member in members.table
         )
 
     def _has_leader_answer(self) -> bool:

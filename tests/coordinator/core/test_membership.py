@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from tests.coordinator.harness import CoreHarness
+from tests.coordinator.harness import COMMAND, CoreHarness
 
 from tasksprint.coordinator.core.membership import answer, requested_table
 from tasksprint.coordinator.requests.validation import Refused, check
 from tasksprint.members import Member, Members, founders
-from tasksprint.wire.messages import ChangeMembers
+from tasksprint.wire.messages import Answer, ChangeMembers
 
 THREE = founders((1, 2, 3), {1: "10.0.0.1:7101", 2: "10.0.0.2:7101", 3: "10.0.0.3:7101"})
 NEW = Member(0, "b", "10.0.0.4:7101", disk=77)
@@ -44,6 +44,20 @@ def test_the_second_of_two_concurrent_changes_is_refused() -> None:
     )
     with pytest.raises(Refused, match="no coordinator 9"):
         requested_table(ChangeMembers(1, 0, remove=9), THREE)
+
+
+@pytest.mark.parametrize("is_reachable", [True, False])
+def test_one_of_two_voters_is_removed_only_after_it_has_stored_the_announcement(is_reachable: bool) -> None:
+    cluster = CoreHarness(lambda id, event: [])
+    leader = cluster.leader()
+    first, second = (id for id in cluster.cores if id != leader.id)
+    cluster.tell(leader, ChangeMembers(1, 0, remove=first), COMMAND)
+    cluster.later(200)
+    cluster.cut = set() if is_reachable else {second}
+    assert not cluster.tell(leader, ChangeMembers(2, 0, remove=second), COMMAND)
+    cluster.later(300)
+    errors = [one.error for one in cluster.heard[leader.id, COMMAND] if isinstance(one, Answer)]
+    assert (len(leader.replica.voters), errors) == ((1, [""]) if is_reachable else (2, []))
 
 
 def test_revoking_a_token_twice_changes_nothing() -> None:

@@ -18,7 +18,7 @@ from tasksprint.limits import ELECTION_MS, MEMBERS_WAIT_MS
 from tasksprint.members import NOBODY, OLD_COORDINATOR, TOKENS_LISTED_SINCE, Member, Members
 from tasksprint.names import host_of, is_loopback
 from tasksprint.paxos import Replica
-from tasksprint.paxos.membership import CHANGE_IN_PROGRESS
+from tasksprint.paxos.membership import CHANGE_IN_PROGRESS, removal_step
 from tasksprint.view import Machine
 from tasksprint.view.operations import NewRules
 from tasksprint.view.rules import FIRST, UnknownRules
@@ -131,7 +131,8 @@ class KnownMembers:
             return answer(message, membership.last) if membership.last is membership.decided else None
         reason = self._replica.change(wanted)
         if not reason:
-            change.wanted = wanted
+            # If the table only announces a removal, the leader completes it in a second step, so wait for that one.
+            change.wanted = wanted.without(message.remove) if wanted.get(message.remove) else wanted
         elif now_ms >= change.until_ms or reason != CHANGE_IN_PROGRESS:
             raise Refused(reason)
         return None
@@ -206,7 +207,7 @@ def requested_table(message: ChangeMembers, members: Members) -> Members | None:
     if message.remove:
         if members.get(message.remove) is None:
             raise Refused(f"there is no coordinator {message.remove}: see `tasksprint members`")
-        return members.without(message.remove)
+        return removal_step(members, message.remove)
     if message.member is None:
         raise Refused("the request does not ask for any change")
     return with_member(message.member, members)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from tasksprint.members import Member, Members, make_entry
+from tasksprint.paxos.membership import removal_step
 from tasksprint.sim.faults.faults import Faults
 from tasksprint.sim.paxos_only.replica_host import ReplicaContext, ReplicaHost
 from tasksprint.sim.runtime.world import MS_US, World
@@ -87,14 +88,14 @@ class MemberChanges:
         for host in far:
             members = leader.replica.membership.last
             if members.get(host.voter) is not None:
-                self._propose(leader, members.without(host.voter))
+                self._propose(leader, removal_step(members, host.voter))
 
     def _ask(self, leader: ReplicaHost) -> None:
         members = leader.replica.membership.last
         some = members.table[self.rng.between(0, len(members.table) - 1)]
         kind = self.rng.between(0, 2)
         if kind == 0:
-            self._propose(leader, members.without(some.id))
+            self._propose(leader, removal_step(members, some.id))
         elif len(members.table) < MEMBERS_MAX:
             disk = self.rng.between(1, 1 << 40)
             newcomer = Member(members.next_id, votes=False, disk=disk, replaces=some.id if kind == 1 else 0)
