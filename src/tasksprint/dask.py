@@ -37,6 +37,7 @@ def scheduler(executor: Executor) -> Callable[..., Any]:
     def get(dsk: Any, keys: Any, **options: Any) -> Any:
         return compute(executor, dsk, keys, **options)
 
+    get.persist = executor.persist  # type: ignore[attr-defined]
     return get
 
 
@@ -65,6 +66,17 @@ def get(dsk: Any, keys: Any, **options: Any) -> Any:
     initializer = options.get("initializer") or dask.config.get("multiprocessing.initializer", None)
     executor = executor_for(workers, _process_state(), initializer=initializer)
     return scheduler(executor)(dsk, keys, graph_number=next(_graph_numbers), **options)
+
+
+def _persist(collections: Any, **options: Any) -> Any:
+    require("dask")
+    from tasksprint.executor.integrations.dask_persist import persist
+
+    return persist(get, collections, **options)
+
+
+# `dask.persist` hands the collections to a scheduler that has this attribute.
+get.persist = _persist  # type: ignore[attr-defined]
 
 
 def _process_state() -> object:

@@ -25,7 +25,7 @@ from tasksprint.executor.caller_code.context import Preparation
 from tasksprint.executor.futures import NO_NESTED_REPORTS, Call, InnerCall
 from tasksprint.executor.integrations.libraries import require
 from tasksprint.executor.items import CallSubmitter, ItemSubmitter, OnDone, Submitter, allow_ranges
-from tasksprint.executor.options import DEFAULTS, CallOptions, updated
+from tasksprint.executor.options import DEFAULTS, CallOptions, keeps_results, updated
 from tasksprint.executor.pickling import LARGE_ARRAY_BYTES, Arrays, pickled
 from tasksprint.executor.progress import ItemCounter, bar_for
 from tasksprint.executor.requests import Function, Requests, name_of
@@ -388,6 +388,8 @@ class Executor(futures.Executor):
             retries: How often a call is retried after an exception, a crash or a timeout. The default is 0.
             timeout_s: The time limit for each attempt.
             prints: Whether to print a call's output in this process while it runs, prefixed with the call's number.
+            fetch: Whether a result is sent to this process when its call ends. If false, it stays on the cluster until
+                `result()` is called, which must happen before shutdown. `cache` and `quorum` override this option.
             cache: A version string that enables caching. A call with the same function name, arguments and version
                 reuses the stored result.
             side_effects: Whether the call must never run on two machines at the same time.
@@ -476,6 +478,28 @@ class Executor(futures.Executor):
 
         return compute(self, graph, keys, **options)
 
+    def persist(self, collections: Any, **options: Any) -> Any:
+        """Compute Dask collections, and keep their chunks on the cluster for later computations.
+
+        Dask calls this method for `collection.persist(scheduler=executor)`. The chunks are released when the new
+        collections are dropped. Those that are still in use at shutdown are fetched into this process.
+
+        Parameters:
+            collections: A Dask collection, or a list of them.
+            **options: The keyword arguments of `dask.persist`.
+
+        Returns:
+            An equivalent collection, or a list of them, whose chunks are already computed.
+
+        Raises:
+            ImportError: Dask is missing or too old.
+            Exception: The first exception that a task raised.
+        """
+        require("dask")
+        from tasksprint.executor.integrations.dask_persist import persist
+
+        return persist(self, collections, **options)
+
     def _before_calls(self) -> None:
         self._session.check_open()
         self._unread.submit_rest(only_dropped=True)
@@ -520,7 +544,8 @@ class Executor(futures.Executor):
             request = self._requests.request(function, args, kwargs, self._options, arrays)
         except PicklingError as error:
             return self._session.failed(function.name, error)
-        request.stays, request.crash_retries = stays and self._options["quorum"] == 1, self._crash_retries
+        request.is_kept, request.crash_retries = keeps_results(self._options), self._crash_retries
+        request.stays = request.is_kept or (stays and self._options["quorum"] == 1)
         return self._session.submit(function.name, request)
 
     # --- Shutdown and state ---

@@ -14,8 +14,9 @@ from tasksprint.executor import outcomes
 from tasksprint.executor.caller_code.context import SentContext
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.options import Options
-from tasksprint.executor.pickling import Pickled
+from tasksprint.executor.pickling import Pickled, Shared
 from tasksprint.executor.reports import ReportHistory
+from tasksprint.wire.messages import CallEnd
 
 # The maximum size of an argument's temporary file that a future keeps, so that a lost result can be recomputed. The
 # limit is the size of a small pickle plus the file's header.
@@ -41,6 +42,8 @@ class ResultReader(Protocol):
 
     def reports_of(self, call: Call[Any], *, only_last: bool) -> list[dict[str, Any]]: ...
 
+    def kept_result(self, call: Call[Any], timeout_s: float | None) -> Any: ...
+
 
 @dataclass(slots=True)
 class CallRequest:
@@ -54,6 +57,7 @@ class CallRequest:
     options: Options
     crash_retries: int = 0  # How often the call is retried if its process dies, even if `options` allow no retries.
     stays: bool = False  # Whether the result stays on the cluster instead of returning to the caller.
+    is_kept: bool = False  # Whether a result that stays is fetched when the user asks for it.
     identity: str = ""  # The cache key, or "" if the call is not cached.
     short_s: float = 0.0  # The node reports the call's duration only if the call takes less than this many seconds.
     # If this request is a batch of `map` calls that run in one task (a *range*), the name of the file that records
@@ -77,8 +81,11 @@ class CallRequest:
         """Return the arguments in temporary files that a future must keep, so that a lost result can be recomputed.
 
         These are the arguments of this call and of all calls that it depends on, if they are small enough for the log.
+        The only copy of a kept result is on the cluster, so its call keeps large arguments and uploads too.
         """
-        own = [each for each in self.arguments.spooled if each.size <= KEPT_BYTES]
+        own: list[object] = [each for each in self.arguments.spooled if each.size <= KEPT_BYTES or self.is_kept]
+        if self.is_kept:
+            own += [each for each in self.inputs.values() if isinstance(each, Shared)]
         return (*own, *[it.lineage for it in self.inputs.values() if isinstance(it, Call) and it.lineage])
 
 
@@ -95,6 +102,8 @@ class Call(Future[_T]):
     """
 
     history: ReportHistory | None = None  # Set once the call is known to have reported.
+    end: CallEnd | None = None  # The outcome of the task, if it is needed later, as it is to fetch a kept result.
+    fetch: Call[Any] | None = None  # The latest transfer of a kept result.
 
     def __init__(self, owner: CallOwner, number: int, name: str, request: CallRequest | None) -> None:
         super().__init__()
@@ -107,6 +116,7 @@ class Call(Future[_T]):
         self.modules = request.modules if request is not None else set()
         self.names = request.table.classes if request is not None else set()
         self.identity = request.identity if request is not None else ""
+        self.is_kept = request is not None and request.is_kept  # Whether the result is fetched only on demand.
         self.lineage = request.lineage if request is not None else ()
         # The size of the arguments in bytes. The coordinators store them until the task is released.
         self.arguments_size = 0
@@ -114,6 +124,25 @@ class Call(Future[_T]):
         self.is_suspended = False  # Whether the call was aborted, to be restarted when its nested calls have finished.
         self.begun = False  # Whether it is too late to cancel the call.
         self.withdrawn = False  # Whether the call was cancelled before it started.
+
+    def result(self, timeout: float | None = None) -> _T:
+        """Wait for the call and return its result. After `options(fetch=False)`, the first use fetches the result.
+
+        Parameters:
+            timeout: The time limit in seconds, which includes the transfer.
+
+        Returns:
+            The function's return value.
+
+        Raises:
+            TimeoutError: The result has not arrived in time.
+            CallFailed: The call crashed, or its result stayed on the cluster and is no longer available.
+            Exception: The exception that the function raised.
+        """
+        try:
+            return self._reader.kept_result(self, timeout) if self.is_kept else super().result(timeout)
+        finally:
+            del self  # The traceback of the call's exception would otherwise form a reference cycle with the future.
 
     def cancel(self) -> bool:
         """Cancel the call unless it has started. To stop a running call, use `Executor.kill`.
@@ -176,6 +205,8 @@ class Call(Future[_T]):
             state = "running" if self.running() else "pending"
         elif (error := self.exception()) is not None:
             state = f"raised {type(error).__name__}"
+        elif self.is_kept:
+            state = f"returned {self.size:,} bytes, kept on the cluster"
         else:
             state = f"returned {type(self.result()).__name__}"
         return f"<Future of {self}: {state}>"

@@ -1,4 +1,4 @@
-"""The options of a call: the common task options, plus `prints`."""
+"""The options of a call: the common task options, plus `prints` and `fetch`."""
 
 from __future__ import annotations
 
@@ -12,12 +12,19 @@ class CallOptions(task_options.TaskOptions, total=False):
     """The keyword arguments of `Executor.options`."""
 
     prints: bool
+    fetch: bool
 
 
 Options = Mapping[str, Any]  # A value for every key of `CallOptions`.
 
 # The default options. As in `ProcessPoolExecutor`, a call that raises is not retried unless the user asks for retries.
-DEFAULTS: Options = {**task_options.DEFAULTS, "retries": 0, "prints": False}
+DEFAULTS: Options = {**task_options.DEFAULTS, "retries": 0, "prints": False, "fetch": True}
+_FLAGS = ("prints", "fetch")  # The options that only calls have.
+
+
+def keeps_results(options: Options) -> bool:
+    """Return whether results stay on the cluster. The cache and a quorum need small results in the log."""
+    return not (options["fetch"] or options["cache"] or options["quorum"] > 1)
 
 
 def updated(options: Options, changes: Mapping[str, Any]) -> Options:
@@ -27,8 +34,8 @@ def updated(options: Options, changes: Mapping[str, Any]) -> Options:
     """
     for name in changes.keys() - DEFAULTS.keys():
         raise TypeError(f"options() has no option {name!r}; the options are {', '.join(DEFAULTS)}")
-    result = task_options.updated(options, {name: value for name, value in changes.items() if name != "prints"})
-    result["prints"] = bool(changes.get("prints", options["prints"]))
+    result = task_options.updated(options, {name: value for name, value in changes.items() if name not in _FLAGS})
+    result |= {name: bool(changes.get(name, options[name])) for name in _FLAGS}
     if result["quorum"] > 1 and result["side_effects"]:
         raise ValueError("a call with side_effects runs on one machine at a time, so it cannot have a quorum")
     return result

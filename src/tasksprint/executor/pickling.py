@@ -24,6 +24,7 @@ from cloudpickle import cloudpickle as internals
 from tasksprint.apps.calls import blobs, by_value, given, script
 from tasksprint.executor.caller_code import bytecode, memmaps
 from tasksprint.executor.caller_code.user_modules import may_be_user_module
+from tasksprint.executor.kept_value import KeptValue
 from tasksprint.executor.spool import Spool, Spooled
 
 # Pickled arguments larger than this are cheaper to pass to local nodes in a temporary file than through the log.
@@ -137,6 +138,8 @@ class Pickler(by_value.Pickler):
         kind = type(value)
         if kind is Shared:
             return self._shared(value)
+        if kind is KeptValue and value.handle.owner is self._owner:
+            return value.reduce_to_handle()
         if issubclass(kind, Future):
             return self._future(value)
         if kind.__module__ == "numpy" and kind.__name__ in ("ndarray", "memmap"):

@@ -20,11 +20,12 @@ from dask.utils import key_split
 from tasksprint.apps.calls.dask_task import Deferred, NotShared, Runner, concrete
 from tasksprint.apps.calls.task_seeds import derive
 from tasksprint.executor.dask_graph import Graph, Key, function_name, fused_parts
+from tasksprint.executor.futures import Call
 from tasksprint.executor.integrations.dask_annotations import Requirements
 from tasksprint.executor.integrations.dask_placement import Findings, search, stores_into_caller
 from tasksprint.executor.integrations.libraries import CRASH_RETRIES
 from tasksprint.executor.options import CallOptions, Options
-from tasksprint.executor.runtime.session import ExecutorSession
+from tasksprint.executor.runtime.full_session import FullSession
 
 # The maximum number of Dask tasks that are chained into one call. Pickling a longer chain would recurse too deeply.
 CHAIN_MAX = 50
@@ -43,7 +44,7 @@ class GraphExecutor(Protocol):
     _options: Options
 
     @property
-    def _session(self) -> ExecutorSession: ...
+    def _session(self) -> FullSession: ...
 
     @property
     def slots(self) -> int: ...
@@ -87,8 +88,9 @@ class ReadyTask:
 class TaskCalls:
     """Starts the ready tasks of one graph, and decides for each whether it runs on the cluster or in the caller."""
 
-    def __init__(self, executor: GraphExecutor, graph: Graph, seed: int) -> None:
-        self._executor, self._seed = executor, seed
+    def __init__(self, executor: GraphExecutor, graph: Graph, seed: int, *, keeps: bool) -> None:
+        """With `keeps`, the results that are not fetched now can be fetched or recomputed long after the graph ends."""
+        self._executor, self._seed, self._keeps = executor, seed, keeps
         # Whether the whole graph is free of locks, open files and local directories. If so, as is usual, the individual
         # tasks need not be searched for them.
         self._is_clear = search(graph).is_clear
@@ -127,8 +129,10 @@ class TaskCalls:
 
     def result(self, attempt: ReadyTask, future: Future[Any]) -> Any:
         """Return the task's result, a value or a `RemoteResult`, or raise its exception."""
-        value = future.result()
-        return value.value if isinstance(value, _Local) else RemoteResult(future, attempt.is_fetched)
+        if isinstance(future, Call) and future.exception() is None:
+            return RemoteResult(future, attempt.is_fetched)
+        local: _Local = future.result()
+        return local.value
 
     def avoid(self, error: NotShared) -> None:
         """Record that a node cannot see the directory in `error`. Later tasks that use it run in this process."""
@@ -183,7 +187,8 @@ class TaskCalls:
             if self._is_closed:
                 raise CancelledError
             if kind not in self._submitters:
-                executor = self._executor.options(**requirements.options)._retrying_crashes(CRASH_RETRIES)
+                options = {**requirements.options, "fetch": is_fetched or not self._keeps}
+                executor = self._executor.options(**options)._retrying_crashes(CRASH_RETRIES)
                 self._submitters[kind] = executor._mapped(Runner(name), stays=not is_fetched)
             future = self._submitters[kind]((deferred,))
             self._open.add(future)

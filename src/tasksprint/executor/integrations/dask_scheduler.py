@@ -13,6 +13,8 @@ import time
 from collections import Counter, deque
 from collections.abc import Iterator, MutableMapping, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
+from pickle import PicklingError
 from queue import SimpleQueue
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -24,14 +26,19 @@ from dask.core import flatten
 from dask.local import finish_task, get_sync, nested_get, start_state_from_dask
 from dask.optimization import cull
 from dask.order import order
+from dask.sizeof import sizeof
 
 from tasksprint.apps.calls import given, running
 from tasksprint.apps.calls.dask_task import NO_CHECKPOINTS, NotShared
 from tasksprint.apps.calls.task_seeds import derive
 from tasksprint.executor.dask_graph import Graph, Key, materialize
+from tasksprint.executor.futures import Call
 from tasksprint.executor.integrations.dask_annotations import Annotations, Requirements
-from tasksprint.executor.integrations.dask_calls import GraphExecutor, ReadyTask, RemoteResult, TaskCalls
+from tasksprint.executor.integrations.dask_calls import UPLOAD_BYTES, GraphExecutor, ReadyTask, RemoteResult, TaskCalls
+from tasksprint.executor.integrations.dask_persist import PersistedChunk, kept_value
+from tasksprint.executor.integrations.dask_placement import search
 from tasksprint.executor.integrations.dask_shuffle import replace_disk_shuffles
+from tasksprint.executor.options import keeps_results
 
 # The scheduler submits about this many seconds' worth of extra tasks in advance, so that workers do not sit idle during
 # the round trip between short tasks.
@@ -42,17 +49,27 @@ MachineKind = tuple[int, tuple[str, ...]]  # The GPU count and labels that a tas
 _graph_numbers: WeakKeyDictionary[Any, Iterator[int]] = WeakKeyDictionary()
 
 
-def compute(executor: GraphExecutor, graph: Any, keys: Any, *, graph_number: int | None = None, **options: Any) -> Any:
+def compute(
+    executor: GraphExecutor,
+    graph: Any,
+    keys: Any,
+    *,
+    graph_number: int | None = None,
+    keeps: bool = False,
+    **options: Any,
+) -> Any:
     """Compute the graph and return the values of `keys`, nested in the same way as `keys`.
 
     `options` are the keyword arguments of `dask.compute`. The tasks' seeds are derived from `graph_number`, which
-    defaults to the number of graphs that the Executor has computed before.
+    defaults to the number of graphs that the Executor has computed before. With `keeps`, the values stay on the
+    cluster, and tasks that stand for them are returned instead (see `dask_persist`).
     """
     if given.is_node:  # Inside a call, compute in this process: waiting for other calls could deadlock the cluster.
         with running.without_checkpoints(NO_CHECKPOINTS):
             return get_sync(graph, keys, **options)
     if graph_number is None:
         graph_number = next(_graph_numbers.setdefault(executor._session, itertools.count()))
+    keeps = keeps and keeps_results({**executor._options, "fetch": False})
     wanted = set(flatten([keys]))
     tasks = materialize(graph)
     replace_disk_shuffles(tasks)
@@ -67,12 +84,14 @@ def compute(executor: GraphExecutor, graph: Any, keys: Any, *, graph_number: int
                     tasks.update(materialize(tasks))  # `dask.cache.Cache` replaces tasks with their values.
                 started.append(finish)
             seed = derive(executor._session.settings.seed, "dask", graph_number)
-            _Computation(executor, tasks, wanted, state, Annotations(graph, options), callbacks, seed, options).run()
+            annotations = Annotations(graph, options)
+            computation = _Computation(executor, tasks, wanted, state, annotations, callbacks, seed, options, keeps)
+            computation.run()
             has_failed = False
         finally:
             for finish in filter(None, started):
                 finish(tasks, state, has_failed)
-    return nested_get(keys, state["cache"])
+    return nested_get(keys, {key: computation.chunk(key) for key in wanted} if keeps else state["cache"])
 
 
 class _Ready:
@@ -125,6 +144,7 @@ class _Computation:
         callbacks: Sequence[tuple[Any, ...]],
         seed: int,
         options: dict[str, Any],
+        keeps: bool,
     ) -> None:
         self._executor, self._tasks, self._wanted, self._state = executor, tasks, wanted, state
         self._annotations = annotations
@@ -139,12 +159,13 @@ class _Computation:
         self._values: MutableMapping[Key, Any] = state["cache"]
         self._remote: dict[Key, RemoteResult] = {}
         # The keys whose results are fetched. Callbacks and a user-supplied cache need all intermediate results too.
-        self._fetched = set(tasks) if self._posttask or cache is not None else self._with_alias_targets(wanted)
+        self._outputs = self._with_alias_targets(wanted)
+        self._fetched = set(tasks) if self._posttask or cache is not None else set() if keeps else self._outputs
         self._ready = _Ready(tasks, self._ranks, annotations)
         for key in state["ready"]:
             self._ready.append(key)
         state["ready"] = self._ready
-        self._calls = TaskCalls(executor, tasks, seed)
+        self._calls = TaskCalls(executor, tasks, seed, keeps=keeps)
         self._ended: SimpleQueue[tuple[ReadyTask, Future[Any]]] = SimpleQueue()
         self._ended_at: deque[float] = deque()
         # A slot number for each running task, which `posttask` receives as the worker id.
@@ -161,6 +182,20 @@ class _Computation:
                     self._end(*self._ended.get())
         finally:
             self._calls.close()
+
+    def chunk(self, key: Key) -> Any:
+        """Return what stands for a result in the graph of a persisted collection, after `run`."""
+        executor, value = self._executor, self._values[key]
+        remote = self._remote.get(key)
+        if remote is not None and isinstance(remote.future, Call) and remote.future.is_kept:
+            executor._session.fetch_at_shutdown(remote.future)
+            return PersistedChunk.of(key, remote.future, remote.future.result, executor)
+        # The value is in this process, for example because it is a constant of the graph. Upload it now, or every later
+        # graph would send it again.
+        if sizeof(value) > UPLOAD_BYTES and search(value).is_clear:
+            with suppress(PicklingError):
+                return PersistedChunk.of(key, executor._put_private(value), lambda: value, executor)
+        return value
 
     def _with_alias_targets(self, keys: set[Key]) -> set[Key]:
         found = set(keys)
@@ -195,11 +230,18 @@ class _Computation:
             attempt = ReadyTask(key, node, inputs, requirements, key in self._fetched)
             if isinstance(node, Alias):
                 self._finish(attempt, node(inputs))
+            elif (persisted := self._persisted_result(attempt)) is not None:
+                self._finish(attempt, persisted)
             elif self._continues_in_one_task(attempt) and (deferred := self._calls.defer(attempt)) is not None:
                 self._finish(attempt, deferred)
             else:
                 self._start(attempt)
         return bool(self._state["running"])
+
+    def _persisted_result(self, attempt: ReadyTask) -> RemoteResult | None:
+        """Return the task's result if it is a persisted chunk that later tasks can use without a call to copy it."""
+        kept = None if attempt.is_fetched else kept_value(attempt.node, self._executor._session)
+        return RemoteResult(kept.handle, False) if kept is not None and isinstance(kept.handle, Call) else None
 
     def _continues_in_one_task(self, attempt: ReadyTask) -> bool:
         """Return whether the task and its only dependent can share a call, as with Dask's "processes" scheduler.
@@ -207,7 +249,7 @@ class _Computation:
         Sharing a call saves a round trip, and the first task's result then need not be picklable.
         """
         dependents = self._state["dependents"][attempt.key]
-        if attempt.is_fetched or self._reruns_failures or len(dependents) != 1:
+        if attempt.is_fetched or attempt.key in self._outputs or self._reruns_failures or len(dependents) != 1:
             return False
         (key,) = dependents
         node = self._tasks[key]
@@ -241,7 +283,7 @@ class _Computation:
         key = attempt.key
         if isinstance(result, RemoteResult):
             self._remote[key] = result
-            result = result.future.result()
+            result = result.future.result() if result.has_value else None
         self._values[key] = result
         self._ready.finished(attempt.requirements)
         finish_task(self._tasks, key, self._state, self._wanted, self._ranks.get)

@@ -17,7 +17,6 @@ from tasksprint.executor.items import Item
 from tasksprint.executor.options import DEFAULTS
 from tasksprint.executor.pickling import Pickled, plain
 from tasksprint.executor.runtime.task_builder import seed_of
-from tasksprint.submitter.caller_job import End
 
 
 class ItemsCall(Call[Any]):
@@ -37,7 +36,6 @@ class ItemsCall(Call[Any]):
         # The weight that this task adds to the limited total weight of tasks in flight (see `RangeSizer.share`).
         self.share = 0
         self.sent_s = 0.0
-        self.end: End | None = None
 
 
 def single_request(item: Item, short_s: float) -> CallRequest:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
+import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from typing import Any, Protocol
 from weakref import WeakSet, WeakValueDictionary
@@ -87,13 +88,13 @@ class ReportRelay:
 
     def stream(self, calls: Iterable[Call[Any]], timeout_s: float | None) -> Iterator[tuple[Call[Any], dict[str, Any]]]:
         """Yield each report of the calls once, until all of them have ended."""
-        counts, clock = dict.fromkeys(calls, 0), self._session._loop.time
-        began_s = clock() if timeout_s is not None and not self._is_closed else 0.0
+        # The loop's clock is of no use in this thread, because it stands still while the loop is idle.
+        counts, began_s = dict.fromkeys(calls, 0), time.monotonic()
         while counts:
             with self._changed:
                 found = self._take_new(counts)
                 if counts and not found:
-                    left_s = None if timeout_s is None else began_s + timeout_s - clock()
+                    left_s = None if timeout_s is None else began_s + timeout_s - time.monotonic()
                     if left_s is not None and left_s <= 0:
                         raise TimeoutError(f"{len(counts)} of the calls are still unfinished after {timeout_s:g} s")
                     self._follow()

@@ -33,8 +33,8 @@ def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str
     assert request is not None
     options, inputs = request.options, request.inputs
     # Nested calls may become separate tasks only if it is safe to restart the outer call from the beginning.
-    stays_whole = is_named or request.stays or request.identity or options["side_effects"] or options["replicas"] > 1
-    spreads = workers > 1 and not stays_whole
+    stays_whole = is_named or request.identity or options["side_effects"] or options["replicas"] > 1
+    spreads = workers > 1 and not stays_whole and (not request.stays or request.is_kept)
     prerequisites = {number: (each.task, "value") for number, each in inputs.items()}
     moved = None
     if request.moved is not None:
@@ -69,7 +69,9 @@ def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str
         # With an empty `keys` list, the replicas must agree on the whole result, even if it is too large for the log.
         keys = []
     else:
-        keys = ["raised"] if request.stays else ["value", "left"] if spreads else ["value"]
+        keys = ["raised" if request.stays else "value"]
+        if spreads:
+            keys.append("left")
         if not request.identity:  # The cluster caches only results that have all of the requested pieces.
             keys.append("reported")
     if request.short_s or request.journal:
