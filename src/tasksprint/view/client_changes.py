@@ -18,7 +18,10 @@ class Change(Struct, array_like=True, frozen=True, gc=False):
 
 
 class JobInfo(Change, tag="job", frozen=True, gc=False):
-    """Describes a job. A client receives this before its first attempt of the job."""
+    """Describes a job. A client receives this before its first attempt of the job.
+
+    It is sent again whenever `actors` changes.
+    """
 
     job_id: str
     name: str
@@ -30,6 +33,7 @@ class JobInfo(Change, tag="job", frozen=True, gc=False):
     # large for the log directly from the client.
     called: bool = False
     owner: str = ""
+    actors: list[int] = []  # The numbers of the job's actors that the client hosts.
 
 
 class JobEnded(Change, tag="job_ended", frozen=True, gc=False):
@@ -62,6 +66,7 @@ class Assign(Change, tag="assign", frozen=True, gc=False):
     checkpoint: Restore | None = None
     gpus: int = 0
     tries: int = 0  # The number of earlier tries that failed.
+    actor: int = 0  # The actor in whose node the task must run, or 0.
 
 
 class Supplier(Change, tag="supplier", frozen=True, gc=False):

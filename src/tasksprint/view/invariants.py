@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from tasksprint.limits import CHANGES_KEPT, MEMORY_MAX, PARKED_REPORTS
+from tasksprint.view.actors.invariants import actors
 from tasksprint.view.jobs.jobs import size_of_ended
 from tasksprint.view.placement import capacity, permits, task_queues
 from tasksprint.view.results import result_locations
@@ -30,7 +31,8 @@ from tasksprint.view.tasks import dependencies, tombstones, vote_tally
 
 def check(state: ClusterState) -> list[str]:
     """Return a description of each violated invariant."""
-    return [*clients(state), *slots(state), *jobs(state), *queues(state), *sleeping_queues(state), *limits(state)]
+    checks = (clients, slots, jobs, queues, sleeping_queues, limits, actors)
+    return [problem for each in checks for problem in each(state)]
 
 
 def clients(state: ClusterState) -> Iterator[str]:
@@ -224,7 +226,7 @@ def queues(state: ClusterState) -> Iterator[str]:
     for job in state.jobs.values():
         for number in job.open:
             task = job.tasks[number]
-            if task.attempts or (job.number, number) in state.urgent or number in job.stopping:
+            if task.attempts or (job.number, number) in state.urgent or number in job.stopping or task.spec.actor:
                 continue
             kind = task_queues.attempt_kind(task, job.counting(task))
             if kind is None:
@@ -232,7 +234,7 @@ def queues(state: ClusterState) -> Iterator[str]:
             if number not in (state.queues.get(QueueKey(kind, job.number, task_queues.need_of(task))) or ()):
                 yield f"task {job.number}/{number} can be placed, but is in no queue"
         for task in job.tasks.values():
-            waits = task.state is AGAIN and not task.attempts and not job.counting(task).missing
+            waits = task.state is AGAIN and not (task.attempts or task.spec.actor or job.counting(task).missing)
             if not waits or (job.number, task.number) in state.urgent or (task.spec.limit and not task.has_permit):
                 continue
             needs = [task_queues.need_of(task).with_memory(memory) for memory in (0, task.spec.memory, MEMORY_MAX)]

@@ -20,8 +20,8 @@ Version 5 is that of release 0.2. Compared with version 6:
 - A machine fault counts as a try unless there is an unpaused client that has not failed the task (`client_failed`).
 - Cache entries have no owner, and a node cannot mark a result as uncacheable or as computed on an unfit machine.
 - A task's identity in the result cache does not cover its quorum.
-- Tasks that are queued behind long ones are not moved. Jobs have no companions, calls cannot be withdrawn, and the log
-  does not hold what schedulers print.
+- Tasks that are queued behind long ones are not moved. Jobs have no companions, calls cannot be withdrawn, there are
+  no actors, and the log does not hold what schedulers print.
 - Heartbeats and client timeouts do not grow with the number of clients.
 - The first copy of its retained outputs ends a job, and outdated checks of retained outputs count towards the limit of
   a tick. A forgotten client's copies stay on record until their next check.

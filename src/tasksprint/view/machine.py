@@ -13,6 +13,8 @@ from tasksprint.limits import FINISHING_MS
 from tasksprint.members import Members
 from tasksprint.snapshot_chunks import SnapshotChunks
 from tasksprint.view import deferred_work, invariants, legacy, release_0_1, status
+from tasksprint.view.actors import status as actor_status
+from tasksprint.view.actors import steps
 from tasksprint.view.client_changes import AnyChange
 from tasksprint.view.clients import client_sync, clients, draining, liveness
 from tasksprint.view.jobs import caller_jobs, decisions, events, job_messages, jobs, retained_outputs
@@ -170,6 +172,8 @@ class Machine:
                 jobs.fail_marked(state)
             state.current_job = NO_JOB
             placement.place(state, placement.fill if state.rules.since_5 else legacy.fill_each_queue)
+            if state.actors_due:
+                steps.place(state)
             if state.moved_results:
                 dependencies.send_moved_results(state)
         except (UnknownRules, MemoryError):
@@ -246,6 +250,10 @@ class Machine:
     def assigned(self, job: JobState) -> list[int]:
         """Return the numbers of the job's unfinished tasks that are assigned to a client."""
         return caller_jobs.assigned(self.world, job)
+
+    def actors(self, job: JobState, number: int) -> list[dict[str, Any]] | None:
+        """Describe the job's actors to its caller, or return None if the rules in force have no actors."""
+        return actor_status.for_caller(self.world, job, number) if self.world.rules.since_6 else None
 
     def next_timer_ms(self) -> int:
         """Return the cluster time until the next timer may be due, but at most FINISHING_MS."""
@@ -352,6 +360,11 @@ class Machine:
 
     def status_cluster(self) -> dict[str, Any]:
         return status.cluster(self.world)
+
+    def status_actors(self, user: str) -> list[dict[str, Any]]:
+        """Describe the actors of the user's jobs, or of all jobs if `user` is empty."""
+        known = (self.world.jobs[number] for number in sorted(self.world.actor_jobs))
+        return [row for job in known if user in ("", job.spec.owner) for row in actor_status.rows(self.world, job)]
 
     def demand(self) -> demand.Demand:
         return demand.measure(self.world)

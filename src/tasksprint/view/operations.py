@@ -50,6 +50,7 @@ class StartTask(Action, tag="start", frozen=True, gc=False):
     same_processor: bool = False
     # A name and a count: at most that many tasks with this name run at a time (see view/placement/permits.py).
     limit: tuple[str, int] | None = None
+    actor: int = 0  # The number of the actor that this task is a step of, or 0 (see `DefineActor`).
 
 
 class LongStart(StartTask, tag="start", frozen=True, gc=False):
@@ -119,9 +120,29 @@ class Withdraw(Action, tag="withdraw", frozen=True, gc=False):
     task: int
 
 
+class DefineActor(Action, tag="actor", frozen=True, gc=False):
+    """Creates an actor (see view/actors), or replaces the description of an existing one."""
+
+    actor: int  # The actor's number, which is the number of its first step.
+    name: str
+    kind: str  # The name of the actor's class, or of the stream's function.
+    cores: int
+    labels: list[str]
+    memory: int
+    is_stream: bool
+    description: bytes  # JSON text with which a later caller can take the actor over.
+
+
+class EndActor(Action, tag="end_actor", frozen=True, gc=False):
+    """Stops an actor. Its unfinished steps fail."""
+
+    actor: int
+
+
 WITHDRAWN = "withdrawn"
+ACTOR_FAILED = "actor_failed"  # The kind of failure of a step whose actor has failed or was stopped.
 # The actions that a caller (such as an Executor) can take in the job that it drives.
-AnyCall = StartTask | KillTask | Release | Finish | Want | Withdraw
+AnyCall = StartTask | KillTask | Release | Finish | Want | Withdraw | DefineActor | EndActor
 # Encodes one action, report or operation. `codec.array` joins encoded items into a list.
 pack = msgspec.msgpack.Encoder().encode
 _actions = msgspec.msgpack.Decoder(list[AnyAction])

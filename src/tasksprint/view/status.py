@@ -10,6 +10,7 @@ from typing import Any
 
 from tasksprint.limits import MIB
 from tasksprint.names import INPUT_FILES_JOB, INTERNAL_TASKS
+from tasksprint.view.actors import status as actor_status
 from tasksprint.view.clients import draining
 from tasksprint.view.jobs import stage_counts
 from tasksprint.view.jobs.decisions import cannot_run, is_idle
@@ -57,6 +58,7 @@ class Obstacle(StrEnum):
     PAUSED = "paused"
     BUSY = "busy"
     LIMIT = "limit"
+    ACTOR = "actor"
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +125,7 @@ def client_row(state: ClusterState, client: Client) -> dict[str, Any]:
         "address": client.address,
         "slots": client.slots,
         "labels": gpu_labels.others(client.labels),
-        "gpus": gpu_labels.wanted(client.labels),
+        "gpus": gpu_labels.wanted(client.labels) + client.reserved.gpus,
         "memory": client.memory,
         "ready": client.ready,
         "waiting": client.waiting,
@@ -307,6 +309,8 @@ def lacking(state: ClusterState, task: Task) -> str:
         return f"; the largest has {most} slot{'s' * (most != 1)}"
     count = max(gpu_labels.wanted(client.labels) for client in clients)
     if count < gpu_labels.wanted(spec.labels):
+        if any(client.reserved.gpus for client in clients):
+            return "; too few GPUs are free, because actors hold them"
         return f"; no client has more than {count} GPU{'s' * (count != 1)}" if count else "; no client has a GPU"
     memory = max(client.memory for client in clients)
     if 0 < memory < spec.memory and all(client.memory for client in clients):
@@ -431,6 +435,9 @@ def obstacle(state: ClusterState, job: JobState, task: Task) -> tuple[Obstacle, 
     """Return what keeps an unassigned task from being placed, as a code and as a phrase."""
     if job.counting(task).missing:
         return Obstacle.PREREQUISITE, f"it waits for {first_missing(state, job, task)}"
+    if task.spec.actor in job.actors:
+        _, reason = actor_status.condition(state, job, job.actors[task.spec.actor])
+        return Obstacle.ACTOR, reason or "it waits for earlier calls of its actor"
     if job.checkpoints and checkpoints.is_awaited(state, job, task):
         names = ", ".join(client.id for client in checkpoints.absent_holders(state, job.checkpoints[task.number]))
         return (

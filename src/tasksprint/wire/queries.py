@@ -128,6 +128,16 @@ class AssignedTasks(JobQuery, frozen=True):
     kind = "assigned"
 
 
+class ListActors(JobQuery, frozen=True):
+    """Asks for the actors of a job. The actor with the number `actor` is described in full, for taking it over.
+
+    The answer is null if a coordinator of an earlier release keeps the cluster from having actors.
+    """
+
+    kind = "actors"
+    actor: int = 0
+
+
 def encode(query: Query) -> str:
     """Return the wire form of a query."""
     return ":".join([query.kind, *map(str, astuple(query))])
@@ -166,6 +176,8 @@ def decode(text: str) -> Query | None:
             return ResultHolders(job_id, int(task))
         case [AssignedTasks.kind, job_id] if job_id:
             return AssignedTasks(job_id)
+        case [ListActors.kind, job_id, actor] if job_id and _is_number(actor):
+            return ListActors(job_id, int(actor))
     return None
 
 

@@ -310,7 +310,8 @@ class ClientCore:
                     self.results.drop(change.job, change.task, change.attempt)
             case GiveBack():
                 attempt = job.attempts.get((change.job, change.task, change.attempt))
-                if attempt is not None and attempt.state is not AttemptState.SENT:
+                # The steps of an actor can run nowhere else, and must keep their order.
+                if attempt is not None and attempt.state is not AttemptState.SENT and not attempt.assign.actor:
                     self._return(attempt)
             case Copy():
                 copy = effects.CopyResult(change.job, change.task, change.attempt, job.info.job_id, change.address)
@@ -320,6 +321,7 @@ class ClientCore:
 
     def _job_info(self, info: JobInfo) -> None:
         if info.job in self.jobs:
+            self.slots.host_actors(info)
             return
         self.jobs[info.job] = JobRecord(info)
         self.numbers[info.job_id] = info.job
@@ -348,6 +350,8 @@ class ClientCore:
         attempt_id = (assign.job, assign.task, assign.attempt)
         if attempt_id not in job.attempts and not self.results.has(*attempt_id):
             attempt = job.attempts[attempt_id] = AttemptRecord(attempt_id, assign, since_ms=self.now_ms)
+            if assign.actor:
+                self.slots.expect_step(attempt)
             self.input_tracker.gather(attempt)
 
     def ready(self, attempt: AttemptRecord) -> None:
@@ -476,7 +480,8 @@ class ClientCore:
         if attempt is None or attempt.state is not AttemptState.SENT:
             return
         info = self.jobs[attempt.assign.job].info
-        if attempt.node:
+        is_step = bool(attempt.assign.actor)
+        if attempt.node and not is_step:
             self.slots.made(info.job, result.run_us)
         try:
             report = build_done_report(attempt, result, info)
@@ -485,7 +490,7 @@ class ClientCore:
             return
         self.results.keep(attempt_id, result)
         self._close(attempt)
-        self.session.report(report, now_ms, waiting=self.slots.queued_short_tasks(info.job))
+        self.session.report(report, now_ms, waiting=0 if is_step else self.slots.queued_short_tasks(info.job))
         self.input_tracker.made(*attempt_id)
         self._requests.made(info.job_id, attempt_id, result)
 

@@ -72,6 +72,7 @@ class NodeRecord:
     taken: int = 0  # The number of slots that the node currently occupies.
     gpus: tuple[int, ...] = ()  # The GPUs reserved for the node until it exits.
     closing: bool = False  # The node is exiting or its current task is being cancelled.
+    actor: int = 0  # The actor that the node belongs to, or 0 if it runs ordinary tasks.
 
 
 @dataclass(slots=True, eq=False)

@@ -3,6 +3,8 @@
 A slot is the right to run one node process. Jobs are served round-robin. Short tasks are queued on a node in advance,
 up to NODE_QUEUE tasks or about WINDOW_WORK_MS of work. A node runs its tasks in the order received, so only attempts
 that have not been sent yet can be handed back.
+
+An actor has a node of its own, and its steps never wait for a slot. They occupy slots only while they run.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ from dataclasses import dataclass, field
 
 from tasksprint import limits
 from tasksprint.client.core import effects
+from tasksprint.client.core.actors import HostedActor, HostedActors
 from tasksprint.client.core.effects import Effect, Inputs
 from tasksprint.client.core.records import AttemptId, AttemptRecord, AttemptState, NodeRecord
 from tasksprint.client.core.side_effects import SideEffects
@@ -57,16 +60,27 @@ class Slots:
         self._nodes: dict[int, NodeRecord] = {}
         self._jobs: dict[int, _JobQueue] = {}
         self._turn: deque[int] = deque()  # Job numbers in round-robin order.
+        self._actors = HostedActors()
 
     # --- Jobs and attempts ---
 
     def begin_job(self, info: JobInfo) -> None:
         self._jobs[info.job] = _JobQueue(info)
         self._turn.append(info.job)
+        self.host_actors(info)
+
+    def host_actors(self, info: JobInfo) -> None:
+        """Record which of the job's actors this client hosts. The nodes of its other actors are stopped."""
+        self._actors.host(info.job, info.actors)
+        self.needs_scheduling = True
+
+    def expect_step(self, attempt: AttemptRecord) -> None:
+        """Record a new attempt of an actor's step, so that no later step overtakes it while it waits for its inputs."""
+        self._actors.of(attempt).steps[attempt.id] = attempt
 
     def end_job(self, job: int) -> None:
         """Stop the job's nodes. All its attempts must have ended already."""
-        for node in self._jobs.pop(job).nodes.values():
+        for node in (*self._jobs.pop(job).nodes.values(), *self._actors.end_job(job)):
             self._stop_node(node)
         self._turn.remove(job)
         self.needs_scheduling = True
@@ -75,12 +89,18 @@ class Slots:
         """Queue an attempt whose inputs have all arrived."""
         self._arrived.append(attempt)
         attempt.state = AttemptState.READY
-        self._queue(attempt).append(attempt)
+        if attempt.assign.actor:
+            self._actors.changed(self._actors.of(attempt))
+        else:
+            self._queue(attempt).append(attempt)
         self.needs_scheduling = True
 
     def remove(self, attempt: AttemptRecord, *, at_once: bool) -> None:
         """Remove the attempt from its queue, or cancel it at its node if it was already sent."""
-        if attempt.state is AttemptState.READY:
+        if attempt.assign.actor:
+            self._actors.remove(attempt)
+            self.needs_scheduling = True
+        if attempt.state is AttemptState.READY and not attempt.assign.actor:
             self._queue(attempt).remove(attempt)
         elif attempt.state is AttemptState.SENT:
             node = self._nodes.get(attempt.node)
@@ -152,18 +172,22 @@ class Slots:
         node = self._nodes.pop(number, None)
         if node is None:
             return None
-        job = self._jobs[node.job]
-        del job.nodes[number]
         self._release(node)
         for attempt in reversed(node.sent.values()):
             self._requeue(attempt)
+        if node.actor:
+            step = self._actors.node_gone(node)
+            return None if node.began else step
+        job = self._jobs[node.job]
+        del job.nodes[number]
         waiting = job.ready or job.ready_without_slot
         return waiting[0] if waiting and not node.began else None
 
     def _requeue(self, attempt: AttemptRecord) -> None:
         if attempt.state is AttemptState.SENT:
             attempt.state, attempt.node = AttemptState.READY, 0
-            self._queue(attempt).appendleft(attempt)
+            if not attempt.assign.actor:
+                self._queue(attempt).appendleft(attempt)
             self.needs_scheduling = True
 
     def _release(self, node: NodeRecord) -> None:
@@ -179,6 +203,8 @@ class Slots:
         for attempt in self._arrived:
             attempt.waited_ms, attempt.since_ms = now_ms - attempt.since_ms, now_ms
         self._arrived.clear()
+        for actor in self._actors.active():
+            self._schedule_actor(actor)
         idle_turns = 0
         while idle_turns < len(self._turn):
             job = self._jobs[self._turn[0]]
@@ -195,6 +221,24 @@ class Slots:
             else:
                 idle_turns += 1
             self._turn.rotate(-1)
+
+    def _schedule_actor(self, actor: HostedActor) -> None:
+        """Send the actor's next step to its node, or start or stop that node."""
+        node, step = actor.node, actor.next_step()
+        if not actor.steps:
+            if (unwanted := self._actors.settle(actor)) is not None:
+                self._stop_node(unwanted)
+        elif step is None:
+            return
+        elif node is None:
+            if (devices := self._free_gpus(min(step.assign.gpus, self.gpus))) is not None:
+                cores = min(step.assign.cores, self.slots)
+                actor.node = self._start_node(self._jobs[actor.job], cores, devices, actor.number)
+        elif node.ready and not node.sent and self._side_effects.may_begin(step, self._now_ms):
+            try:
+                self._send(node, deque([step]))
+            except Exception as error:
+                self._start_failed(step, error)
 
     def _may_begin(self, attempt: AttemptRecord, now_ms: int) -> bool:
         return self._side_effects.may_begin(attempt, now_ms) and self._has_memory(attempt)
@@ -252,6 +296,8 @@ class Slots:
         total = len(job.ready) + sum(len(n.sent) for n in nodes)
         share = min(-(-total // len(nodes)) - len(best.sent), len(job.ready))
         gpus, sent = job.ready[0].assign.gpus, 0
+        if gpus and self._actors.any_without_node():  # Let a node become idle, so that the actor can take its GPUs.
+            return False
         while sent < share and len(best.sent) <= job.sent_ahead and may_begin(job.ready[0]):
             assign = job.ready[0].assign
             if assign.cores != 1 or assign.memory or assign.gpus != gpus:
@@ -276,7 +322,7 @@ class Slots:
         holders = [node for node in self._nodes.values() if node.gpus] if count else []
         taken = {each for node in holders for each in node.gpus}
         free = [each for each in range(self.gpus) if each not in taken]
-        idle = [node for node in holders if node.ready and not node.sent]
+        idle = [node for node in holders if node.ready and not node.sent and not node.actor]
         if len(free) + sum(len(node.gpus) for node in idle) < count:
             return None
         while len(free) < count:
@@ -285,11 +331,13 @@ class Slots:
             free += node.gpus
         return tuple(sorted(free)[:count])
 
-    def _start_node(self, job: _JobQueue, cores: int, gpus: tuple[int, ...] = ()) -> None:
+    def _start_node(self, job: _JobQueue, cores: int, gpus: tuple[int, ...] = (), actor: int = 0) -> NodeRecord:
         self._next_node += 1
-        node = NodeRecord(self._next_node, job.info.job, cores, gpus=gpus)
-        job.nodes[node.number] = self._nodes[node.number] = node
+        node = self._nodes[self._next_node] = NodeRecord(self._next_node, job.info.job, cores, gpus=gpus, actor=actor)
+        if not actor:
+            job.nodes[node.number] = node
         self._effects.append(effects.StartNode(node.number, job.info, cores, gpus))
+        return node
 
     def _stop_node(self, node: NodeRecord) -> None:
         self._release(node)

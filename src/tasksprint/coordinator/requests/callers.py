@@ -30,7 +30,18 @@ from tasksprint import limits
 from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.paxos import Replica
 from tasksprint.view import Event, JobState, Machine
-from tasksprint.view.operations import GIVEN, Adopt, AnyOperation, CallerGone, Calls, Withdraw, unpack_calls
+from tasksprint.view.operations import (
+    GIVEN,
+    Adopt,
+    AnyOperation,
+    CallerGone,
+    Calls,
+    DefineActor,
+    EndActor,
+    StartTask,
+    Withdraw,
+    unpack_calls,
+)
 from tasksprint.wire import messages as wire
 
 # The time from a caller's disconnect to the end of its job. It is scaled in proportion to the election timeout, since a
@@ -154,9 +165,8 @@ class Callers:
             self.feed(message.job)
         if not message.number and job is not None and message.last_event <= job.decided:
             return  # A heartbeat that acknowledges no new events needs no log entry.
-        may_withdraw = self._core.machine.world.rules.since_6 or not message.number
-        if not may_withdraw and any(isinstance(action, Withdraw) for action in unpack_calls(message.actions)):
-            raise Refused("calls cannot be withdrawn while the cluster has a coordinator from an earlier release")
+        if message.number and not self._core.machine.world.rules.since_6:
+            refuse_new_actions(message.actions)
         caller.offered = message.number or caller.offered
         operation = Calls(message.job, message.session, message.number, message.last_event, message.actions)
         large = len(message.actions) >= LARGE_BYTES
@@ -265,6 +275,15 @@ class Callers:
         self._callers.clear()
         self._deadlines.clear()
         return links
+
+
+def refuse_new_actions(actions: bytes) -> None:
+    """Raise Refused if a coordinator of release 0.2 could not apply one of the packed actions."""
+    for action in unpack_calls(actions):
+        if isinstance(action, Withdraw):
+            raise Refused("calls cannot be withdrawn while the cluster has a coordinator from an earlier release")
+        if isinstance(action, DefineActor | EndActor) or (isinstance(action, StartTask) and action.actor):
+            raise Refused("there can be no actors while the cluster has a coordinator from an earlier release")
 
 
 def first_unheard(job: JobState, heard: int) -> int:

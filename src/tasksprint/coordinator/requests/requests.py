@@ -508,7 +508,7 @@ def _status_answer(
     answer: object
     match query:
         case queries.ClusterStatus():
-            answer = {"coordinator": coordinator, **machine.status_cluster()}
+            answer = {"coordinator": coordinator, **machine.status_cluster(), "actors": machine.status_actors(user)}
         case queries.ListMembers():
             answer = coordinator["members"]
         case queries.ListTokens():
@@ -539,6 +539,8 @@ def _job_answer(machine: Machine, job: JobState, query: queries.JobQuery, progre
             return machine.held(job.number, query.task)
         case queries.AssignedTasks():
             return spans(machine.assigned(job))
+        case queries.ListActors():
+            return machine.actors(job, query.actor)
         case queries.WhyJob():
             return why_job(machine, job, progress)
         case queries.WhyTask():

@@ -21,6 +21,7 @@ from tasksprint.limits import (
     TICK_STEP_MAX_MS,
     WINDOW_WORK_MS,
 )
+from tasksprint.view.actors import steps
 from tasksprint.view.clients import clients, draining, pacing
 from tasksprint.view.jobs import events, jobs, retained_outputs
 from tasksprint.view.jobs.decisions import from_leader
@@ -98,6 +99,8 @@ def tick(state: ClusterState, operation: Tick) -> None:
     if state.rules.since_5:
         speculation.check_slow_tasks(state)
         fair_share.preempt_queued(state)
+    if state.actor_jobs:
+        steps.check_all(state)
     if state.draining:
         draining.advance(state)
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from tasksprint.limits import NAME_CHARS
+from tasksprint.view.actors import steps
 from tasksprint.view.jobs import decisions, events, jobs
 from tasksprint.view.operations import (
     GIVEN,
@@ -21,6 +22,8 @@ from tasksprint.view.operations import (
     AnyCall,
     CallerGone,
     Calls,
+    DefineActor,
+    EndActor,
     Finish,
     JobSpec,
     KillTask,
@@ -122,6 +125,10 @@ def act(state: ClusterState, job: JobState, action: AnyCall) -> None:
                 release(state, job, task)
         elif task.state in (DONE, AGAIN) and not task.released:
             jobs.pin(state, job, task)
+    elif isinstance(action, DefineActor):
+        steps.define(state, job, action)
+    elif isinstance(action, EndActor):
+        steps.end(state, job, action)
     elif isinstance(action, Finish):
         jobs.over(state, job, "done", "")
 

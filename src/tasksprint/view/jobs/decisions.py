@@ -292,6 +292,8 @@ def validate_task(state: ClusterState, job: JobState, action: StartTask) -> str:
             return "anybody may compute in a browser: give what asks for this label a quorum of 2 or more"
         if any(len(name) > NAME_CHARS for name in (*action.keys, *action.labels)):
             return f"a key or label has more than {NAME_CHARS} characters"
+    if action.actor and (action.replicas > 1 or action.cache or action.limit or not job.spec.caller):
+        return "a step of an actor needs a caller, and cannot have replicas, a cache or a limit"
     if len(action.cache) > CACHE_CHARS:
         return f"its version for the cache has more than {CACHE_CHARS} characters"
     if not action.prerequisites:

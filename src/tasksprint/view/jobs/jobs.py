@@ -22,6 +22,7 @@ from tasksprint.limits import (
 )
 from tasksprint.names import is_id
 from tasksprint.view import legacy
+from tasksprint.view.actors import hosts
 from tasksprint.view.client_changes import JobEnded
 from tasksprint.view.clients import draining
 from tasksprint.view.jobs import companions, events
@@ -377,6 +378,7 @@ def over(state: ClusterState, job: JobState, outcome: str, error: str) -> None:
     state.touch(job)
     if state.permits.limits:
         permits.job_over(state, job)
+    hosts.job_over(state, job)
     for client_id in job.clients:
         remove_from_client(state, job, client_id)
     if state.draining:

@@ -11,7 +11,7 @@ from msgspec import Struct
 from tasksprint.view.placement import task_queues
 from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import ClusterState
-from tasksprint.view.state.records import ASIDE, READY, Client, Need, QueueKey, Task
+from tasksprint.view.state.records import ASIDE, READY, Client, Need, QueueKey, Reserved, Task
 from tasksprint.view.tasks import vote_tally
 
 # These limits keep the query short, because the leader answers it on its event loop.
@@ -27,7 +27,7 @@ class ClientLoad(Struct, frozen=True):
 
     id: str
     offer: Need  # The client's slots, labels and memory. A memory of 0 means that the amount is unknown.
-    idle_ms: int  # The time since the client last completed a task, or 0 while it has attempts.
+    idle_ms: int  # The time since the client last completed a task, or 0 while it has attempts or actors.
     draining: bool
 
 
@@ -43,13 +43,14 @@ def measure(state: ClusterState) -> Demand:
     """Return the current demand. Tasks that wait for a prerequisite or for their scheduler are not included."""
     clients = [state.clients[client_id] for client_id in state.live_clients]
     tasks: Counter[Need] = Counter()
-    for source in (_unassigned(state), *(_assigned(state, client) for client in clients)):
+    for source in (_unassigned(state), _actors(state), *(_assigned(state, client) for client in clients)):
         for need, count in source:
             tasks[need] += count
     loads = [
         ClientLoad(
             client.id, Need(client.slots, client.labels, client.memory),
-            0 if any(client.attempts.values()) else state.time_ms - client.done_ms, client.draining is not None,
+            0 if any(client.attempts.values()) or client.reserved != Reserved() else state.time_ms - client.done_ms,
+            client.draining is not None,
         )
         for client in clients
     ]  # fmt: skip
@@ -71,6 +72,12 @@ def _unassigned(state: ClusterState) -> Iterator[tuple[Need, int]]:
         yield task_queues.need_of(task), int(not task.attempts)
 
 
+def _actors(state: ClusterState) -> Iterator[tuple[Need, int]]:
+    """Yield the requirements of the actors. Their steps are not counted, because they need no further slots."""
+    for number in state.actor_jobs:
+        yield from ((actor.need, 1) for actor in state.jobs[number].actors.values() if not actor.error)
+
+
 def _urgent(state: ClusterState) -> Iterator[Task]:
     for number, task_number in islice(state.urgent, URGENT_READ):
         job = state.jobs.get(number)
@@ -84,4 +91,6 @@ def _assigned(state: ClusterState, client: Client) -> Iterator[tuple[Need, int]]
         ready = [task for task, attempt in attempts.items() if attempt.kind == READY]
         sample = ready[:ATTEMPTS_READ]
         for index, task in enumerate(sample):
-            yield task_queues.need_of(state.jobs[number].tasks[task]), len(range(index, len(ready), len(sample)))
+            record = state.jobs[number].tasks[task]
+            if not record.spec.actor:
+                yield task_queues.need_of(record), len(range(index, len(ready), len(sample)))

@@ -10,7 +10,7 @@ from tasksprint.limits import EVENTS_BYTES, EVENTS_UNANSWERED
 from tasksprint.view.placement import permits
 from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
-from tasksprint.view.state.records import AGAIN, ASIDE, OPEN, READY, WAITING, JobState, Need, QueueKey, Task
+from tasksprint.view.state.records import AGAIN, ASIDE, OPEN, READY, WAITING, Actor, JobState, Need, QueueKey, Task
 from tasksprint.view.tasks import vote_tally
 
 ONE_SLOT = Need(1, (), 0)  # The requirements of an ordinary task, which takes one slot.
@@ -80,6 +80,9 @@ def enqueue(state: ClusterState, job: JobState, task: Task) -> None:
     """Queue an active task that has no live attempt, if its inputs and its limit allow it to be assigned."""
     if task.spec.limit and not permits.request(state, job, task):
         return
+    if task.spec.actor:
+        queue_step(state, job, task)
+        return
     is_rerun = task.state is AGAIN
     if task.shunned or is_urgent(state, job, task) or (is_rerun and not state.rules.since_5):
         make_urgent(state, job, task)
@@ -93,6 +96,16 @@ def enqueue(state: ClusterState, job: JobState, task: Task) -> None:
         queue_rerun(state, job, task, 0)
     else:
         state.queues.open(QueueKey(kind, job.number, need_of(task))).add(task.number)
+
+
+def queue_step(state: ClusterState, job: JobState, task: Task) -> None:
+    """Queue a step with its actor (see view/actors/steps.py). An unknown actor counts as stopped."""
+    number = task.spec.actor
+    if number not in job.actors:
+        job.actors[number] = Actor(number, error=Actor.STOPPED, is_stopped=True)
+        state.actor_jobs[job.number] = None
+    job.actors[number].pending.add(task.number)
+    state.actors_due[job.number, number] = None
 
 
 def queue_rerun(state: ClusterState, job: JobState, task: Task, memory: int) -> None:

@@ -208,6 +208,7 @@ class ClusterState:
         # A heap of (deadline, client). At the deadline, either the client's backoff after failures ends, or the cluster
         # stops waiting for the dead client to return.
         self.pauses: list[tuple[int, str]] = []
+        self.actor_jobs: dict[int, None] = {}  # The jobs that have actors.
         self.draining: dict[str, None] = {}  # The live clients that are draining.
         self.copy_sources: dict[str, None] = {}  # The live clients from which other clients are copying results.
         # A heap of (due time, order, job, timer name). Entries may be stale.
@@ -237,6 +238,8 @@ class ClusterState:
         # The (job, task) of each task whose result may just have been accepted. The `Done` reports of its consumers
         # that were held back until then must be checked again.
         self.parked_to_check: dict[tuple[int, int], None] = {}
+        # The (job, actor) of each actor whose steps the current log entry must try to assign.
+        self.actors_due: dict[tuple[int, int], None] = {}
         self.jobs_to_fail: dict[int, str] = {}  # The jobs to fail after the current operation, with the error of each.
         # How much work the current log entry has spent on finding lost results that are needed to recompute other lost
         # results. That work is limited per entry.

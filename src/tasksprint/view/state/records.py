@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from enum import IntEnum
-from typing import Final, NamedTuple
+from typing import ClassVar, Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -182,6 +182,7 @@ class TaskSpec(Struct, array_like=True, frozen=True, gc=False):
     quorum: int = 1
     same_processor: bool = False
     limit: tuple[str, int] | None = None
+    actor: int = 0
 
     @classmethod
     def of(cls, action: StartTask) -> TaskSpec:
@@ -189,7 +190,7 @@ class TaskSpec(Struct, array_like=True, frozen=True, gc=False):
         return cls(
             action.name, tuple(action.keys), action.replicas, action.retries, action.timeout_ms, action.cores,
             tuple(action.labels), action.side_effects, action.memory, action.quorum, action.same_processor,
-            action.limit,
+            action.limit, action.actor,
         )  # fmt: skip
 
 
@@ -257,6 +258,7 @@ class Task(Struct, array_like=True, gc=False):
     unfit: tuple[str, ...] = ()  # The clients that cannot run the task (see view/tasks/failover.py).
     setbacks: int = 0  # The number of attempts that failed because of a transient machine fault.
     has_permit: bool = False  # Whether the task holds a permit of its limit (see view/placement/permits.py).
+    check: bytes = b""  # For a step that changes an actor, the fingerprints of its results (see view/actors/replay.py).
 
     @property
     def active(self) -> bool:
@@ -305,6 +307,15 @@ class Program(Struct, array_like=True):
     # The value of the counter `ClusterState.ended_count` when the last job that used this program ended. It is -1 while
     # a job uses the program, and `jobs.NOT_YET_USED` until a job first uses it.
     ended: int = -1
+
+
+class Reserved(Struct, array_like=True, gc=False):
+    """The resources of a client that its actors have reserved (see view/actors/hosts.py)."""
+
+    slots: int = 0
+    stream_slots: int = 0  # Streams are counted separately, so that actors cannot keep them from running.
+    memory: int = 0
+    gpus: int = 0
 
 
 class Client(Struct, array_like=True):
@@ -361,6 +372,7 @@ class Client(Struct, array_like=True):
     run_ms: int = 0
     done_ms: int = 0  # The cluster time at which the client last reported a completed task.
     stalled_ms: int = 0  # The cluster time since which the client has had queued tasks without completing any, or 0.
+    reserved: Reserved = msgspec.field(default_factory=Reserved)
 
 
 class Pacing(NamedTuple):
@@ -410,6 +422,38 @@ class Checkpoint(Struct, array_like=True, frozen=True, gc=False):
     digest: bytes
     holders: tuple[tuple[str, int], ...]  # (client id, incarnation) of each holder.
     before: Checkpoint | None = None  # An earlier checkpoint, which is kept until this one has two holders.
+
+
+class SavedActor(Struct, array_like=True, gc=False):
+    """A saved state of an actor (see view/actors/saved_states.py)."""
+
+    since_ms: int
+    is_safe: bool = False
+    is_logged: bool = False  # Whether the state is part of its step's arguments.
+    next_copy_ms: int = 0  # The earliest cluster time for another request to copy the state.
+    lost_ms: int = 0  # The cluster time since which the state is needed and has no holder, or 0.
+
+
+class Actor(Struct, array_like=True):
+    """The record of an actor or a stream. The first fields are those of `DefineActor`."""
+
+    STOPPED: ClassVar[str] = "it has been stopped"
+
+    number: int
+    name: str = ""
+    kind: str = ""
+    need: Need = Need(0, (), 0)
+    is_stream: bool = False
+    description: bytes = b""
+    host: str = ""  # The id of the client that hosts the actor, or "".
+    incarnation: int = 0  # The session of that client in which it became the host.
+    hosts: int = 0  # How often the actor has been given a host.
+    # The steps that must run or be replayed. Steps that have ended are removed lazily.
+    pending: TaskSet = msgspec.field(default_factory=TaskSet)
+    last: int = 0  # The latest completed step that changed or saved the object.
+    saves: dict[int, SavedActor] = {}  # The saved states, by the number of their step.
+    error: str = ""  # Why the actor cannot run any more steps, or "".
+    is_stopped: bool = False  # Whether the record is removed once all steps have ended.
 
 
 class Ending(Struct, array_like=True):
@@ -535,6 +579,7 @@ class JobState(Struct, array_like=True):
     companion: int = 0
     # The tasks whose recorded digest was computed with the hash of release 0.1.
     old_digests: TaskSet = msgspec.field(default_factory=TaskSet)
+    actors: dict[int, Actor] = {}
 
     def preserve_for_snapshot(self, task_number: int) -> None:
         """Let a snapshot in progress copy the task. Call this before changing an attempt through a client's record.

@@ -463,6 +463,8 @@ def rebuild(state: ClusterState) -> None:
             state.backlog.pinning[job.number] = None
         if job.ending is not None:
             state.backlog.ending[job.number] = None
+        if job.actors:
+            state.actor_jobs[job.number] = None
         if job.stopping:
             state.backlog.stopping[job.number] = None
         if isinstance(job.tasks, TaskTable):

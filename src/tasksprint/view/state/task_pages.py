@@ -79,7 +79,7 @@ def code_of(task: Task) -> int:
     """Return the code that says which placement queue the task belongs in."""
     if task.state is not OPEN:
         return ENDED
-    if task.attempts or task.shunned:
+    if task.attempts or task.shunned or task.spec.actor:
         return BUSY
     if task.like >= 0:
         # The task shares its counts of missing inputs with another task, whose record says whether it can be placed.

@@ -53,15 +53,16 @@ def assign(state: ClusterState, job: JobState, task: Task, attempt: int) -> Assi
     return Assign(
         job.number, task.number, attempt, spec.name, task.args, task.seed, task.prerequisites, spec.keys,
         spec.timeout_ms, spec.cores, spec.side_effects, spec.memory, checkpoint,
-        gpu_labels.wanted(spec.labels) if spec.labels else 0, task.tries,
+        gpu_labels.wanted(spec.labels) if spec.labels else 0, task.tries, spec.actor,
     )  # fmt: skip
 
 
-def job_info(job: JobState) -> JobInfo:
-    spec = job.spec
+def job_info(job: JobState, client: Client) -> JobInfo:
+    spec, session = job.spec, (client.id, client.incarnation)
+    hosted = [actor.number for actor in job.actors.values() if (actor.host, actor.incarnation) == session]
     return JobInfo(
         job.number, job.job_id, spec.name, spec.node, spec.program, spec.seed, spec.values_bytes, bool(spec.caller),
-        spec.owner,
+        spec.owner, hosted,
     )  # fmt: skip
 
 
@@ -70,7 +71,7 @@ def begin_job(state: ClusterState, job: JobState, client: Client) -> dict[int, A
     if job.number not in client.known_jobs:
         client.known_jobs[job.number] = None
         job.clients[client.id] = None
-        state.notify(client, job_info(job))
+        state.notify(client, job_info(job, client))
     return client.attempts.setdefault(job.number, {})
 
 
@@ -101,6 +102,8 @@ def close(state: ClusterState, job: JobState, task: Task, attempt: Attempt) -> N
     if attempt.parked is not None:
         job.parked_count -= not attempt.voted
         attempt.parked = None
+    if task.spec.actor:
+        state.actors_due[job.number, task.spec.actor] = None
     live = task.attempts
     task.attempts = () if len(live) == 1 and live[0] is attempt else tuple(one for one in live if one is not attempt)
     if job.awaited and job.awaited.pop(task.number, 0) and task.attempts and state.rules.since_6:

@@ -21,6 +21,7 @@ from tasksprint.limits import (
     WINDOW_WORK_MS,
 )
 from tasksprint.view import legacy
+from tasksprint.view.actors import replay
 from tasksprint.view.client_changes import Drop
 from tasksprint.view.jobs import jobs, retained_outputs
 from tasksprint.view.jobs.events import size_of
@@ -204,6 +205,9 @@ def done(state: ClusterState, job: JobState, task: Task, client: Client, report:
     elif tasks.fail_over(state, job, task, attempt, client, "unfit", report.unfit):
         state.notify(client, Drop(job.number, task.number, attempt.number))
         return
+    if task.spec.actor and replay.STALE in report.values:
+        replay.stale(state, job, task, attempt, client)
+        return
     client.done_since += 1
     verdict = judge_inputs(job, task, report) if task.inputs else GOOD
     if verdict == EARLY and job.parked_count < PARKED_REPORTS:
@@ -231,7 +235,9 @@ def succeeded(state: ClusterState, job: JobState, client: Client) -> None:
 
 def accept(state: ClusterState, job: JobState, task: Task, attempt: Attempt, client: Client, report: Done) -> None:
     """Accept a report whose inputs are valid, as the task's result or as a vote."""
-    if votes.needs_votes(task, report):
+    if task.spec.actor:
+        replay.done(state, job, task, attempt, client, report)
+    elif votes.needs_votes(task, report):
         votes.cast(state, job, task, attempt, report, lambda other: judge_inputs(job, task, other) == GOOD)
     else:
         tasks.done(state, job, task, attempt, client, report)

@@ -16,7 +16,7 @@ from tasksprint import codec
 from tasksprint.limits import CLIENT_DEATHS, ERROR_BYTES, INTERRUPTED_KEPT, NAME_CHARS
 from tasksprint.view.client_changes import Drop
 from tasksprint.view.jobs import events, stage_counts
-from tasksprint.view.operations import Done, LongStart, StartTask, pack_prerequisites
+from tasksprint.view.operations import ACTOR_FAILED, Done, LongStart, StartTask, pack_prerequisites
 from tasksprint.view.placement import backoff, permits, placement
 from tasksprint.view.placement.task_queues import attempt_kind, enqueue, place_again, withdraw
 from tasksprint.view.results import checkpoints, result_cache, result_locations
@@ -335,7 +335,8 @@ def try_failed(state: ClusterState, job: JobState, task: Task, attempt: Attempt,
     placement.shun(state, task, attempt.client)
     task.tries += 1
     task.error = f"{kind}: {error}"[:ERROR_BYTES]
-    if out_of_tries(task):
+    # The retries of an actor's step are meant for the loss of its process, and not for a call that takes too long.
+    if out_of_tries(task) or (task.spec.actor and kind == "timeout" and task.state is OPEN):
         tries = "the only try" if task.tries == 1 else f"the last of {task.tries} tries"
         fail(state, job, task, f"{task.error} ({tries})")
     else:
@@ -382,6 +383,8 @@ def resume(state: ClusterState, job: JobState, task: Task, client: Client, numbe
         return
     if task.spec.limit and (task.attempts or not task.has_permit):
         return  # A permit covers one attempt, so the client must stop this one.
+    if task.spec.actor:  # The actor has lost its host, and may already have another.
+        return
     task.interrupted = tuple(one for one in task.interrupted if one is not found)
     task.deaths -= found.counted
     kind = WAITING if job.counting(task).missing else READY if task.spec.cores else ASIDE
@@ -446,6 +449,8 @@ def end(state: ClusterState, job: JobState, task: Task, outcome: State, error: s
     if task.pinned and not job.spec.caller:
         state.fail_later(job, f"output {task.number} ({task.spec.name}): {error}")
     withdraw(state, job, task, attempt_kind(task, job.counting(task)))
+    if task.spec.actor:
+        error = step_error(state, job, task, error)
     task.state = GONE if task.state is AGAIN else outcome
     task.error = error
     task.interrupted = ()
@@ -466,6 +471,17 @@ def end(state: ClusterState, job: JobState, task: Task, outcome: State, error: s
         job.failed += 1
         events.task_ended(state, job, task.number, "task_failed", task.spec.name, {}, error)
     state.touch(job)
+
+
+def step_error(state: ClusterState, job: JobState, task: Task, error: str) -> str:
+    """Return the error with which an actor's step ends. If a step cannot be replayed, its actor fails too."""
+    actor = job.actors.get(task.spec.actor)
+    if actor is None:
+        return error
+    state.actors_due[job.number, actor.number] = None
+    if task.state is AGAIN and task.check and not actor.error:
+        actor.error = f"its process was lost, and replaying {task.spec.name} failed: {error}"[:ERROR_BYTES]
+    return f"{ACTOR_FAILED}: {actor.error}" if actor.error and error else error
 
 
 # --- lost results -----------------------------------------------------------------------------------

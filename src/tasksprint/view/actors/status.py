@@ -1,0 +1,96 @@
+"""Describes actors for `status`, `why` and their callers."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Any
+
+from tasksprint.view.actors import hosts
+from tasksprint.view.placement import gpu_labels
+from tasksprint.view.state.cluster_state import ClusterState
+from tasksprint.view.state.records import AGAIN, Actor, JobState
+
+
+class ActorState(StrEnum):
+    """What an actor is doing. The values appear in JSON output."""
+
+    IDLE = "idle"
+    BUSY = "busy"
+    RECOVERING = "recovering"  # The actor is being replayed, or waits for a client that has its saved state.
+    WAITING = "waiting"  # No client has room for the actor.
+    UNPLACEABLE = "unplaceable"  # No client could host the actor, even without other actors.
+    NO_CLIENT = "no_client"
+    FAILED = "failed"
+
+
+def rows(state: ClusterState, job: JobState) -> list[dict[str, Any]]:
+    return [row(state, job, actor) for actor in job.actors.values() if not actor.is_stopped]
+
+
+def row(state: ClusterState, job: JobState, actor: Actor) -> dict[str, Any]:
+    host = hosts.host_of(state, actor)
+    code, reason = condition(state, job, actor)
+    return {
+        "job": job.job_id,
+        "owner": job.spec.owner,
+        "actor": actor.number,
+        "name": actor.name,
+        "class": actor.kind,
+        "stream": actor.is_stream,
+        "client": host.id if host is not None else "",
+        "state": code.value,
+        "reason": reason,
+        "steps": len(actor.pending),
+        "moves": max(actor.hosts - 1, 0),
+    }
+
+
+def for_caller(state: ClusterState, job: JobState, number: int) -> list[dict[str, Any]]:
+    """Describe the job's actors to its caller. The actor `number` also gets what is needed to take it over."""
+    found = rows(state, job)
+    for each in found:
+        actor = job.actors[each["actor"]]
+        each["safe"] = max((task for task, save in actor.saves.items() if save.is_safe), default=0)
+        each["last"], each["saves"] = actor.last, [task for task in actor.saves if not job.tasks[task].released]
+        if actor.number == number:
+            each["description"] = actor.description.decode("utf-8", "replace")
+    return found
+
+
+def condition(state: ClusterState, job: JobState, actor: Actor) -> tuple[ActorState, str]:
+    """Return the actor's state, and a phrase that explains it if the actor cannot work."""
+    if actor.error:
+        return ActorState.FAILED, actor.error
+    first = next((task for number in actor.pending if (task := job.tasks[number]).active), None)
+    if first is None:
+        return ActorState.IDLE, ""
+    save = actor.saves.get(first.number)
+    if save is not None and save.lost_ms:
+        return ActorState.RECOVERING, "it waits for a client that has its saved state to come back"
+    if hosts.host_of(state, actor) is None and not job.counting(first).missing:
+        return _without_host(state, actor)
+    return (ActorState.RECOVERING if first.state is AGAIN else ActorState.BUSY), ""
+
+
+def _without_host(state: ClusterState, actor: Actor) -> tuple[ActorState, str]:
+    clients, need = hosts.could_host(state, actor), actor.need
+    if not state.live_clients:
+        return ActorState.NO_CLIENT, "it cannot get a slot, because no client is alive"
+    if not clients:
+        return ActorState.UNPLACEABLE, f"it cannot get a slot, because no live client has {_needs(actor)}"
+    if any(hosts.has_room(client, actor) for client in clients):
+        return ActorState.WAITING, "it cannot get a slot, because the clients that have room have failed to run it"
+    others = "streams" if actor.is_stream else "actors"
+    text = f"it cannot get a slot: it needs {_needs(actor)}, and other {others} hold too much of every suitable client"
+    is_plain = not need.memory and not gpu_labels.wanted(need.labels)
+    return ActorState.WAITING, text + (" (with options(cores=0), it needs no slot)" if is_plain else "")
+
+
+def _needs(actor: Actor) -> str:
+    need = actor.need
+    gpus, labels = gpu_labels.wanted(need.labels), gpu_labels.others(need.labels)
+    parts = [f"{need.slots} slot{'s' * (need.slots != 1)}"]
+    parts += [f"{gpus} GPU{'s' * (gpus != 1)}"] if gpus else []
+    parts += [f"{need.memory >> 20} MiB of memory"] if need.memory else []
+    parts += [f"the label {label}" for label in labels]
+    return " and ".join(parts)

@@ -1,0 +1,191 @@
+"""Starts and ends actors, and assigns their steps to their hosts.
+
+Steps bypass the task queues. Each actor keeps the numbers of its active steps, and the lowest few are assigned in
+order. A replayed step has a lower number than any new one, so a replay always comes first.
+
+An actor leaves a live host only if that host is draining or has failed one of its steps, because a move replays the
+calls since the last saved state.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tasksprint.limits import ACTORS_MAX, ARGS_BYTES, CORES_MAX, LABELS_MAX, MEMORY_MAX, NAME_CHARS
+from tasksprint.view.actors import hosts, saved_states
+from tasksprint.view.operations import ACTOR_FAILED, DefineActor, EndActor
+from tasksprint.view.placement import backoff
+from tasksprint.view.placement.task_queues import attempt_kind, place_again
+from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
+from tasksprint.view.state.records import Actor, Client, JobState, Need, Task
+from tasksprint.view.tasks import attempts, tasks
+
+AHEAD: Final = 8  # The number of an actor's steps that are assigned at a time.
+FAILED_PER_ENTRY: Final = 200  # The maximum number of steps of one failed actor that a log entry ends.
+# The maximum number of clients that one log entry considers as hosts. Actors that get no turn wait for a later tick.
+CANDIDATES_PER_ENTRY: Final = 5_000
+
+
+def define(state: ClusterState, job: JobState, action: DefineActor) -> None:
+    """Create an actor, or replace the description of an existing one."""
+    known = job.actors.get(action.actor)
+    if not _is_valid(action) or (known is None and len(job.actors) >= 2 * ACTORS_MAX):
+        state.refuse("invalid actor", job)
+    elif known is not None:
+        known.description = action.description
+    else:
+        need = Need(action.cores, tuple(sorted(set(action.labels))), action.memory)
+        job.actors[action.actor] = Actor(
+            action.actor, action.name, action.kind, need, action.is_stream, action.description
+        )
+        state.actor_jobs[job.number] = None
+
+
+def _is_valid(action: DefineActor) -> bool:
+    texts = (action.name, action.kind, *action.labels)
+    return (
+        action.actor > 0
+        and 0 <= action.cores <= CORES_MAX
+        and 0 <= action.memory <= MEMORY_MAX
+        and len(action.labels) <= LABELS_MAX
+        and len(action.description) <= ARGS_BYTES
+        and all(len(text) <= NAME_CHARS for text in texts)
+    )
+
+
+def end(state: ClusterState, job: JobState, action: EndActor) -> None:
+    """Stop an actor. Its unfinished steps fail, and its record is then removed."""
+    actor = job.actors.get(action.actor)
+    if actor is None:
+        state.refuse("no such actor", job)
+        return
+    actor.error, actor.is_stopped = actor.error or Actor.STOPPED, True
+    state.actors_due[job.number, actor.number] = None
+
+
+def check_all(state: ClusterState) -> None:
+    """Look after the saved states of all actors, and retry the actors that are waiting. Called on every tick."""
+    for job_number in sorted(state.actor_jobs):
+        job = state.work_on(job_number)
+        for actor in job.actors.values():
+            if actor.saves and not actor.error:
+                saved_states.check(state, job, actor)
+            if actor.pending or actor.host in state.draining:
+                state.actors_due[job_number, actor.number] = None
+    state.current_job = NO_JOB
+
+
+def place(state: ClusterState) -> None:
+    """Assign the steps of the actors for which something has changed during this log entry."""
+    search = HostSearch()
+    while state.actors_due:
+        for job_number, number in sorted(state.actors_due):
+            job = state.try_work_on(job_number)
+            actor = job.actors.get(number) if job is not None else None
+            if job is not None and actor is not None:
+                _advance(state, job, actor, search)
+            del state.actors_due[job_number, number]
+    state.current_job = NO_JOB
+
+
+class HostSearch:
+    """Finds hosts during one log entry, within a budget."""
+
+    def __init__(self) -> None:
+        self._left = CANDIDATES_PER_ENTRY
+        # The requirements for which no client had room. Later actors with the same requirements need not search.
+        self._unmet: set[tuple[Need, bool]] = set()
+
+    def find(self, state: ClusterState, job: JobState, actor: Actor, task: Task) -> Client | None:
+        """Return the client on which the step should run, or None if the step must wait."""
+        host, key = hosts.host_of(state, actor), (actor.need, actor.is_stream)
+        if self._left <= 0 or (host is None and key in self._unmet):
+            return None
+        self._left -= len(state.live_clients)
+        clients = hosts.usable(state, job, actor, task)
+        other = hosts.best([client for client in clients if client is not host], actor, task)
+        if other is None and not any(hosts.has_room(state.clients[one], actor) for one in state.live_clients):
+            self._unmet.add(key)
+        if any(client is host for client in clients) and (other is None or other.id in task.shunned):
+            return host
+        return other
+
+
+def _advance(state: ClusterState, job: JobState, actor: Actor, search: HostSearch) -> None:
+    if not actor.error:
+        _assign(state, job, actor, search)
+    if not actor.error:
+        return
+    for task in _first_steps(job, actor, FAILED_PER_ENTRY):
+        tasks.fail(state, job, task, f"{ACTOR_FAILED}: {actor.error}")
+    if actor.host:
+        hosts.vacate(state, job, actor)
+        waiting = [other for other in job.actors.values() if other.pending and not other.host]
+        state.actors_due.update({(job.number, other.number): None for other in waiting})
+    if actor.is_stopped and not _first_steps(job, actor, 1):
+        del job.actors[actor.number]
+        if not job.actors:
+            del state.actor_jobs[job.number]
+
+
+def _first_steps(job: JobState, actor: Actor, count: int) -> list[Task]:
+    """Return the actor's first `count` active steps, and remove the ended steps before them from `actor.pending`."""
+    found, ended = [], []
+    for number in actor.pending:
+        task = job.tasks[number]
+        if not task.active:
+            ended.append(number)
+            continue
+        found.append(task)
+        if len(found) == count:
+            break
+    for number in ended:
+        actor.pending.discard(number)
+    return found
+
+
+def _assign(state: ClusterState, job: JobState, actor: Actor, search: HostSearch) -> None:
+    host, first = hosts.host_of(state, actor), _first_steps(job, actor, AHEAD)
+    if host is not None and host.draining is not None and not (first and first[0].attempts):
+        _evict(state, job, actor, host)
+        host = None
+    for task in first:
+        if task.attempts:
+            continue
+        kind = attempt_kind(task, job.counting(task))
+        if kind is None or saved_states.is_lost(state, actor, task):
+            return
+        if host is None or _is_unsuitable(state, job, task, host):
+            # Let the earlier steps finish where they are, before the actor moves.
+            host = _choose_host(state, job, actor, task, search) if task is first[0] else None
+            if host is None:
+                return
+        attempts.attach(state, job, task, host, kind)
+
+
+def _choose_host(state: ClusterState, job: JobState, actor: Actor, task: Task, search: HostSearch) -> Client | None:
+    """Move the actor to the client that should run its next step, and return that client, or None if there is none."""
+    host, chosen = hosts.host_of(state, actor), search.find(state, job, actor, task)
+    if chosen is not host:
+        if host is not None and (chosen is not None or host.id in task.unfit):
+            _evict(state, job, actor, host)
+        if chosen is not None:
+            hosts.occupy(state, job, actor, chosen)
+    return chosen
+
+
+def _is_unsuitable(state: ClusterState, job: JobState, task: Task, host: Client) -> bool:
+    """Return whether there is a reason to look for another host before this step is assigned."""
+    if host.draining is not None or host.id in task.shunned or host.id in task.unfit:
+        return True
+    return any(pause.blocks and state.time_ms < pause.until_ms for pause in backoff.of_job(host, job.number))
+
+
+def _evict(state: ClusterState, job: JobState, actor: Actor, host: Client) -> None:
+    """Cancel the actor's steps on its host, and remove the actor from there."""
+    for number, attempt in list(host.attempts.get(job.number, {}).items()):
+        task = job.tasks[number]
+        if task.spec.actor == actor.number:
+            attempts.detach(state, job, task, attempt, cancel=True)
+            place_again(state, job, task)
+    hosts.vacate(state, job, actor)
