@@ -51,6 +51,7 @@ class TaskContext:
         self.carried: Any = None  # The data that this process passed to `restart` before it restarted.
         self._run: dict[str, Any] = {}
         self._checkpoints = 0
+        self._send_lock: Any = None  # Set by `share_with_thread`.
         self._seeders = seeding.watch(lambda: self.seed)
 
     def begin(self, run: dict[str, Any]) -> None:
@@ -63,7 +64,8 @@ class TaskContext:
         self.tries, self.read = run.get("tries", 0), 0
         last = run.get("checkpoint")
         self.restored = None if last is None else last["value"] if "value" in last else File(last["$file"])
-        self._seed(int(run["seed"], 16))
+        if self._send_lock is None:
+            self._seed(int(run["seed"], 16))
 
     @property
     def task(self) -> int:
@@ -94,8 +96,18 @@ class TaskContext:
         for source in self._seeders:
             source(seed)
 
+    def share_with_thread(self) -> None:
+        """Prepare for a thread that outlives this task: it may print at any time, and later tasks keep its seed."""
+        from threading import RLock
+
+        self._send_lock = self._send_lock or RLock()
+
     def send(self, text: str) -> None:
-        streams.write(self._writer, text.encode())
+        if self._send_lock is None:
+            streams.write(self._writer, text.encode())
+            return
+        with self._send_lock:
+            streams.write(self._writer, text.encode())
 
     def random(self) -> Random:
         if self._random is None:

@@ -7,16 +7,20 @@ import pickle
 import sys
 from collections.abc import Callable
 from contextlib import closing, nullcontext
-from functools import partial
+from functools import cached_property, partial
 from time import monotonic
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from tasksprint.apps.calls import blobs, by_value, given, inner, legacy, range_journal, ranges, running
+from tasksprint.apps.calls import blobs, by_value, given, inner, legacy, range_journal, ranges, running, steps
 from tasksprint.apps.calls.context import Blob
 from tasksprint.apps.calls.script import ResultPickler, dumps_error
 from tasksprint.apps.calls.worker import InitializerFailed, Worker
 from tasksprint.sdk import File, Node, task
 from tasksprint.sdk.faults import RECURSION_FRAMES, TaskFailed, describe_error, truncate_recursion
+
+if TYPE_CHECKING:
+    from tasksprint.apps.calls.actors import ActorNode
+    from tasksprint.apps.calls.streams import StreamNode
 
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 NO_CHECKPOINTS = "the call has a quorum, and one wrong checkpoint would corrupt the votes of all its replicas"
@@ -24,6 +28,14 @@ NO_CHECKPOINTS = "the call has a quorum, and one wrong checkpoint would corrupt 
 
 class Unfit(Exception):
     """This node cannot run the caller's calls, because it has a different Python version."""
+
+
+def _check_python(python: str) -> None:
+    if python != PYTHON:
+        raise Unfit(
+            f"the caller runs Python {python}, but the node on {os.uname().nodename} runs Python "
+            f"{PYTHON}: functions can be sent only between equal Python versions"
+        )
 
 
 def _explained(error: BaseException) -> BaseException:
@@ -90,6 +102,7 @@ class Calls(Node):
         moved: tuple[int, int] | None = None,
         journals: dict[str, bool] | None = None,
         voted: bool = False,
+        step: Any = None,
     ) -> dict[str, Any]:
         """Run one call. The task is named after the function.
 
@@ -116,21 +129,20 @@ class Calls(Node):
             moved: The input and the group count of nested calls that this call has handed over while in a range.
             journals: If set, the task only reads these journals. The values say whether their ranges have crashed.
             voted: Whether the call has a quorum.
+            step: If set, the task is a step of an actor or a stream; see `steps.Step`.
         """
         if data:
             return {"value": self._file(*blobs.unpacked(data), [])}
         if journals is not None:
             return self._read_journals(journals)
-        worker, local, self._is_legacy = self._worker, self._worker.local, not context
+        worker, local, self._is_legacy = self._worker, self._worker.local, not context and step is None
         if local is not None and not local.may_start(gate, self._sprint.task):
             raise TaskFailed("cancelled")
+        if step is not None:
+            return self._run_step(step, inputs, given_by, python, prints, durable)
         call = None
         try:
-            if python != PYTHON:
-                raise Unfit(
-                    f"the caller runs Python {python}, but the node on {os.uname().nodename} runs Python "
-                    f"{PYTHON}: functions can be sent only between equal Python versions"
-                )
+            _check_python(python)
             given.take(dict(zip(given_by, inputs, strict=True)))
             if moved is not None and not rounds:
                 pickled, buffers = given.raw(moved[0])
@@ -168,6 +180,55 @@ class Calls(Node):
             running.end()
             if local is not None:
                 local.flush()
+
+    def _run_step(
+        self,
+        step: Any,
+        inputs: tuple[str | File, ...],
+        given_by: tuple[int, ...],
+        python: str,
+        prints: bool,
+        durable: bool,
+    ) -> dict[str, Any]:
+        """Run a step of the actor or stream that this node belongs to. Its first inputs come from the previous step."""
+        local, chain = self._worker.local, inputs[: len(inputs) - len(given_by)]
+        inline = {int(number): text for number, text in step.get("inline", {}).items()}
+        given.take(dict(zip(given_by, inputs[len(chain) :], strict=True)) | inline)
+        try:
+            _check_python(python)
+            with local.printing_to_job_log() if prints and local is not None else nullcontext():
+                return (
+                    self._stream.run(step, durable)
+                    if step["op"] == steps.TAKE
+                    else self._actor.run(step, chain, durable)
+                )
+        except Unfit as error:
+            self.mark_unfit(str(error))
+            raise TaskFailed(str(error)) from None
+        finally:
+            running.end()
+            if local is not None:
+                local.flush()
+
+    @cached_property
+    def _actor(self) -> ActorNode:
+        from tasksprint.apps.calls.actors import ActorNode
+
+        return ActorNode(self._services())
+
+    @cached_property
+    def _stream(self) -> StreamNode:
+        from tasksprint.apps.calls.streams import StreamNode
+
+        return StreamNode(self._services())
+
+    def _services(self) -> steps.NodeServices:
+        def pickled_error(error: BaseException, durable: bool) -> bytes:
+            return self._pickled_error(_explained(error), durable)
+
+        return steps.NodeServices(
+            self._sprint, self._worker, self._piece, self._pickled_result, pickled_error, _blames_machine
+        )
 
     def debug(self, debugged: Callable[..., Any]) -> None:
         """Make this node run each call through a wrapper, as `debugged(function, *args, **kwargs)`."""

@@ -61,6 +61,7 @@ class Worker:
         self._table: Blob = ""
         self._packages: list[str] = []  # The directory of the installed requirements, if there are any.
         self._filters_warnings = False
+        self._may_restart = True
         self._calls, self._calls_limit = 0, math.inf
         # The exception raised by installing the requirements or by the initializer. All later calls fail with it too.
         self._failure: Exception | None = None
@@ -83,6 +84,15 @@ class Worker:
         self._load_table(table)
         # Reseed, so that a call's random numbers do not depend on whether setup code ran before it.
         self._work._seed(self._work.seed)
+
+    def extend(self, blob: Blob, table: Blob) -> None:
+        """Like `prepare`, but for an actor, whose object would be lost in a restart.
+
+        Only the first context may restart the process. Modules that are already imported stay as they are.
+        """
+        self._calls_limit = math.inf
+        self.prepare(blob, table)
+        self._may_restart = False
 
     def prepare_legacy(self, modules: int, preparation: Mapping[str, Any], authkey: str) -> None:
         """Prepare the process for a call in the format of release 0.2. This may restart the process."""
@@ -168,7 +178,7 @@ class Worker:
             needs_restart = wanted != self._environment and any(os.getenv(name) != wanted[name] for name in wanted)
         else:
             needs_restart = setup.caller != self._caller or self._code.is_outdated(new.modules)
-        if needs_restart:
+        if needs_restart and self._may_restart:
             self._restart(setup.environment)
         tree, folders = self._code.unpack(new.archives, lambda number: pickle.loads(given.raw(number)[0]))
         self._code.pin(new.modules)

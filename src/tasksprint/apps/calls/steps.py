@@ -1,0 +1,76 @@
+"""What the steps of actors and streams have in common: their format, and the encoding of their outcomes.
+
+A step is a task whose arguments have the key `step` (see `Step`). `executor.actors.step_tasks` builds these tasks, and
+`tasksprint.view.actors` explains how they are placed and replayed. The format is stored in the log.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import Any, NamedTuple, TypedDict
+
+from tasksprint.apps.calls import blobs
+from tasksprint.apps.calls.context import Blob
+from tasksprint.apps.calls.worker import Worker
+from tasksprint.sdk.files import File
+from tasksprint.sdk.task_context import TaskContext
+
+# The operations of a step. CHANGE and READ call methods, RESTORE returns a small saved state that is part of its
+# arguments, and TAKE returns the next items of a stream.
+CREATE, CHANGE, READ, SAVE, RESTORE, TAKE = "create", "change", "read", "save", "restore", "take"
+
+# The outcome of one of several calls or items: a value of a type in `blobs.SIMPLE`, or else (kind, pickle, buffers).
+Outcome = Any
+
+
+class Step(TypedDict, total=False):
+    """The description of a step."""
+
+    op: str
+    # The (context, table of globals) pairs to apply if this process does not have the object yet.
+    setups: list[tuple[Blob, Blob]]
+    # For each call: the method, the seed, the pickled arguments, and optionally a context and a table for them. For
+    # CREATE and TAKE, the method is replaced by the pickled class or function.
+    calls: list[list[Any]]
+    inline: dict[str, str]  # The small results of other actors' calls, by input number.
+    token: str  # For RESTORE, the token of the state.
+    state: str  # For RESTORE, the pickled object.
+    position: int  # For TAKE, the number of items that the caller has received.
+    fingerprint: str  # For TAKE, the fingerprint of those items.
+    limit: int  # For TAKE, the number of items that the generator may have made until the next step.
+
+
+class NodeServices(NamedTuple):
+    """The parts of the node that steps use."""
+
+    work: TaskContext
+    worker: Worker
+    piece: Callable[[str, bytes, blobs.Buffers, str], str | File]  # Turns a pickle into the piece of the given name.
+    pickle_result: Callable[[Any, object, bool], tuple[bytes, blobs.Buffers]]
+    pickle_error: Callable[[BaseException, bool], bytes]
+    blames_machine: Callable[[BaseException], bool]
+
+    def outcomes_piece(self, outcomes: list[Outcome]) -> str | File:
+        return self.piece(blobs.VALUE, *blobs.dumps_simple(outcomes), "value")
+
+    def set_up(self, step: Step) -> None:
+        """Load the caller's code. Only the first step in a process may restart that process."""
+        for context, table in step.get("setups", ()):
+            self.worker.extend(context, table)
+
+
+def copied(kind: str, pickled: bytes, buffers: blobs.Buffers) -> Outcome:
+    """Return an outcome that stays the same when the user's code later changes the arrays in it."""
+    return kind, pickled, [(bytes(buffer), buffer.readonly) for buffer in buffers]
+
+
+def buffers_of(outcome: Outcome) -> list[bytes | bytearray]:
+    """Return private copies of the buffers of an outcome from `copied`."""
+    return [data if is_read_only else bytearray(data) for data, is_read_only in outcome[2]]
+
+
+def leave_if_forked(process: int, exit_code: int) -> None:
+    """End this process if it is a child that the user's code has forked. Only the node itself may reply."""
+    if os.getpid() != process:
+        os._exit(exit_code)
