@@ -1,6 +1,8 @@
 """TaskSprint: a general-purpose, fault-tolerant distributed computation system.
 
 - `Executor` runs Python functions on a cluster. These may call `report`, `checkpoint` and `restored`.
+- `Executor.actor` returns an `Actor`, whose class may use `read_only`, and `Executor.stream` returns a `Stream`.
+- `Pool` runs functions with the interface of `multiprocessing.Pool`.
 - `Scheduler`, `Node`, `task` and `File` are for writing a job.
 - `Cluster` submits jobs and manages them.
 
@@ -16,24 +18,30 @@ if TYPE_CHECKING:
     from tasksprint.api.errors import InvalidJob, JobCancelled, JobFailed, JobNotFound
     from tasksprint.api.job import Job
     from tasksprint.api.records import ClientInfo, JobSummary, LogOutput, MemberInfo
+    from tasksprint.apps.calls.actors import read_only
     from tasksprint.apps.calls.running import checkpoint, report, restored
+    from tasksprint.executor.actors.handles import Actor, ActorPool, Stream
     from tasksprint.executor.executor import Executor
     from tasksprint.executor.futures import Call
     from tasksprint.executor.mapreduce import MapReduceFailed
-    from tasksprint.executor.outcomes import CallFailed, CallKilled, CallTimeout
+    from tasksprint.executor.outcomes import ActorFailed, CallFailed, CallKilled, CallTimeout
+    from tasksprint.executor.pool.pool import Pool
     from tasksprint.native.pieces import count_words
     from tasksprint.sdk import File, Node, Scheduler, Task, TaskFailed, task
     from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
 
 __all__ = [
-    "Call", "CallFailed", "CallKilled", "CallTimeout", "ClientInfo", "Cluster", "ClusterError", "ClusterUnavailable",
-    "Executor", "File", "InvalidJob", "Job", "JobCancelled", "JobFailed", "JobNotFound", "JobSummary", "LogOutput",
-    "MapReduceFailed", "MemberInfo", "Node", "Scheduler", "Task", "TaskFailed", "checkpoint", "count_words", "report",
-    "restored", "task",
+    "Actor", "ActorFailed", "ActorPool", "Call", "CallFailed", "CallKilled", "CallTimeout", "ClientInfo", "Cluster",
+    "ClusterError", "ClusterUnavailable", "Executor", "File", "InvalidJob", "Job", "JobCancelled", "JobFailed",
+    "JobNotFound", "JobSummary", "LogOutput", "MapReduceFailed", "MemberInfo", "Node", "Pool", "Scheduler", "Stream",
+    "Task", "TaskFailed", "checkpoint", "count_words", "read_only", "report", "restored", "task",
 ]  # fmt: skip
 __version__ = "0.3.0"
 
 _HOMES = {  # The module that defines each name. All other names are in the SDK.
+    "Actor": "executor.actors.handles",
+    "ActorFailed": "executor.outcomes",
+    "ActorPool": "executor.actors.handles",
     "Call": "executor.futures",
     "CallFailed": "executor.outcomes",
     "CallKilled": "executor.outcomes",
@@ -52,8 +60,11 @@ _HOMES = {  # The module that defines each name. All other names are in the SDK.
     "LogOutput": "api.records",
     "MapReduceFailed": "executor.mapreduce",
     "MemberInfo": "api.records",
+    "Pool": "executor.pool.pool",
+    "Stream": "executor.actors.handles",
     "checkpoint": "apps.calls.running",
     "count_words": "native.pieces",
+    "read_only": "apps.calls.actors",
     "report": "apps.calls.running",
     "restored": "apps.calls.running",
 }

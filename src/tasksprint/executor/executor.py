@@ -16,11 +16,14 @@ from concurrent import futures
 from concurrent.futures import Future
 from pathlib import Path
 from pickle import PicklingError
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, Unpack, overload
 
 from tasksprint.api.connect import resolve_address
 from tasksprint.apps.calls import given, inner, running
 from tasksprint.executor import map_iterator
+from tasksprint.executor.actors.creation import Actors
+from tasksprint.executor.actors.handles import Actor
+from tasksprint.executor.actors.interface import NO_NESTED_ACTORS, ActorMethods
 from tasksprint.executor.caller_code.context import Preparation
 from tasksprint.executor.futures import NO_NESTED_REPORTS, Call, InnerCall
 from tasksprint.executor.integrations.libraries import require
@@ -29,8 +32,8 @@ from tasksprint.executor.options import DEFAULTS, CallOptions, keeps_results, up
 from tasksprint.executor.pickling import LARGE_ARRAY_BYTES, Arrays, pickled
 from tasksprint.executor.progress import ItemCounter, bar_for
 from tasksprint.executor.requests import Function, Requests, name_of
+from tasksprint.executor.runtime.actor_session import ActorSession
 from tasksprint.executor.runtime.backends import Backend, LocalBackend, RemoteBackend
-from tasksprint.executor.runtime.full_session import FullSession
 from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.programs.cores import available_cores
 from tasksprint.submitter.caller_job import GRACE_S
@@ -44,7 +47,7 @@ _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
 
-class Executor(futures.Executor):
+class Executor(ActorMethods, futures.Executor):
     """A `concurrent.futures.Executor` that runs Python functions on a cluster.
 
     Parameters:
@@ -125,7 +128,7 @@ class Executor(futures.Executor):
         # future. Nor can an Executor with `max_tasks_per_child`, because a worker counts tasks and not calls.
         self._sends_ranges = not name and max_tasks_per_child is None
         self._where = "this machine" if address is None else address
-        self._session = FullSession(backend, settings)
+        self._session = ActorSession(backend, settings)
         self._end = weakref.finalize(self, self._session.close, wait=False)
         self._end.atexit = False
         _sessions.add(self._session)
@@ -133,6 +136,7 @@ class Executor(futures.Executor):
             if address is not None or name:
                 self._session.opened.result()  # Report connection problems now instead of at the first call.
             self._requests = Requests(self._session, preparation, self._session.spool)
+            self._actors = Actors(self._session, self._requests)
             if initializer is not None:
                 self._requests.initialize_with(initializer, initargs)
         except BaseException:
@@ -422,16 +426,22 @@ class Executor(futures.Executor):
         view._crash_retries = count
         return view
 
-    def kill(self, future: Future[Any]) -> None:
+    def kill(self, future: Future[Any] | Actor) -> None:
         """Stop a call, even if it is running. Its future raises `CallKilled`, unless the call finishes first.
 
+        A killed call of an actor's method has no effect on the object. If an actor or a pool is given instead, it is
+        stopped and its state is discarded. Its unfinished calls raise `ActorFailed`.
+
         Parameters:
-            future: A future that this Executor returned.
+            future: A future, actor or actor pool that this Executor returned.
 
         Raises:
             ValueError: The future does not come from this Executor.
         """
-        self._session.kill(self._own(future, "kill"))
+        if isinstance(future, Actor):
+            self._actors.kill(future)
+        else:
+            self._session.kill(self._own(future, "kill"))
 
     def as_reported(
         self, futures: Iterable[Future[_T]], timeout: float | None = None
@@ -632,7 +642,7 @@ class NestedExecutor(Executor):
 
     def __init__(self, *_: Any, **__: Any) -> None:
         _discount_import_time()
-        self._max_workers = 1
+        self._max_workers, self._options = 1, DEFAULTS
         self._closed = False
         self._unread = map_iterator.UnreadMaps()
 
@@ -671,7 +681,15 @@ class NestedExecutor(Executor):
     def futures(self) -> Sequence[Any]:
         return []
 
-    def kill(self, future: Future[Any]) -> None:
+    @property
+    def _actors(self) -> NoReturn:  # type: ignore[override]
+        raise RuntimeError(NO_NESTED_ACTORS)
+
+    def stream(self, generate: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Run the generator in this process."""
+        return iter(generate(*args, **kwargs))
+
+    def kill(self, future: Any) -> None:
         """Cancel the call. A nested call never runs in the background, so there is no running call to kill."""
         future.cancel()
 
@@ -740,7 +758,7 @@ class Chunk:
         return results
 
 
-_sessions: weakref.WeakSet[FullSession] = weakref.WeakSet()
+_sessions: weakref.WeakSet[ActorSession] = weakref.WeakSet()
 
 
 @atexit.register

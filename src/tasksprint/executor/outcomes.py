@@ -26,6 +26,13 @@ class CallKilled(CancelledError):
     """The call was stopped by `Executor.kill`."""
 
 
+class ActorFailed(CallFailed):
+    """The actor or stream cannot continue: it was stopped, its constructor raised, or it could not be rebuilt.
+
+    Other actors and calls are not affected.
+    """
+
+
 class CallTimeout(CallFailed, TimeoutError):
     """The call took longer than its `timeout_s`."""
 

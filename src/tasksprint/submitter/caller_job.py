@@ -17,6 +17,7 @@ import shutil
 import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -38,6 +39,8 @@ from tasksprint.view.operations import (
     NO_LIMITS,
     WITHDRAWN,
     AnyCall,
+    DefineActor,
+    EndActor,
     Finish,
     JobSpec,
     KillTask,
@@ -93,7 +96,7 @@ class CallerJob:
         # time.
         self._settled = (0, 0)
         # Whether the cluster's rules are newer than those of release 0.2, so that it supports withdrawals and limits.
-        self._has_new_rules = False
+        self.has_new_rules = False
         self._unlimitable: set[int] = set()  # The unfinished calls whose limit the cluster cannot enforce.
         # For each `withdraw` in progress, the calls withdrawn since it began.
         self._withdrawals: dict[int, set[int]] = {}
@@ -188,7 +191,7 @@ class CallerJob:
         """Start a call, whose `task` must equal `next_task`. Calls made in one event loop iteration share a batch."""
         assert call.task == self.next_task, f"the next call is {self.next_task}, not {call.task}"
         self.next_task += 1
-        if call.limit and not self._has_new_rules:
+        if call.limit and not self.has_new_rules:
             # The cluster would ignore the limit. Send a call that it refuses instead, so that dependent calls fail too.
             self._unlimitable.add(call.task)
             call = StartTask(call.task, call.name, b"null", replicas=0)
@@ -198,13 +201,25 @@ class CallerJob:
         """Kill a call. Its outcome is `killed`, unless it has already ended."""
         self._add(KillTask(task))
 
+    def change_actor(self, action: DefineActor | EndActor) -> None:
+        """Create, update or stop an actor. The cluster must support actors (see `actors`)."""
+        self._add(action)
+
+    async def actors(self, described: int = 0) -> list[dict[str, Any]] | None:
+        """Return the job's actors, or None if the cluster has a coordinator of a release without actors.
+
+        The actor with the number `described` is described in full. Raises ClusterError.
+        """
+        found: list[dict[str, Any]] | None = await self._connection.query(queries.ListActors(self.job_id, described))
+        return found
+
     async def withdraw(self, tasks: Sequence[int]) -> set[int]:
         """Kill each of the given calls that was never assigned to a client, and so has certainly not run.
 
         Return the calls that were withdrawn. Their outcomes arrive as `killed`. A cluster with coordinators of an
         earlier release withdraws none. Raises ClusterError if the job is over.
         """
-        if not (self._has_new_rules and tasks):
+        if not (self.has_new_rules and tasks):
             return set()
         withdrawn: set[int] = set()
         self._withdrawals[id(withdrawn)] = withdrawn
@@ -225,7 +240,7 @@ class CallerJob:
 
         A cluster with coordinators of an earlier release reports none.
         """
-        if not self._has_new_rules:
+        if not self.has_new_rules:
             return set()
         spans = await self._connection.query(queries.AssignedTasks(self.job_id))
         return {task for first, last in spans for task in range(first, last + 1)}
@@ -470,7 +485,7 @@ class CallerJob:
             self.job_id, self._job = opened.job_id, opened.job
             self.next_task, self.names = opened.next_task, opened.names
             self.running = [task for first, last in opened.running for task in range(first, last + 1)]
-        self._link, self._has_new_rules = link, opened.withdraws
+        self._link, self.has_new_rules = link, opened.withdraws
         self._close_silent()
         self._batches.acknowledged(opened.number)
         self._send_again(link)

@@ -9,11 +9,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import Any
 
 import msgspec
 
-from tasksprint.executor.futures import Call
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
@@ -33,7 +31,7 @@ class OutputRelay:
         self._connection = connection
         self._reader = ClientLogReader(connection.identity)
         self._job_id, self._on_end = job_id, ended
-        self._calls: dict[int, Call[Any]] = {}  # The calls whose output is relayed, by task number.
+        self._calls: dict[int, object] = {}  # The calls and streams whose output is relayed, by task number.
         self._ends: list[End] = []
         self._has_ends = asyncio.Event()
         self._clients: dict[str, str] = {}  # The address of each client, by client id.
@@ -42,7 +40,7 @@ class OutputRelay:
         self._refreshed_s = 0.0
         self._poller: asyncio.Task[None] | None = None
 
-    def begin(self, call: Call[Any], task: int) -> None:
+    def begin(self, call: object, task: int) -> None:
         self._calls[task] = call
         if self._poller is None:
             self._poller = asyncio.create_task(self._poll_loop())

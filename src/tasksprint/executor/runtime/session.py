@@ -53,6 +53,7 @@ FETCHES = 64  # The maximum number of concurrent result fetches. Each needs a re
 SLOTS_S = 3.0  # How often a remote cluster's slots are recounted while calls are unfinished.
 # The number of retries for a call that failed because its client runs release 0.2. Each retry prefers another client.
 OLDER_NODE_RETRIES = 8
+MISSING_INPUT = "an argument is missing: the call that computes it was cancelled, or its data could not be uploaded"
 _logger = logging.getLogger("concurrent.futures")
 _T = TypeVar("_T")
 
@@ -362,7 +363,7 @@ class ExecutorSession:
         names = dict(zip(self.calls.running, self.calls.names, strict=False))
         with self.lock:
             for task in range(1, first):
-                if names.get(task, "") in DATA_TASK_NAMES:
+                if not self._is_call(names.get(task, "")):
                     continue
                 call: Call[Any] = Call(self, task, names.get(task, ""), None)
                 call.task, call.begun = task, True
@@ -439,14 +440,13 @@ class ExecutorSession:
         request = call.request
         if request is None or call.withdrawn or call.number not in self._open:
             return
+        if self._awaits_inputs(call, request):
+            return
         if self.settings.in_flight_max and len(self._by_task) >= self.settings.in_flight_max:
             self._held_back.append(call)
             return
         if not all(each.task for each in request.inputs.values()):
-            reason = (
-                "an argument is missing: the call that computes it was cancelled, or its data could not be uploaded"
-            )
-            self._finish(call, call.set_exception, CancelledError(reason))
+            self._finish(call, call.set_exception, CancelledError(MISSING_INPUT))
             return
         start = self._build_task(call)
         with self.lock:
@@ -455,6 +455,14 @@ class ExecutorSession:
             call.task, call.arguments_size = start.task, len(start.args)
         self._register_task(call, call.task)
         self.calls.start(start)
+
+    def _awaits_inputs(self, call: Call[Any], request: CallRequest) -> bool:
+        """Return whether an input of the call cannot be referred to yet. If so, this method starts the call later."""
+        return False
+
+    def _is_call(self, task_name: str) -> bool:
+        """Return whether a task with this name is one of the calls that a named Executor lists."""
+        return task_name not in DATA_TASK_NAMES
 
     def _build_task(self, call: Call[Any]) -> StartTask:
         gate = self._local.gate_name if self._local is not None else ""
@@ -557,7 +565,7 @@ class ExecutorSession:
         """Resolve a call's future with the outcome of its task, or resubmit the call."""
         request = call.request
         call.size, call.name = end.size, call.name or end.name
-        if end.name in DATA_TASK_NAMES:
+        if not self._is_call(end.name):
             self._named_calls.pop(call.number)
             self._forget(call)
         elif call.withdrawn or (end.state == "killed" and end.error == WITHDRAWN):

@@ -1,0 +1,450 @@
+"""Turns the calls of one actor into a chain of steps, and resolves their futures in order.
+
+The cluster replays the chain by itself after a failure, even while no caller is connected. This module decides only
+what the steps are. If a step fails for good, because a call is killed, times out or keeps crashing its process, the
+later steps fail with it. Their calls are then sent again on top of the last good step, so the failed call has no effect
+on the object.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import math
+from collections import deque
+from collections.abc import Callable, Sequence
+from concurrent.futures import CancelledError
+from itertools import takewhile
+from pickle import PicklingError
+from typing import Any, NamedTuple, Protocol
+
+from tasksprint.apps.calls import blobs, steps
+from tasksprint.executor import outcomes
+from tasksprint.executor.actors.batching import Batcher
+from tasksprint.executor.actors.definition import Definition
+from tasksprint.executor.actors.method_call import Encoded, MethodCall, decoded
+from tasksprint.executor.actors.resident import Resident, SentStep, Session
+from tasksprint.executor.actors.saving import SaveSchedule
+from tasksprint.executor.actors.step_tasks import Inputs, Setups
+from tasksprint.executor.futures import CallRequest
+from tasksprint.submitter.caller_job import End
+from tasksprint.view.actors.status import ActorState
+from tasksprint.view.operations import ACTOR_FAILED
+from tasksprint.view.tasks.tasks import split_failure
+
+# The number of steps that may be on the cluster at a time. A step that has room for more calls is sent only if fewer
+# than SMALL_AHEAD are there. The steps of a named Executor continue without it, so it sends many more.
+SMALL_AHEAD, AHEAD, NAMED_AHEAD = 2, 4, 1_000
+HISTORY_WARNING_STEPS = 10_000
+_logger = logging.getLogger("tasksprint")
+
+
+class Link(NamedTuple):
+    """A step that later steps can build on."""
+
+    task: int
+    may_have_state: bool  # Whether the step tries to save the object.
+
+
+class Pool(Protocol):
+    """The pool that an actor belongs to, as the actor sees it."""
+
+    @property
+    def is_stuck(self) -> bool: ...
+
+    def send_soon(self) -> None: ...
+
+    def put_back(self, calls: Sequence[MethodCall]) -> None: ...
+
+    def on_member_stopped(self, member: ActorChain, calls: list[MethodCall]) -> None: ...
+
+
+class ActorChain(Resident):
+    """The calls and steps of one actor."""
+
+    def __init__(self, session: Session, definition: Definition, name: str = "") -> None:
+        super().__init__(session, definition.kind, definition.options, name)
+        self.definition = definition
+        self.modules, self.names = definition.modules, definition.names
+        self.pool: Pool | None = None
+        self.queue: deque[MethodCall] = deque()
+        self.batcher = Batcher(is_enabled=not (self.options["timeout_s"] or self.options["prints"]))
+        self.is_ready = False  # Whether the object is known to exist, or to be rebuilt without delay.
+        self.is_dropped = False  # Whether no more calls can come.
+        self._constructor: tuple[CallRequest, int] | None = None  # The constructor's request and seed, until sent.
+        self._is_adopting = False  # Whether the steps of an earlier Executor must end first.
+        self._tail = self._confirmed = Link(0, False)  # The latest step that was sent, and the latest that succeeded.
+        self._schedule = SaveSchedule()
+        self._save_timer_s = math.inf
+        self._saves: list[int] = []  # The steps with saved states that have not been released, oldest first.
+        self._safe = 0  # The latest step whose saved state survives the loss of a client.
+        self._history: deque[tuple[int, list[CallRequest]]] = deque()  # The steps that a replay may need.
+        self._awaiting_safety: list[tuple[int, MethodCall]] = []
+        self._unsaved_reason = ""
+
+    def __str__(self) -> str:
+        return f"actor {self.name!r} ({self.kind})" if self.name else f"actor {self.kind}"
+
+    @property
+    def is_persistent(self) -> bool:
+        """Whether the actor outlives this Executor."""
+        return bool(self.name and self.session.settings.name)
+
+    @property
+    def has_calls(self) -> bool:
+        return bool(self.queue or self._awaiting_safety) or any(step.calls for step in self.flight)
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether calls are waiting that no other actor can take."""
+        return self.has_calls if self.pool is None else self.pool.is_stuck
+
+    # --- Requests from the user ---
+
+    def construct(self, request: CallRequest, seed: int) -> None:
+        self._constructor = request, seed
+        self.send_soon()
+
+    def adopt(self, number: int, setups: Setups) -> None:
+        """Take over an actor that an earlier Executor has created."""
+        self.number, self.setups, self._is_adopting = number, setups, True
+        self.session.request_report()
+
+    def enqueue(self, call: MethodCall) -> None:
+        if self.error is not None:
+            self.session.reject(call, self.error)
+            return
+        self.queue.append(call)
+        self.send_soon()
+
+    def kill(self, call: MethodCall) -> bool:
+        """Kill the step that has the call. Return False if the call is in no step."""
+        step = next((step for step in self.flight if any(each is call for each in step.calls)), None)
+        if step is not None:
+            call.is_killed = True
+            self.session.calls.kill(step.task)
+        return step is not None
+
+    def drop(self) -> None:
+        """Stop the actor once its calls have ended."""
+        self.is_dropped = True
+        self.send_soon()
+
+    def save_now(self) -> None:
+        """Save the object after the calls that have been sent, if they have changed it."""
+        if self._schedule.has_changes and self.error is None:
+            self._send_save([])
+
+    @property
+    def is_unsettled(self) -> bool:
+        """Whether the actor has work left that cannot finish once this process has exited."""
+        has_uploads = any(step.requests for step in self.flight) or any(requests for _, requests in self._history)
+        return self._constructor is not None or (bool(self.flight) and (self.session.is_local or has_uploads))
+
+    # --- Sending ---
+
+    def send(self, ahead: float = 0) -> None:
+        """Send the calls that can be sent, until `ahead` steps are on the cluster."""
+        if self.is_dropped and not self.has_calls:
+            self.stop(outcomes.ActorFailed(f"{self} has been stopped"))
+            return
+        if self._is_adopting or (self._constructor is not None and not self._send_constructor(*self._constructor)):
+            return
+        if not (self.is_ready or self.flight):
+            self._send_calls([], self._tail)  # An empty step, which succeeds once the object has been rebuilt.
+        most = ahead or (NAMED_AHEAD if self.session.settings.name else AHEAD)
+        while len(self.flight) < most and self._is_next_ready():
+            count, is_full = self.batcher.size(takewhile(self._is_plain, self.queue))
+            if not (is_full or ahead or count < len(self.queue)) and len(self.flight) >= SMALL_AHEAD:
+                break
+            calls = self.session.begin([self.queue.popleft() for _ in range(count or 1)])
+            if calls and calls[0].op == steps.SAVE:
+                self._send_save(calls)
+            elif calls:
+                self._send_calls(calls, self._tail)
+                self._save_if_due()
+        self._save_if_due()
+
+    def _is_plain(self, call: MethodCall) -> bool:
+        """Return whether the call can be sent without looking at its arguments again."""
+        request = call.request
+        return request is not None and not self.session.awaits_inputs(request, self.send_soon)
+
+    def _is_next_ready(self) -> bool:
+        """Return whether the first call in the queue can be sent. Calls that have been cancelled are removed."""
+        while self.queue:
+            call = self.queue[0]
+            if call.withdrawn or call.done():
+                self.queue.popleft()
+            elif call.request is None:
+                return True
+            elif self.session.awaits_inputs(call.request, self.send_soon):
+                return False
+            elif reason := self.session.missing_input(call.request):
+                self.session.reject(self.queue.popleft(), CancelledError(reason))
+            else:
+                return True
+        return False
+
+    def _send_constructor(self, request: CallRequest, seed: int) -> bool:
+        if self.session.awaits_inputs(request, self.send_soon):
+            return False
+        if reason := self.session.missing_input(request):
+            self.fail(reason)
+            return False
+        self._constructor = None
+        self.setups.add(request)
+        self._describe()
+        inputs = Inputs()
+        inputs.add(request.inputs)
+        step = steps.Step(op=steps.CREATE, calls=[[request.function.blob, seed, request.arguments.blob]])
+        task = self.tasks.task((self.number, self.number), "__init__", step, inputs, (), self.setups)
+        self._tail = Link(self.number, False)
+        self.start(SentStep(self.number, steps.CREATE, [], [request] if _has_inputs(request) else []), task)
+        return True
+
+    def _describe(self) -> None:
+        self.define(self.definition.description(self.setups) if self.is_persistent else b"")
+
+    def _send_calls(self, calls: list[MethodCall], after: Link, *, is_oldest: bool = False) -> None:
+        op = calls[0].op if calls else steps.READ
+        inputs, rows, requests = Inputs(), [], []
+        for call in calls:
+            request = call.request
+            assert request is not None
+            row = [call.method, self.session.seed_of(call.number), request.arguments.blob]
+            if request.table.blob or not request.modules <= self.modules:
+                row += [request.context.blob, request.table.blob]
+                inputs.add(request.inputs)
+                if self.setups.add(request) and self.is_persistent:
+                    self._describe()
+            elif request.arguments.given:
+                inputs.add(request.arguments.given)
+            rows.append(row)
+            if _has_inputs(request):
+                requests.append(request)
+        sent = SentStep(self.session.calls.next_task, op, calls, requests)
+        self._start(sent, calls[0].method if calls else "", steps.Step(op=op, calls=rows), inputs, after, is_oldest)
+        if op == steps.CHANGE:
+            self._tail = Link(sent.task, False)
+            self._schedule.changed(self.session.now_s(), self.batcher.seconds(calls))
+
+    def _send_save(self, calls: list[MethodCall]) -> None:
+        sent = SentStep(self.session.calls.next_task, steps.SAVE, calls)
+        self._start(sent, "(save)", steps.Step(op=steps.SAVE), Inputs(), self._tail, False)
+        self._tail = Link(sent.task, True)
+        self._schedule.sent()
+
+    def _start(
+        self, sent: SentStep, method: str, step: steps.Step, inputs: Inputs, after: Link, is_oldest: bool
+    ) -> None:
+        chain = [(after.task, "token"), *([(after.task, "state")] if after.may_have_state else [])]
+        setups = self.setups if after.may_have_state else None
+        task = self.tasks.task((sent.task, self.number), method, step, inputs, chain, setups)
+        self.start(sent, task, is_oldest=is_oldest)
+
+    def _save_if_due(self) -> None:
+        due_s, now_s = self._schedule.due_s(), self.session.now_s()
+        if due_s <= now_s:
+            self._send_save([])
+        elif due_s < self._save_timer_s:
+            self._save_timer_s = due_s
+            self.session.later(due_s - now_s, self._on_save_timer)
+
+    def _on_save_timer(self) -> None:
+        self._save_timer_s = math.inf
+        self.send_soon()
+
+    # --- Steps that have ended ---
+
+    def handle(self, step: SentStep, end: End) -> None:
+        kind, description = split_failure(end.error)
+        if kind == ACTOR_FAILED or "broken" in end.values or (step.op == steps.CREATE and end.state != "done"):
+            self.flight.appendleft(step)
+            if "broken" in end.values:
+                description = f"its constructor raised {json.loads(end.values['broken'])}"
+            elif kind != ACTOR_FAILED:
+                description = str(outcomes.failure("its constructor", end.error))
+            self.fail(description)
+        elif end.state == "failed" and step.op == steps.READ and not step.calls:
+            self.fail(str(outcomes.failure("rebuilding it", end.error)))
+        elif end.state != "done":
+            self._repair(step, end)
+        else:
+            self._confirm(step)
+            handlers: dict[str, Callable[[SentStep, End], None]] = {
+                steps.CREATE: self._created,
+                steps.SAVE: self._saved,
+            }
+            handlers.get(step.op, self._returned)(step, end)
+        if self.pool is not None:
+            self.pool.send_soon()
+
+    def _confirm(self, step: SentStep) -> None:
+        """Make a step that has succeeded the one that a repair builds on, and release what it replaces."""
+        self.is_ready = True
+        if step.op == steps.READ:
+            self.release(step.task)
+            return
+        if self._confirmed.task and self._confirmed.task not in self._saves:
+            self.release(self._confirmed.task)
+        self._confirmed = Link(step.task, step.op == steps.SAVE)
+        self._history.append((step.task, step.requests))
+        if len(self._history) == HISTORY_WARNING_STEPS and self._unsaved_reason:
+            _logger.warning(
+                "%s cannot be saved (%s), so all its calls are kept for a replay: mark the methods that do not change "
+                "it with @tasksprint.read_only, or define __getstate__", self, self._unsaved_reason,
+            )  # fmt: skip
+
+    def _created(self, step: SentStep, end: End) -> None:
+        kind, value = self._decode(step, step.value, "its constructor")
+        if kind != blobs.VALUE:
+            self.fail(f"its constructor raised {type(value).__name__}: {value}", value)
+
+    def _returned(self, step: SentStep, end: End) -> None:
+        calls = step.calls
+        if calls:
+            self.batcher.measure(json.loads(end.values["took_s"]), end.size / len(calls))
+        if len(calls) == 1:
+            self._resolve(step, calls[0], step.value)
+            return
+        kind, found = self._decode(step, step.value, self)
+        for call, outcome in zip(calls, found if kind == blobs.VALUE else [None] * len(calls), strict=True):
+            if kind != blobs.VALUE:
+                self.session.reject(call, found)
+            elif type(outcome) is tuple:
+                self._resolve(step, call, outcome)
+            else:
+                self.session.resolve(call, outcome)
+
+    def _resolve(self, step: SentStep, call: MethodCall, encoded: Encoded | None) -> None:
+        kind, value = self._decode(step, encoded, call)
+        if kind != blobs.VALUE or type(value) not in blobs.SIMPLE:
+            call.encoded = encoded
+        (self.session.resolve if kind == blobs.VALUE else self.session.reject)(call, value)
+
+    def _decode(self, step: SentStep, encoded: Encoded | None, what: object) -> tuple[str, Any]:
+        if encoded is None:
+            return blobs.ERROR, outcomes.CallFailed(f"{what} has ended, but its result is lost: {step.fetch_error}")
+        try:
+            return decoded(encoded)
+        except BaseException as fault:  # Unpickling runs user code, which may raise anything.
+            return blobs.ERROR, outcomes.unloadable(what, fault)
+
+    def _saved(self, step: SentStep, end: End) -> None:
+        took_s = json.loads(end.values["took_s"])[""]
+        if "saved" not in end.values:
+            self._schedule.failed(took_s)
+            self._unsaved_reason = json.loads(end.values["unsaved"])
+            for call in step.calls:
+                self.session.reject(call, PicklingError(f"{self} cannot be saved: {self._unsaved_reason}"))
+            return
+        self._schedule.saved(took_s, end.size)
+        self._saves.append(step.task)
+        self._unsaved_reason = ""
+        self._awaiting_safety += [(step.task, call) for call in step.calls]
+        if json.loads(end.values["saved"]) == "logged":
+            self._mark_safe(step.task)
+        else:
+            self.session.request_report()
+
+    def _mark_safe(self, task: int) -> None:
+        """Forget everything before a saved state that is safe."""
+        self._safe = task
+        while self._saves[0] < task:
+            self.release(self._saves.pop(0))
+        while self._history and self._history[0][0] <= task:
+            self._history.popleft()
+        while self._awaiting_safety and self._awaiting_safety[0][0] <= task:
+            self.session.resolve(self._awaiting_safety.pop(0)[1], None)
+
+    def _repair(self, step: SentStep, end: End) -> None:
+        """Fail the call that made a step fail, and send the other calls again."""
+        self.release(step.task)
+        is_killed = end.state == "killed"
+        again = []
+        for call in step.calls:
+            if call.is_killed:
+                self.session.reject(call, outcomes.CallKilled(f"{call} was killed"))
+            elif len(step.calls) == 1 and not is_killed:
+                self.session.reject(call, outcomes.failure(call, end.error))
+            else:
+                call.is_alone = call.is_alone or not is_killed
+                again.append(call)
+        if step.op == steps.READ and self.pool is None:
+            for call in reversed(again):
+                self._send_calls([call], self._confirmed, is_oldest=True)
+            return
+        if step.op == steps.SAVE:
+            self._schedule.failed(0.0)
+        if step.op != steps.READ:
+            again += self._rewind()
+        (self if self.pool is None else self.pool).put_back(again)
+
+    def _rewind(self) -> list[MethodCall]:
+        """Abandon the steps after a failed one, all of which depend on it, and return their calls."""
+        calls: list[MethodCall] = []
+        while self.flight:
+            step = self.flight.popleft()
+            self.abandon(step)
+            calls += step.calls
+        self._tail, self._schedule.in_flight = self._confirmed, 0
+        self._schedule.changed(self.session.now_s(), 0.0)
+        return calls
+
+    def put_back(self, calls: Sequence[MethodCall]) -> None:
+        self.queue.extendleft(reversed(self.session.without_killed(calls)))
+
+    # --- Reports from the cluster ---
+
+    @property
+    def awaits_report(self) -> bool:
+        return self._is_adopting or (bool(self._saves) and self._saves[-1] > self._safe)
+
+    def on_report(self, row: dict[str, Any]) -> None:
+        if row["safe"] > self._safe and row["safe"] in self._saves:
+            self._mark_safe(row["safe"])
+            self.send_soon()
+        if self._is_adopting and not row["steps"]:
+            self._finish_adoption(row)
+        elif self.pool is not None and self.is_ready and row["state"] in (ActorState.WAITING, ActorState.UNPLACEABLE):
+            self._hand_back()
+
+    def _finish_adoption(self, row: dict[str, Any]) -> None:
+        self._is_adopting, self.is_ready = False, True
+        if not row["last"]:
+            self.fail("its constructor did not finish")
+            return
+        self._saves, self._safe = row["saves"], row["safe"]
+        self._tail = self._confirmed = Link(row["last"], row["last"] in self._saves)
+        if not self._tail.may_have_state and row["last"] != self.number:
+            self._schedule.changed(self.session.now_s(), 0.0)
+        self.send_soon()
+
+    def _hand_back(self) -> None:
+        """Return the calls to the pool, because this actor has lost its host and cannot get another."""
+        assert self.pool is not None
+        self.is_ready = False
+        for step in self.flight:
+            if step.end is None:
+                self.session.calls.kill(step.task)
+        self.pool.put_back([self.queue.popleft() for _ in range(len(self.queue))])
+
+    def on_stopped(self, error: BaseException) -> None:
+        calls = [*(call for step in self.flight for call in step.calls), *self.queue]
+        waiting = [call for _, call in self._awaiting_safety]
+        for task in {*self._saves, self._confirmed.task} - {0}:
+            self.release(task)
+        self._constructor, self._awaiting_safety = None, []
+        self.queue.clear()
+        self._history.clear()
+        if self.pool is not None:
+            self.pool.on_member_stopped(self, calls)
+            return
+        for call in (*waiting, *calls):
+            self.session.reject(call, error)
+
+
+def _has_inputs(request: CallRequest) -> bool:
+    """Return whether the request keeps data available that is not part of its step."""
+    return bool(request.arguments.given or request.arguments.spooled or request.function.given or request.table.blob)

@@ -1,0 +1,153 @@
+"""The objects through which users call actors and read streams."""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Callable, Iterator
+from pickle import PicklingError
+from typing import Any, Generic, NoReturn, Self, TypeVar
+
+from tasksprint.apps.calls import blobs, steps
+from tasksprint.executor import outcomes
+from tasksprint.executor.actors.chain import ActorChain
+from tasksprint.executor.actors.method_call import decoded
+from tasksprint.executor.actors.pool import PoolQueue
+from tasksprint.executor.actors.stream import StreamFeed
+from tasksprint.executor.caller_code.script_globals import GlobalsTable
+from tasksprint.executor.futures import Call
+from tasksprint.executor.pickling import plain
+from tasksprint.executor.requests import Function, Requests
+from tasksprint.executor.runtime.actor_session import ActorSession
+
+_T = TypeVar("_T")
+
+
+class Actor:
+    """A handle to an object that lives in a worker process. `Executor.actor` returns it.
+
+    Each method of the object is a method of the handle, which takes the same arguments and returns a future. Calling
+    the handle itself calls the object. The actor is stopped when its handle is garbage collected and its calls have
+    ended, unless it has a name.
+    """
+
+    # The attributes have a prefix, so that they do not hide methods of the user's class.
+    __slots__ = ("__weakref__", "_ts_executor", "_ts_function", "_ts_requests", "_ts_session", "_ts_target")
+
+    def __init__(
+        self, target: ActorChain | PoolQueue, session: ActorSession, requests: Requests, executor: object
+    ) -> None:
+        self._ts_target, self._ts_session, self._ts_requests = target, session, requests
+        self._ts_executor = executor  # This keeps the Executor from shutting down.
+        self._ts_function = Function(target.kind, plain(None), GlobalsTable(), {}, set(), "")
+
+    def __getattr__(self, name: str) -> Callable[..., Call[Any]]:
+        if name.startswith(("_ts_", "__")):
+            raise AttributeError(name)
+        definition = self._ts_target.definition
+        is_unknown = name.startswith("_") if definition.methods is None else name not in definition.methods
+        if is_unknown:
+            raise AttributeError(
+                f"{definition.kind} has no method {name!r}; the attributes of an actor can be read only by its methods"
+            )
+
+        def call(*args: Any, **kwargs: Any) -> Call[Any]:
+            return _call(self, name, args, kwargs)
+
+        call.__name__, call.__qualname__ = name, f"{definition.kind}.{name}"
+        return call
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Call[Any]:
+        """Call the object itself.
+
+        Parameters:
+            *args: The positional arguments.
+            **kwargs: The keyword arguments.
+
+        Returns:
+            The future of the call.
+
+        Raises:
+            TypeError: The class has no `__call__` method.
+        """
+        definition = self._ts_target.definition
+        if definition.methods is not None and "__call__" not in definition.methods:
+            raise TypeError(f"{definition.kind} objects are not callable")
+        return _call(self, "__call__", args, kwargs)
+
+    def __dir__(self) -> list[str]:
+        return sorted(name for name in self._ts_target.definition.methods or () if not name.startswith("__"))
+
+    def __reduce__(self) -> NoReturn:
+        raise PicklingError(
+            f"only the script can call the {self._ts_target}: pass the future of one of its methods instead"
+        )
+
+    def __repr__(self) -> str:
+        target = self._ts_target
+        return f"<{target}{'' if target.error is None else ': stopped'}>"
+
+
+class ActorPool(Actor):
+    """A handle to several actors of the same class. `Executor.actor_pool` returns it.
+
+    It is used like an `Actor`. Each call goes to an actor that is free, so calls may finish in any order.
+    """
+
+    __slots__ = ()
+
+
+def _call(actor: Actor, method: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Call[Any]:
+    target, function = actor._ts_target, actor._ts_function
+    session, definition = actor._ts_session, target.definition
+    session.check_open()
+    function.checked = {}  # Functions and classes among the arguments are sent as they are now.
+    function.name = f"{definition.kind}.{method}"
+    try:
+        request = actor._ts_requests.request(function, args, kwargs, definition.options)
+    except PicklingError as error:
+        return session.failed(function.name, error)
+    return session.submit_method(
+        target, steps.READ if method in definition.read_only else steps.CHANGE, method, request
+    )
+
+
+class Stream(Iterator[_T], Generic[_T]):
+    """An iterator over the items that a generator yields on the cluster. `Executor.stream` returns it.
+
+    After the last item, it raises the generator's exception if there was one. It raises `ActorFailed` if the generator
+    had to be run again and yielded other items, and `CallFailed` if it kept crashing its process. As a context manager,
+    it closes itself.
+    """
+
+    def __init__(self, feed: StreamFeed, executor: object) -> None:
+        self._feed, self._executor = feed, executor
+        self._stop = weakref.finalize(self, feed.session.post, feed.close)
+        self._stop.atexit = False
+
+    def __next__(self) -> _T:
+        outcome = self._feed.next_outcome()
+        if type(outcome) is not tuple:
+            return outcome  # type: ignore[no-any-return]
+        try:
+            kind, value = decoded(outcome)
+        except Exception as fault:
+            raise outcomes.CallFailed(f"an item of {self._feed} cannot be loaded in this process: {fault}") from fault
+        assert kind == blobs.VALUE
+        return value  # type: ignore[no-any-return]
+
+    def close(self) -> None:
+        """Stop the generator, and discard the items that have not been read."""
+        self._feed.discard()
+        self._stop()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+    def __reduce__(self) -> NoReturn:
+        raise PicklingError(f"only the script can read the {self._feed}: pass its items instead")
+
+    def __repr__(self) -> str:
+        return f"<{self._feed}>"

@@ -1,0 +1,107 @@
+"""Spreads the calls of an actor pool over its actors. Each call waits here until an actor is free."""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Sequence
+from functools import partial
+from itertools import cycle, islice
+
+from tasksprint.executor.actors.chain import ActorChain
+from tasksprint.executor.actors.method_call import MethodCall
+from tasksprint.executor.actors.resident import Session
+
+_logger = logging.getLogger("tasksprint")
+
+
+class PoolQueue:
+    """The calls of a pool that no actor has taken yet. Only the session's thread may call these methods."""
+
+    def __init__(self, session: Session, members: list[ActorChain]) -> None:
+        self.session, self.members = session, members
+        self.definition = members[0].definition
+        self.kind, self.modules, self.names = self.definition.kind, self.definition.modules, self.definition.names
+        self.error: BaseException | None = None
+        self.queue: deque[MethodCall] = deque()
+        self._size = len(members)
+        self._waiting: dict[MethodCall, None] = {}  # The calls that wait for their arguments.
+        self._is_dropped = self._is_send_scheduled = False
+        for member in members:
+            member.pool = self
+
+    def __str__(self) -> str:
+        return f"pool of {self._size} actor{'s' * (self._size != 1)} ({self.kind})"
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether calls are waiting, and no actor is able to take them."""
+        return bool(self.queue) and not any(member.is_ready for member in self.members)
+
+    def enqueue(self, call: MethodCall) -> None:
+        self._waiting.pop(call, None)
+        if self.error is not None:
+            self.session.reject(call, self.error)
+        elif call.request is not None and self.session.awaits_inputs(call.request, partial(self.enqueue, call)):
+            self._waiting[call] = None
+        else:
+            self.queue.append(call)
+        self.send_soon()
+
+    def put_back(self, calls: Sequence[MethodCall]) -> None:
+        self.queue.extendleft(reversed(self.session.without_killed(calls)))
+        self.send_soon()
+
+    def kill(self, call: MethodCall) -> bool:
+        return any(member.kill(call) for member in self.members)
+
+    def drop(self) -> None:
+        self._is_dropped = True
+        self.send_soon()
+
+    def stop(self, error: BaseException) -> None:
+        self.error = self.error or error
+        for member in list(self.members):
+            member.stop(error)
+        for call in (*self.queue, *self._waiting):
+            self.session.reject(call, self.error)
+        self.queue.clear()
+        self._waiting.clear()
+
+    def on_member_stopped(self, member: ActorChain, calls: list[MethodCall]) -> None:
+        """Give the calls of an actor that has failed to the others. The pool fails with its last actor."""
+        assert member.error is not None
+        self.members.remove(member)
+        self.put_back(calls)
+        if not self.members:
+            self.stop(member.error)
+        elif self.error is None and not member.is_dropped and any(other.is_ready for other in self.members):
+            _logger.warning("%s; the pool continues with %d actors", member.error, len(self.members))
+
+    def send_soon(self) -> None:
+        if not self._is_send_scheduled:
+            self._is_send_scheduled = True
+            self.session.soon(self._send)
+
+    def _send(self) -> None:
+        self._is_send_scheduled = False
+        queue = self.queue
+        for member in self.members:
+            while queue and (queue[0].withdrawn or queue[0].done()):
+                queue.popleft()
+            if queue and member.is_ready and not member.has_calls:
+                # Quick calls are handed out many at a time, but never more than the actor's share.
+                count, _ = member.batcher.size(islice(queue, -(-len(queue) // len(self.members))))
+                for _ in range(count):
+                    member.enqueue(queue.popleft())
+        is_busy = (
+            queue or any(not call.done() for call in self._waiting) or any(each.has_calls for each in self.members)
+        )
+        if self._is_dropped and not is_busy:
+            for member in self.members:
+                member.drop()
+
+    def hand_out_all(self) -> None:
+        """Give the remaining calls to the actors in turn, because the Executor will not be there to do so later."""
+        for member in islice(cycle(self.members), len(self.queue)):
+            member.enqueue(self.queue.popleft())

@@ -1,0 +1,191 @@
+"""The base class of actors and streams in the caller: something that occupies a node, and sends steps to it."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+from tasksprint.apps.calls.file_memory import MAP_BYTES
+from tasksprint.executor.actors.method_call import Encoded, MethodCall
+from tasksprint.executor.actors.step_tasks import Setups, StepTasks
+from tasksprint.executor.futures import CallRequest
+from tasksprint.executor.options import Options
+from tasksprint.executor.outcomes import ActorFailed
+from tasksprint.executor.settings import ExecutorSettings
+from tasksprint.executor.spool import SpoolFile
+from tasksprint.submitter.caller_job import CallerJob, End
+from tasksprint.view.operations import EndActor, StartTask
+
+RELEASE_S = 0.2  # Releases wait this long for a step that they can share a log entry with.
+
+
+@dataclass(slots=True, eq=False)
+class SentStep:
+    """A step on the cluster."""
+
+    task: int
+    op: str
+    calls: list[MethodCall] = field(default_factory=list)
+    # The requests of the calls. They keep the arguments available for as long as the step may be replayed.
+    requests: list[CallRequest] = field(default_factory=list)
+    end: End | None = None  # Set once the step has ended and its value has arrived.
+    value: Encoded | None = None
+    fetch_error: str = ""
+
+
+class Session(Protocol):
+    """What actors and streams need from the Executor's session. `runtime.actor_session` documents these members."""
+
+    settings: ExecutorSettings
+    calls: CallerJob
+    residents: dict[Resident, None]
+    gate: str
+    broken: str
+    is_local: bool
+
+    def post(self, action: Callable[[], None]) -> None: ...
+    def now_s(self) -> float: ...
+    def soon(self, action: Callable[[], None]) -> None: ...
+    def later(self, delay_s: float, action: Callable[[], None]) -> None: ...
+    def in_background(self, work: Coroutine[Any, Any, None]) -> None: ...
+    def can_have_actors(self) -> bool: ...
+    def request_report(self) -> None: ...
+    def start_step(self, resident: Resident, step: SentStep, task: StartTask) -> None: ...
+    def forget_step(self, task: int) -> None: ...
+    def remove_resident(self, resident: Resident) -> None: ...
+    def seed_of(self, number: int) -> int: ...
+    def awaits_inputs(self, request: CallRequest, retry: Callable[[], None]) -> bool: ...
+    def missing_input(self, request: CallRequest) -> str: ...
+    def begin(self, calls: list[MethodCall]) -> list[MethodCall]: ...
+    def without_killed(self, calls: Sequence[MethodCall]) -> list[MethodCall]: ...
+    def resolve(self, call: MethodCall, value: Any) -> None: ...
+    def reject(self, call: MethodCall, error: BaseException) -> None: ...
+
+
+class Resident:
+    """An actor or a stream. Only the session's thread may call these methods."""
+
+    def __init__(self, session: Session, kind: str, options: Options, name: str = "") -> None:
+        self.session, self.kind, self.options, self.name = session, kind, options, name
+        self.number = 0  # The actor's number on the cluster, or 0 until it is defined there.
+        self.error: BaseException | None = None  # Why no more steps can be sent.
+        self.flight: deque[SentStep] = deque()  # The steps whose ends have not been handled, in order.
+        self.setups = Setups()
+        self.tasks = StepTasks(kind, options, is_durable=bool(session.settings.name), gate=session.gate)
+        self._releases: list[int] = []
+        self._is_send_scheduled = self._is_release_scheduled = False
+
+    # --- For subclasses ---
+
+    def send(self) -> None:
+        """Send the steps that are due."""
+        raise NotImplementedError
+
+    def handle(self, step: SentStep, end: End) -> None:
+        """Handle the end of the oldest step."""
+        raise NotImplementedError
+
+    def on_report(self, row: dict[str, Any]) -> None:
+        """Handle the cluster's description of this actor, which has stalled or awaits a report."""
+
+    @property
+    def awaits_report(self) -> bool:
+        """Whether the cluster should be asked about this actor often, even if it makes progress."""
+        return False
+
+    # --- Steps ---
+
+    def send_soon(self) -> None:
+        if not self._is_send_scheduled:
+            self._is_send_scheduled = True
+            self.session.soon(self._send_now)
+
+    def _send_now(self) -> None:
+        self._is_send_scheduled = False
+        if self.error is None and self.session.can_have_actors():
+            self.send()
+
+    def define(self, description: bytes = b"", *, is_stream: bool = False) -> None:
+        """Create the actor on the cluster, or update its description. A new actor's first step must follow at once."""
+        self.number = self.number or self.session.calls.next_task
+        self.session.calls.change_actor(self.tasks.definition(self.number, self.name, description, is_stream=is_stream))
+
+    def start(self, step: SentStep, task: StartTask, *, is_oldest: bool = False) -> None:
+        (self.flight.appendleft if is_oldest else self.flight.append)(step)
+        self.session.start_step(self, step, task)
+        self.flush_releases()
+
+    def on_end(self, step: SentStep, end: End, *, has_value: bool) -> None:
+        """Record the end of a step, and fetch its value if that did not come through the log."""
+        if has_value and "value" not in end.values:
+            self.session.in_background(self._fetch(step, end))
+            return
+        step.value = end.values["value"][1:-1].decode() if has_value else None
+        self._advance(step, end)
+
+    async def _fetch(self, step: SentStep, end: End) -> None:
+        try:
+            piece = await self.session.calls.read_only_piece(end, "value", MAP_BYTES)
+        except Exception as error:
+            step.fetch_error = str(error) or type(error).__name__
+        else:
+            if piece.value is None:
+                assert piece.path is not None
+                step.value = SpoolFile(piece.path)
+            else:
+                step.value = bytes(piece.value) if piece.is_file else piece.value[1:-1].decode()
+        self._advance(step, end)
+
+    def _advance(self, step: SentStep, end: End) -> None:
+        step.end = end
+        while self.flight and (oldest := self.flight[0]).end is not None:
+            self.handle(self.flight.popleft(), oldest.end)
+        self._send_now()
+
+    def abandon(self, step: SentStep) -> None:
+        """Ignore the end of a step that is no longer in `flight`."""
+        self.session.forget_step(step.task)
+        self.release(step.task)
+
+    def release(self, task: int) -> None:
+        # A named job drops the outcomes of its tasks up to the first one that is not released, and a later Executor
+        # would wait for those outcomes. So the first step stays.
+        if task == self.number and self.session.settings.name:
+            return
+        self._releases.append(task)
+        if not self._is_release_scheduled:
+            self._is_release_scheduled = True
+            self.session.later(RELEASE_S, self._release_now)
+
+    def _release_now(self) -> None:
+        self._is_release_scheduled = False
+        self.flush_releases()
+
+    def flush_releases(self) -> None:
+        if self._releases:
+            self.session.calls.release(self._releases)
+            self._releases = []
+
+    # --- The end ---
+
+    def fail(self, reason: str, cause: BaseException | None = None) -> None:
+        error = ActorFailed(f"{self} has failed: {reason}")
+        error.__cause__ = cause
+        self.stop(error)
+
+    def stop(self, error: BaseException) -> None:
+        """Remove the actor from the cluster. Unfinished and later calls raise `error`."""
+        if self.error is not None:
+            return
+        self.error = error
+        if self.number and not self.session.broken:
+            self.session.calls.change_actor(EndActor(self.number))
+        self.session.remove_resident(self)
+        self.on_stopped(error)
+        while self.flight:
+            self.abandon(self.flight.pop())
+
+    def on_stopped(self, error: BaseException) -> None:
+        """Pass the error on to whoever waits for this actor."""

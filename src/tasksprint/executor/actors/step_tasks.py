@@ -1,0 +1,138 @@
+"""Builds the tasks that are the steps of actors and streams. `apps.calls.steps` defines their format."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import msgspec
+
+from tasksprint import limits
+from tasksprint.apps.calls.context import Blob
+from tasksprint.apps.calls.steps import Step
+from tasksprint.executor.actors.method_call import MethodCall
+from tasksprint.executor.futures import CallRequest
+from tasksprint.executor.options import DEFAULTS, Options
+from tasksprint.executor.runtime.task_builder import PYTHON
+from tasksprint.view.operations import DefineActor, StartTask
+from tasksprint.wire import option_encoding
+
+PREFIX = "actor "  # The name of every step starts with this.
+CRASH_RETRIES = 3  # How often a step is retried at least, if its process dies.
+KEYS = ["value", "check", "took_s", "saved", "unsaved", "stale", "broken", "diverged"]
+# The options that apply to actors and streams. The others are refused.
+OPTIONS = ("cores", "memory", "gpus", "labels", "retries", "timeout_s", "side_effects", "prints")
+
+
+def check_options(options: Options, what: str) -> None:
+    """Raise ValueError if an option is set that has no meaning for actors or streams."""
+    for name, default in DEFAULTS.items():
+        if name not in OPTIONS and options[name] != default:
+            raise ValueError(f"the option {name} does not apply to {what}")
+
+
+@dataclass(slots=True)
+class Inputs:
+    """The inputs of a step besides the previous step."""
+
+    tasks: dict[int, int] = field(default_factory=dict)  # The task that has each input, by input number.
+    inline: dict[str, str] = field(default_factory=dict)
+
+    def add(self, given: Mapping[int, Any]) -> None:
+        """Add futures and uploaded data. The outcome of a method call that is not on the cluster is sent inline."""
+        for number, each in given.items():
+            if isinstance(each, MethodCall) and not each.task:
+                self.inline[str(number)] = each.as_text()
+            else:
+                self.tasks[number] = each.task
+
+
+class Setups:
+    """The code that a new process needs before it can load an actor's saved state.
+
+    That is the code of the constructor's call, and of each later call whose arguments brought other classes or modules.
+    """
+
+    def __init__(self) -> None:
+        self.pairs: dict[object, tuple[Blob, Blob]] = {}  # The (context, table of globals) pairs, oldest first.
+        self.inputs = Inputs()
+        self._kept: dict[int, Any] = {}  # Keeps the uploaded data of the pairs alive.
+
+    def add(self, request: CallRequest) -> bool:
+        """Add the code of a call. Return whether it was new."""
+        key = (request.context.blob, frozenset(request.table.classes))
+        if key in self.pairs:
+            return False
+        self.pairs[key] = request.context.blob, request.table.blob
+        given = request.context.given | (request.table.pickled.given if request.table.pickled is not None else {})
+        self._kept |= given
+        self.inputs.add(given)
+        return True
+
+    def to_json(self) -> dict[str, Any]:
+        return {
+            "pairs": list(self.pairs.values()),
+            "tasks": list(self.inputs.tasks.items()),
+            "inline": self.inputs.inline,
+        }
+
+    @classmethod
+    def from_json(cls, data: dict[str, Any]) -> Setups:
+        setups = cls()
+        setups.pairs = {place: (context, table) for place, (context, table) in enumerate(data["pairs"])}
+        setups.inputs = Inputs(dict(data["tasks"]), data["inline"])
+        return setups
+
+
+class StepTasks:
+    """Builds the steps of one actor or stream."""
+
+    def __init__(self, kind: str, options: Options, *, is_durable: bool, gate: str) -> None:
+        self._kind = kind
+        self._fields: dict[str, Any] = option_encoding.log_fields(options) | {
+            "retries": max(options["retries"], CRASH_RETRIES)
+        }
+        self._flags = {
+            name: True for name, is_set in [("durable", is_durable), ("prints", options["prints"])] if is_set
+        }
+        self._gate = gate
+
+    def definition(self, actor: int, name: str, description: bytes, *, is_stream: bool) -> DefineActor:
+        cores, labels, memory = (self._fields[each] for each in ("cores", "labels", "memory"))
+        return DefineActor(actor, name, self._kind[: limits.NAME_CHARS], cores, labels, memory, is_stream, description)
+
+    def task(
+        self,
+        numbers: tuple[int, int],
+        method: str,
+        step: Step,
+        inputs: Inputs,
+        chain: Sequence[tuple[int, str]],
+        setups: Setups | None,
+    ) -> StartTask:
+        """Return a step.
+
+        Parameters:
+            numbers: The numbers of the task and of its actor.
+            method: The name of the step's first method, or "".
+            step: The operation and its calls.
+            inputs: The futures and data that the calls need.
+            chain: The pieces of the previous step.
+            setups: The actor's code, if the step may have to run in a new process.
+        """
+        arguments: dict[str, Any] = {"step": step, **self._flags}
+        if setups is not None:
+            step["setups"] = list(setups.pairs.values())
+            inputs = Inputs(setups.inputs.tasks | inputs.tasks, setups.inputs.inline | inputs.inline)
+            arguments |= {"python": PYTHON, "gate": self._gate}
+        if inputs.inline:
+            step["inline"] = inputs.inline
+        if inputs.tasks:
+            arguments["given_by"] = list(inputs.tasks)
+        name = f"{PREFIX}{self._kind}{'.' * bool(method)}{method}"[: limits.NAME_CHARS]
+        prerequisites = [*chain, *((task, "value") for task in inputs.tasks.values())]
+        task, actor = numbers
+        # The time limit is for calls. Saving the object may take longer.
+        fields = self._fields if "calls" in step else self._fields | {"timeout_ms": 0}
+        return StartTask(task, name, msgspec.json.encode(arguments), prerequisites, KEYS, actor=actor, **fields)

@@ -1,0 +1,101 @@
+"""Asks the cluster about the actors that make no progress, or that wait for something that causes no event."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from typing import Any
+
+from tasksprint.executor.actors.chain import ActorChain
+from tasksprint.executor.actors.resident import Resident, Session
+from tasksprint.executor.actors.stream import StreamFeed
+from tasksprint.submitter.errors import ClusterError
+from tasksprint.view.actors.status import ActorState
+from tasksprint.view.operations import EndActor
+
+POLL_MIN_S, POLL_S = 0.01, 1.0  # While a report is awaited, the pause between queries doubles from the first value.
+STALL_S = 1.0
+# On a local cluster, an actor that has calls and no slot fails once the actors that hold the slots have been idle for
+# this long. Its caller is then most likely waiting for it.
+DEADLOCK_S = 10.0
+_logger = logging.getLogger("tasksprint")
+
+
+class Watcher:
+    """Polls the cluster while any actor or stream has unfinished steps."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._woken = asyncio.Event()
+        self._is_running = False
+        self._oldest: dict[Resident, tuple[int, float]] = {}  # Each actor's oldest step, and when it was first seen.
+        self._warned: set[tuple[str, str]] = set()
+        self._busy_s = 0.0  # The last time at which an actor that has a slot was seen to be busy.
+        self.orphans: set[int] = set()  # The actors without a name that an earlier Executor has left behind.
+
+    def watch(self) -> None:
+        if not self._is_running:
+            self._is_running = True
+            self._session.in_background(self._run())
+
+    def wake(self) -> None:
+        """Query the cluster soon, because an actor has begun to await a report."""
+        self._woken.set()
+        self.watch()
+
+    async def _run(self) -> None:
+        pause_s, self._busy_s = POLL_S, self._session.now_s()
+        while self.orphans or any(each.flight or each.awaits_report for each in self._session.residents):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    await self._woken.wait()
+            pause_s = POLL_MIN_S if self._woken.is_set() else min(2 * pause_s, POLL_S)
+            self._woken.clear()
+            with contextlib.suppress(ClusterError):  # Connection errors are reported through the futures.
+                await self._poll()
+        self._is_running, self._oldest = False, {}
+
+    async def _poll(self) -> None:
+        session, now_s = self._session, self._session.now_s()
+        before, self._oldest = self._oldest, {}
+        for each in session.residents:
+            if each.flight or each.awaits_report:
+                task = each.flight[0].task if each.flight else 0
+                self._oldest[each] = before[each] if each in before and before[each][0] == task else (task, now_s)
+        due = [each for each, (_, since_s) in self._oldest.items() if each.awaits_report or now_s - since_s >= STALL_S]
+        if len(due) < len(self._oldest):
+            self._busy_s = now_s
+        if not due and not self.orphans:
+            return
+        rows = {row["actor"]: row for row in await session.calls.actors() or ()}
+        if any(row["state"] in (ActorState.BUSY, ActorState.RECOVERING) for row in rows.values()):
+            self._busy_s = now_s
+        for each in due:
+            if each.error is None and each.number in rows:
+                self._handle(each, rows[each.number])
+        for number in sorted(self.orphans):
+            if number not in rows or rows[number]["stream"] or not rows[number]["steps"]:
+                self.orphans.remove(number)
+                session.calls.change_actor(EndActor(number))
+
+    def _handle(self, resident: Resident, row: dict[str, Any]) -> None:
+        state, reason, is_local = row["state"], row["reason"], self._session.is_local
+        if state == ActorState.FAILED and not resident.flight:
+            resident.fail(reason)
+            return
+        resident.on_report(row)
+        if not reason or state in (ActorState.FAILED, ActorState.NO_CLIENT if is_local else None):
+            return
+        is_stuck = isinstance(resident, ActorChain) and resident.is_needed
+        if is_local and state == ActorState.UNPLACEABLE:
+            resident.fail(reason)
+        elif (
+            is_local and state == ActorState.WAITING and is_stuck and self._session.now_s() > self._busy_s + DEADLOCK_S
+        ):
+            resident.fail(f"{reason}; stop another actor with Executor.kill, or raise max_workers")
+        elif (str(resident), reason) not in self._warned and (
+            not isinstance(resident, StreamFeed) or resident.is_awaited
+        ):
+            self._warned.add((str(resident), reason))
+            _logger.warning("%s is waiting: %s", resident, reason)
