@@ -87,6 +87,21 @@ function showJobs(rows, inAll) {
   return live
 }
 
+// --- Actors ---------------------------------------------------------------------------------------------
+
+function showActors({ cluster, jobs: rows }) {
+  const actors = cluster.actors ?? []
+  const hosts = new Map(cluster.clients.map((row) => [row.client, row.host ?? row.client]))
+  const names = new Map(rows.map((row) => [row.job, row.name]))
+  byId('actors-section').hidden = !actors.length
+  byId('actors').replaceChildren(...actors.map((row) => {
+    const where = row.client ? ` on ${hosts.get(row.client)}` : ''
+    return create('li', { className: row.reason ? 'gone' : '' },
+      create('b', {}, `${row.name ? `${row.name} · ` : ''}${row.class}${row.stream ? ' (stream)' : ''}`),
+      create('small', {}, `${names.get(row.job) ?? row.job.slice(0, 8)}: ${row.reason || row.state.replace('_', ' ') + where}`))
+  }))
+}
+
 // --- Coordinators ---------------------------------------------------------------------------------------
 
 function showCoordinators({ coordinators, leads }) {
@@ -117,6 +132,7 @@ function show(state) {
   byId('total-slots').textContent = slots ? `${Math.round((100 * busy) / slots)} %` : '–'
   byId('total-machines').textContent = number(rows.length)
   byId('total-leader').textContent = state.coordinators.find(({ said }) => said?.leading)?.said.id ?? 'none'
+  showActors(state)
   showMachines(rows)
   showCoordinators(state)
 }

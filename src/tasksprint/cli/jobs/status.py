@@ -52,6 +52,7 @@ def show(report: dict[str, Any]) -> None:
         show_job(report["job"])
     else:
         show_jobs(report["jobs"])
+        show_actors(report["cluster"])
         click.echo()
         show_clients(report["cluster"], report["jobs"])
     click.echo()
@@ -68,6 +69,18 @@ def show_jobs(jobs: list[dict[str, Any]]) -> None:
     for row in rows:
         if row["why"]:
             click.echo(row["why"].replace(f"job {row['job']}", f"job {row['name']} ({row['job'][:8]})", 1))
+
+
+def show_actors(cluster: dict[str, Any]) -> None:
+    rows = status_tables.actor_table(cluster.get("actors", []), cluster["clients"])
+    if not rows:
+        return
+    streams = sum(row["stream"] for row in rows)
+    click.echo(f"\n{counted(len(rows) - streams, 'actor')}" + (f", {counted(streams, 'stream')}" if streams else ""))
+    show_rows(rows, status_tables.ACTOR_COLUMNS)
+    for row in rows:
+        if row["reason"]:
+            click.echo(f"{row['actor']} ({row['class']}): {row['reason']}")
 
 
 def show_clients(cluster: dict[str, Any], jobs: list[dict[str, Any]]) -> None:

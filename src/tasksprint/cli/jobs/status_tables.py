@@ -15,6 +15,7 @@ DISK_FULL = 0.9  # A disk that is fuller than this fraction gets a warning.
 ENDED_SHOWN = 10  # The maximum number of ended jobs, and of dead clients, that `status` lists.
 COLUMNS = ("client", "host", "address", "python", "slots", "gpus", "labels", "runs", "waiting", "holds")
 JOB_COLUMNS = ("job", "name", "owner", "state", "began", "took", "tasks", "running", "queued", "failed", "error")
+ACTOR_COLUMNS = ("actor", "class", "job", "state", "client", "moves")
 DEAD_COLUMNS = ("client", "address", "slots", "last heartbeat")
 
 
@@ -31,6 +32,19 @@ def job_table(jobs: list[dict[str, Any]]) -> list[dict[str, Any]]:
             "queued": job["tasks_queued"] if job["state"] in LIVE else "",
         }
         for job in (*live, *ended)
+    ]
+
+
+def actor_table(actors: list[dict[str, Any]], clients: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the rows for the actors and streams. One that has no name is shown by its number."""
+    names = client_names(clients)
+    return [
+        {
+            **row,
+            "actor": row["name"] or f"{'stream' if row['stream'] else 'actor'} {row['actor']}",
+            "client": names.get(row["client"], ""),
+        }
+        for row in actors
     ]
 
 
