@@ -411,7 +411,9 @@ class Agent:
             self.logs.add_details(attempt_id, RunDetails(self._peak_bytes(node), done.raised))
         if done.unfit or not done.cache:
             self.core.result_marked(attempt_id, done.unfit, cacheable=done.cache)
-        self.integrity.ended(node.number, attempt_id, lambda: self.result_builder.result(attempt_id, run, done, run_us))
+        # A call returns its exception as its result, and a missing or corrupt input may have caused that exception.
+        keep = partial(self.result_builder.result, attempt_id, run, done, run_us)
+        self.integrity.ended(node.number, attempt_id, keep, failed=bool(done.raised))
 
     def _peak_bytes(self, node: NodeProcess) -> int:
         is_real = isinstance(self.processes, SystemProcesses)  # The simulated nodes of tests have no real process id.
