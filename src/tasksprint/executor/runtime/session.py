@@ -11,6 +11,7 @@ import itertools
 import logging
 import os
 import threading
+import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import BrokenExecutor, CancelledError, Future
@@ -30,6 +31,7 @@ from tasksprint.executor.runtime.callbacks import Callbacks
 from tasksprint.executor.runtime.cancellation import Cancellation
 from tasksprint.executor.runtime.nested_calls import NestedCallTracker
 from tasksprint.executor.runtime.output_relay import OutputRelay
+from tasksprint.executor.runtime.spare_uploads import SpareUploads, remove_file
 from tasksprint.executor.runtime.stall_warnings import report_stalls
 from tasksprint.executor.script_name import script_name
 from tasksprint.executor.settings import ExecutorSettings
@@ -83,6 +85,8 @@ class ExecutorSession:
         self._held_back: deque[Call[Any]] = (
             deque()
         )  # The calls that wait because `settings.in_flight_max` has been reached.
+        # The calls whose task has failed because an argument's call was restarted, and that have no new task yet.
+        self._to_resend: weakref.WeakSet[Call[Any]] = weakref.WeakSet()
         self._named_calls: dict[int, Call[Any]] = {}  # All calls of a named Executor, by call number.
         # For a named Executor, the tasks that ended before this process attached, and whose outcomes have not arrived
         # yet.
@@ -93,6 +97,7 @@ class ExecutorSession:
         self._at_once = False  # Whether to close without waiting for the calls.
         self._dropped: deque[int] = deque()  # The tasks whose futures have been garbage collected.
         self._dropped_bytes = 0
+        self._spare_uploads = SpareUploads()
         self._callbacks = Callbacks()
         self._cancellation = Cancellation(self, self._local, lambda call: self._post(self._withdrawn, call))
         self._backend_opened: Future[OpenBackend] = Future()
@@ -196,8 +201,7 @@ class ExecutorSession:
     def forget(self, shared: Shared) -> None:
         """Release uploaded data that no call needs any more."""
         if os.getpid() == self._process:
-            shared.path.unlink(missing_ok=True)
-            self._post(self._release_data, shared.task)
+            self._post(self._release_data, (shared.task, remove_file(shared.path)))
 
     def run(self, work: Callable[[OpenBackend], Coroutine[Any, Any, Any]]) -> Any:
         """Run another job on the same cluster, and wait for its result."""
@@ -448,6 +452,12 @@ class ExecutorSession:
         if not all(each.task for each in request.inputs.values()):
             self._finish(call, call.set_exception, CancelledError(MISSING_INPUT))
             return
+        if call in self._to_resend:
+            if lost := next((it for it in _argument_calls(call) if self._has_obsolete_task(it) and it.done()), None):
+                reason = f"{call} failed: it needs the result of {lost}, which has none"
+                self._finish(call, call.set_exception, outcomes.CallFailed(reason))
+                return
+            self._to_resend.discard(call)
         start = self._build_task(call)
         with self.lock:
             if call.withdrawn:
@@ -497,9 +507,11 @@ class ExecutorSession:
         self._upload = self._loop.create_task(put())
         self._upload.add_done_callback(given)
 
-    def _release_data(self, task: int) -> None:
+    def _release_data(self, upload: tuple[int, int]) -> None:
+        task, size = upload
         if task and not self.settings.name:
-            self.calls.release([task])
+            # A local cluster has only one client, so its results are not lost with a machine.
+            self.calls.release([task] if self.is_local else self._spare_uploads.add(task, size))
 
     def _withdrawn(self, call: Call[Any]) -> None:
         if call.task in self._by_task and call.number in self._open:
@@ -575,13 +587,25 @@ class ExecutorSession:
             self._receive(call, end)
         elif end.state == "killed":
             self._finish(call, call.set_exception, outcomes.CallKilled(f"{call} was killed"))
-        elif (source := _restarted_argument(call)) is not None:
+        elif (source := self._restarted_argument(call)) is not None:
+            self._to_resend.add(call)
             source.add_done_callback(lambda _: self._post(self._start, call))
         elif request is not None and self._may_try_newer_node(request, end.error):
             request.crash_retries = OLDER_NODE_RETRIES
             self._start(call)
         else:
             self._finish(call, call.set_exception, outcomes.failure(call, end.error))
+
+    def _restarted_argument(self, call: Call[Any]) -> Call[Any] | None:
+        """Return a future among the call's arguments whose own call restarts as a new task, or None.
+
+        If there is such a future, `call` depends on the old task and must be resubmitted.
+        """
+        return next((it for it in _argument_calls(call) if self._has_obsolete_task(it) or it.task > call.task), None)
+
+    def _has_obsolete_task(self, call: Call[Any]) -> bool:
+        """Return whether the call's task has ended without the call's result, and no new task has replaced it."""
+        return call.is_suspended or call in self._to_resend
 
     def _may_try_newer_node(self, request: CallRequest, error: str) -> bool:
         """Return whether to resubmit a call that failed on a node of release 0.2.
@@ -662,10 +686,7 @@ def _internal_error(error: BaseException) -> str:
     return f"internal error in the Executor: {type(error).__name__}: {error}"
 
 
-def _restarted_argument(call: Call[Any]) -> Call[Any] | None:
-    """Return a future among the call's arguments whose own call was restarted as a new task, or None.
-
-    If there is such a future, `call` depends on the old task and must be resubmitted.
-    """
+def _argument_calls(call: Call[Any]) -> list[Call[Any]]:
+    """Return the futures among the call's arguments."""
     inputs = call.request.inputs.values() if call.request is not None else ()
-    return next((it for it in inputs if isinstance(it, Call) and (it.is_suspended or it.task > call.task)), None)
+    return [each for each in inputs if isinstance(each, Call)]

@@ -1,0 +1,44 @@
+"""Calls whose arguments come from a call that is restarted after its nested calls have run on the cluster."""
+
+import os
+import time
+
+import pytest
+from tests.cluster.harness import TIMEOUT_S
+
+from tasksprint import CallFailed, Executor
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture(scope="module")
+def executor():
+    executor = Executor(2)
+    yield executor
+    executor.end()
+
+
+def slow_one():
+    time.sleep(0.2)
+    return 1
+
+
+def crash():
+    os._exit(3)
+
+
+def twice(executor, function):
+    time.sleep(0.1)  # The dependent calls must reach the cluster before this call hands its nested calls over.
+    return sum(future.result() for future in [executor.submit(function), executor.submit(function)])
+
+
+def test_a_chain_of_calls_waits_for_the_restarted_call(executor):
+    outer = executor.submit(twice, executor, slow_one)
+    assert executor.submit(abs, executor.submit(abs, outer)).result(TIMEOUT_S) == 2
+
+
+def test_a_chain_of_calls_fails_when_a_nested_call_crashes(executor):
+    outer = executor.submit(twice, executor, crash)
+    last = executor.submit(abs, executor.submit(abs, outer))
+    assert isinstance(last.exception(TIMEOUT_S), CallFailed)
+    assert last.task < outer.task + 20, "the calls should not be sent again and again"
