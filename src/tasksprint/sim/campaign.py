@@ -16,15 +16,17 @@ from msgspec.structs import replace
 from tasksprint.limits import ELECTION_MS
 from tasksprint.sim.checkers.progress import ProgressChecker
 from tasksprint.sim.counters import EXPECTED, Counters
+from tasksprint.sim.lockstep.guest_process import ForkServer
 from tasksprint.sim.observers.exemptions import Exemption
 from tasksprint.sim.participants.coordinators import SimulatedCoordinator
 from tasksprint.sim.paxos_only.agreement import PaxosSimulation
-from tasksprint.sim.planted_bugs.registry import ABOUT, AGREEMENT
+from tasksprint.sim.planted_bugs.registry import ABOUT, AGREEMENT, EXECUTOR
 from tasksprint.sim.plants import planted
 from tasksprint.sim.runtime.fault_injector import Fault
 from tasksprint.sim.runtime.world import MS_US, Violation, World
 from tasksprint.sim.scenarios.busy_cluster import BusyCluster
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
+from tasksprint.sim.scenarios.executor_cluster import ExecutorCluster
 from tasksprint.sim.scenarios.upgrade import UpgradedCluster
 
 
@@ -79,7 +81,8 @@ Build = Callable[[World], Scenario]
 # The percentage of seeds that run each scenario.
 SCENARIOS: dict[type[PaxosSimulation | SimulatedCluster], int] = {
     PaxosSimulation: 52,
-    BusyCluster: 45,
+    BusyCluster: 37,
+    ExecutorCluster: 8,
     SimulatedCluster: 3,
 }
 LATENCIES_PER_ELECTION = (
@@ -91,16 +94,21 @@ def build(world: World) -> PaxosSimulation | SimulatedCluster:
     """Build a scenario that supports the faults and jobs required by `world.about`. If none are required, the seed
     selects the scenario.
     """
+    if EXECUTOR in world.about:
+        return ExecutorCluster(world)
     if world.about:
         return PaxosSimulation(world) if AGREEMENT in world.about else SimulatedCluster(world)
     return Random(f"world {world.seed}").choices(list(SCENARIOS), list(SCENARIOS.values()))[0](world)
 
 
-def world_of(*, apart_ms: int = 0, upgrade: bool = False) -> Build:
-    """Return a scenario builder that adds `apart_ms` of latency between machines, a rolling upgrade, or both."""
+def world_of(*, apart_ms: int = 0, upgrade: bool = False, executor: bool = False) -> Build:
+    """Return a scenario builder that adds `apart_ms` of latency between machines.
+
+    With `upgrade`, every run has a rolling upgrade. With `executor`, every run has an Executor's script.
+    """
 
     def make(world: World) -> Scenario:
-        simulation = UpgradedCluster(world) if upgrade else build(world)
+        simulation = (UpgradedCluster if upgrade else ExecutorCluster if executor else build)(world)
         simulation.network.apart_us = apart_ms * MS_US
         if LATENCIES_PER_ELECTION * apart_ms > ELECTION_MS:
             set_election_timeout(simulation, LATENCIES_PER_ELECTION * apart_ms)
@@ -172,16 +180,21 @@ def run_seeds(
 ) -> Totals:
     """Run `count` seeds from `start`, stopping early after `cpu_s` of CPU time. Pass each outcome to `report`."""
     totals = Totals()
-    began = time.process_time()
+    began = _cpu_s()
     for seed in range(start, start + count):
         outcome = run_seed(seed, plant=plant, build=build)
         totals.add(outcome)
-        totals.cpu_s = time.process_time() - began
+        totals.cpu_s = _cpu_s() - began
         if report:
             report(outcome)
         if totals.cpu_s >= cpu_s:
             break
     return totals
+
+
+def _cpu_s() -> float:
+    """Return the CPU time of this process and of the real processes that its runs have used."""
+    return time.process_time() + ForkServer.guest_cpu_s
 
 
 def found_by(plant: str, start: int = 0, count: int = 1_000) -> SeedOutcome | None:

@@ -6,6 +6,7 @@ from tasksprint.sim.planted_bugs import (  # noqa: F401  # Importing these modul
     clients,
     cluster,
     disks,
+    executor,
     members,
     roles,
     view,

@@ -42,6 +42,7 @@ from tasksprint.cli.debug.simulate_job import JobOptions, replay_job, simulate_j
     help="Network latency between machines, in milliseconds.",
 )
 @click.option("--upgrade", is_flag=True, help="Upgrade the coordinators to a new release during the run.")
+@click.option("--executor", is_flag=True, help="Run only generated programs that use an Executor.")
 @click.option("--autoscaling", is_flag=True, help="Simulate the autoscaler and a batch system instead of a cluster.")
 @click.option("--args", metavar="JSON", help="The job's arguments (instead of name=value words).")
 @click.option("--job-seed", type=click.IntRange(0, 2**64 - 1), default=0, help="What `run` calls --seed.  [default: 0]")
@@ -69,6 +70,7 @@ def sim(
     trace: bool,
     apart_ms: int,
     upgrade: bool,
+    executor: bool,
     autoscaling: bool,
     **options: Any,
 ) -> None:
@@ -85,6 +87,8 @@ def sim(
         )
     if autoscaling and (what is not None or apart_ms or upgrade or plant):
         raise click.UsageError("--autoscaling cannot be combined with a job, --apart, --upgrade or --plant")
+    if executor and (what is not None or upgrade or autoscaling):
+        raise click.UsageError("--executor cannot be combined with a job, a script, --upgrade or --autoscaling")
     if what is not None:
         if apart_ms or upgrade:
             raise click.UsageError(
@@ -113,8 +117,9 @@ def sim(
         raise click.UsageError(
             f"no plant {plant!r} exists; the bugs that can be planted are: {', '.join(sorted(PLANTS))}"
         )
-    build = AutoscaledCluster if autoscaling else world_of(apart_ms=apart_ms, upgrade=upgrade)
+    build = AutoscaledCluster if autoscaling else world_of(apart_ms=apart_ms, upgrade=upgrade, executor=executor)
     extra_options = (f" --apart {apart_ms}" if apart_ms else "") + (" --upgrade" if upgrade else "")
+    extra_options += " --executor" if executor else ""
     extra_options += " --autoscaling" if autoscaling else ""
     extra_options += f" --plant {plant}" if plant else ""
     if from_seed is not None and is_one_seed:

@@ -9,6 +9,7 @@ may therefore list faults and jobs that every run with it must include. The othe
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -18,9 +19,10 @@ _PLANTS: dict[str, tuple[str, Callable[[Patch], None]]] = {}
 PLANTS: dict[str, str] = {}
 # For each planted bug, the faults and jobs that a run must include to find it (see `World.about`).
 ABOUT: dict[str, tuple[str, ...]] = {}
-# Special names that a planted bug can list among its requirements. AGREEMENT selects the Paxos-only simulation, and
-# CLUSTER selects the simulation of a whole cluster.
-AGREEMENT, CLUSTER = "agreement", "cluster"
+# Special names that a planted bug can list among its requirements. AGREEMENT selects the Paxos-only simulation, CLUSTER
+# selects the simulation of a whole cluster, and EXECUTOR selects a cluster that runs an Executor's script.
+AGREEMENT, CLUSTER, EXECUTOR = "agreement", "cluster", "executor"
+_active: str | None = None
 
 
 def plant(name: str, description: str, *about: str) -> Callable[[Callable[[Patch], None]], Callable[[Patch], None]]:
@@ -48,4 +50,10 @@ def planted(name: str | None) -> Iterator[None]:
     with Patch() as patch:
         if name is not None:
             _PLANTS[name][1](patch)
+            patch.set(sys.modules[__name__], "_active", name)
         yield
+
+
+def active() -> str | None:
+    """Return the name of the active bug, so that it can be planted in the real processes of a run too."""
+    return _active

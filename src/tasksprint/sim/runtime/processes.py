@@ -10,7 +10,7 @@ from __future__ import annotations
 import signal
 import types
 from collections import deque
-from collections.abc import Callable, Coroutine, Generator, Sequence
+from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol, Unpack
 
@@ -51,6 +51,7 @@ class VirtualProcesses:
             )
         self.behaviour.check_start(self.machine, command[0])
         process = Process(self, list(command), folder)
+        process.environment = how.get("environment") or {}
         child = VirtualChild(process, len(self._children) + 2, how["on_output"], how["on_stderr"], how["on_exit"])
         self._children.append(child)
         return child
@@ -75,6 +76,7 @@ class Process:
         self.world = parent.loop.world
         self.machine, self.behaviour, self.task_us = parent.machine, parent.behaviour, parent.task_us
         self.command, self.folder = command, folder
+        self.environment: Mapping[str, str] = {}  # The variables that the parent has set for this program.
         self.child: VirtualChild
         self.unread = 0  # The number of bytes on the program's stdin that it has not read yet.
         self.ended = False
@@ -84,7 +86,7 @@ class Process:
         self._awaited: tuple[str, ...] = ()
         self._alarms = 0
         self._input: list[bytes] = []
-        self._input_over = False
+        self.input_has_ended = False
         self._lines: deque[bytes] = deque()
         self._rest = b""
         self.world.after(self.world.between(*START_US), self._begin)
@@ -92,7 +94,7 @@ class Process:
     async def line(self) -> bytes:
         """Return the next input line without its newline, or empty bytes at the end of the input."""
         while not self.has_line():
-            if self._input_over:
+            if self.input_has_ended:
                 return b""
             await self._until("input")
         return self.next_line()
@@ -124,13 +126,14 @@ class Process:
         """Write `text` to stderr."""
         self.child.stderr_written(text.encode())
 
-    async def sleep(self, length_us: int, *, until_input: bool = False) -> None:
-        """Sleep for `length_us`. If `until_input` is true, wake up early when input arrives."""
+    async def sleep(self, length_us: int | None, *, until_input: bool = False) -> None:
+        """Sleep for `length_us`, or forever if it is None. With `until_input`, wake up early when input arrives."""
         if until_input and self.has_line():
             return
         self._alarms += 1
         alarm = f"alarm {self._alarms}"
-        self.world.after(length_us, self._happened, alarm)
+        if length_us is not None:
+            self.world.after(length_us, self._happened, alarm)
         await self._until(alarm, *(("input",) if until_input else ()))
 
     async def hang(self) -> None:
@@ -155,7 +158,7 @@ class Process:
         self._input.append(data)
 
     def end_input(self) -> None:
-        self._input_over = True
+        self.input_has_ended = True
         self._wake("input")
 
     def output_drained(self) -> None:

@@ -1,0 +1,45 @@
+"""Starts the real processes of one run, and makes sure that they end with it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from tasksprint.sim.lockstep.guest_process import GuestProcess, fork_server
+from tasksprint.sim.lockstep.messages import Launch
+from tasksprint.sim.planted_bugs import registry
+from tasksprint.sim.runtime.world import World
+
+SCRIPT, NODE = "tasksprint.sim.executors.script_guest", "tasksprint.sim.executors.node_guest"
+
+
+class Guests:
+    """The guests of one run."""
+
+    def __init__(self, world: World, folder: Path, constants: Sequence[tuple[str, str, int]], preloaded: Sequence[str]):
+        """Prepare to start guests that have the given limits and have already imported the modules `preloaded`."""
+        self._world, self._folder, self._constants = world, folder, tuple(constants)
+        self._plant = registry.active()
+        self._server = fork_server([SCRIPT, NODE, *preloaded, *(["tasksprint.sim.plants"] if self._plant else [])])
+        self._started: list[GuestProcess] = []
+        self._launches = 0
+
+    def launch(
+        self, main: str, arguments: tuple[Any, ...], folder: Path, environment: Mapping[str, str], entropy: str = ""
+    ) -> Launch:
+        """Describe a new guest. Unless `entropy` is given, its random numbers differ from those of all others."""
+        self._launches += 1
+        timing = f"{self._world.seed} guest {self._launches}"
+        return Launch(
+            main, arguments, str(folder), dict(environment), entropy or timing, timing, self._world.now_us,
+            str(self._folder), self._plant, self._constants,
+        )  # fmt: skip
+
+    def start(self, launch: Launch, name: str) -> GuestProcess:
+        self._started.append(GuestProcess(self._server, launch, name))
+        return self._started[-1]
+
+    def close(self) -> None:
+        while self._started:
+            self._started.pop().close()

@@ -1,0 +1,125 @@
+"""Runs a script in a guest as `python script.py` would, with all its Executors connected to the simulated cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import itertools
+import math
+import os
+import sys
+import tempfile
+import threading
+import traceback
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+from tasksprint.apps.calls import lifecycle
+from tasksprint.executor import executor
+from tasksprint.executor.caller_code.context import Contexts
+from tasksprint.executor.runtime.backends import OpenBackend
+from tasksprint.sim.executors.relayed_loop import RelayedLoop
+from tasksprint.sim.executors.script_setup import ScriptSetup
+from tasksprint.sim.lockstep.guest import simulator
+from tasksprint.sim.lockstep.turns import turns
+from tasksprint.sim.participants.colocation import colocate
+from tasksprint.sim.runtime.patch import Patch
+from tasksprint.sim.runtime.world import World
+from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.transport import link
+
+
+class SimulatedBackend:
+    """The backend of every Executor in the script, whichever cluster the script asks for."""
+
+    nodes = None
+    is_temporary = False
+
+    def __init__(self, setup: ScriptSetup, *, replaces_local: bool) -> None:
+        self._setup, self.replaces_local = setup, replaces_local
+
+    def new_loop(self) -> asyncio.AbstractEventLoop:
+        return RelayedLoop()
+
+    @asynccontextmanager
+    async def open(self) -> AsyncIterator[OpenBackend]:
+        setup = self._setup
+        simulator.send("executor_opened")
+        connection = ClusterConnection(list(setup.coordinators), setup.identity, patience_ms=setup.patience_ms)
+        try:
+            yield OpenBackend(connection, Path(tempfile.mkdtemp()), is_local=self.replaces_local)
+        finally:
+            await connection.close()
+
+
+class _AsLocal:
+    """Presents a session as a local one, so that its calls get the script's directory, import path and environment."""
+
+    is_local = True
+
+    def __init__(self, session: Any) -> None:
+        self._session = session
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._session, name)
+
+
+def main(setup: ScriptSetup) -> int:
+    patch = Patch()
+    _redirect_executors(setup, patch)
+    patch.set(link, "encrypting", lambda *, dials: None)
+    colocate(World(setup.seed, about=setup.about), patch)
+    turns.preemption = setup.preemption
+    simulator.handlers["stacks"] = lambda: simulator.send("stacks", _main_stack())
+    code = _run(setup.command)
+    patch.set(lifecycle, "THREADS_S", math.inf)  # Unlike a worker, a script waits for its threads without limit.
+    lifecycle.finish()
+    return code
+
+
+def _main_stack() -> str:
+    """Return where the main thread waits, without the simulator's own frames."""
+    frames = traceback.extract_stack(sys._current_frames()[threading.main_thread().ident or 0])
+    first = next((index + 1 for index, frame in enumerate(frames) if frame.name == _run.__name__), 0)
+    own = os.path.dirname(inspect.getfile(type(turns)))
+    shown = itertools.takewhile(lambda frame: not frame.filename.startswith(own), frames[first:])
+    return "The script waits here:\n" + "".join(traceback.format_list(list(shown))).rstrip()
+
+
+def _redirect_executors(setup: ScriptSetup, patch: Patch) -> None:
+    def limited(session: Callable[..., Any]) -> Callable[..., Any]:
+        # A local cluster has exactly `workers` slots, but the simulated one may have more.
+        return lambda backend, settings: session(backend, replace(settings, in_flight_max=settings.workers))
+
+    def as_asked(init: Callable[..., None]) -> Callable[..., None]:
+        return lambda self, owner, *rest: init(self, _AsLocal(owner) if owner._backend.replaces_local else owner, *rest)
+
+    patch.set(executor, "LocalBackend", lambda *_: SimulatedBackend(setup, replaces_local=True))
+    patch.set(executor, "RemoteBackend", lambda _: SimulatedBackend(setup, replaces_local=False))
+    patch.set(executor, "resolve_address", lambda *_: None)
+    patch.wrap(executor, "FullSession", limited)
+    patch.wrap(Contexts, "__init__", as_asked)
+
+
+def _run(command: tuple[str, ...]) -> int:
+    """Run the script as the main module, and return its exit code."""
+    path = os.path.abspath(command[0])
+    module = sys.modules["__main__"] = ModuleType("__main__")
+    module.__file__ = path
+    sys.argv[:] = command
+    sys.path.insert(0, os.path.dirname(path))
+    try:
+        exec(compile(Path(path).read_bytes(), path, "exec", dont_inherit=True), vars(module))
+    except SystemExit as end:
+        if end.code is None or isinstance(end.code, int):
+            return (end.code or 0) & 0xFF
+        print(end.code, file=sys.stderr)
+        return 1
+    except BaseException as error:
+        traceback.print_exception(type(error), error, error.__traceback__ and error.__traceback__.tb_next)
+        return 1
+    return 0

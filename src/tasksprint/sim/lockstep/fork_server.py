@@ -1,0 +1,75 @@
+"""A process that imports the modules of guests once, and then forks a guest on each request.
+
+`python -m tasksprint.sim.lockstep.fork_server MODULE...` receives its requests on descriptor 3. The server runs none of
+the guests' code, so every guest starts from the same state, whatever ran before it.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import signal
+import sys
+from contextlib import suppress
+from importlib import import_module
+from multiprocessing.connection import Connection
+from multiprocessing.reduction import recv_handle
+
+from tasksprint.sim.lockstep import standard_library
+from tasksprint.sim.lockstep.guest import simulator
+from tasksprint.sim.lockstep.messages import Launch
+
+DESCRIPTOR = 3
+
+
+def serve(modules: list[str]) -> None:
+    """Fork a guest for each `Launch`, and end the guest for each process id, until the simulator disconnects."""
+    gc.disable()
+    standard_library.install(lambda: simulator.read_us())
+    for module in modules:
+        import_module(module)
+    gc.freeze()
+    connection, guests = Connection(DESCRIPTOR), set()
+    with suppress(EOFError, OSError):
+        while True:
+            request = connection.recv()
+            if isinstance(request, Launch):
+                guests.add(pid := _fork(request, connection))
+                connection.send(pid)
+            else:
+                guests.remove(request)
+                connection.send(_end(request))
+    for pid in guests:
+        _end(pid)
+
+
+def _fork(launch: Launch, connection: Connection) -> int:
+    *streams, channel = descriptors = [recv_handle(connection) for _ in range(4)]
+    if pid := os.fork():
+        for descriptor in descriptors:
+            os.close(descriptor)
+        return pid
+    os.setpgid(0, 0)
+    connection.close()
+    for number, descriptor in enumerate(streams):
+        os.dup2(descriptor, number)
+        os.close(descriptor)
+    os.set_inheritable(channel, False)
+    channel_connection = Connection(channel)
+    # A copy of the channel in a forked child would hide the guest's exit from the simulator.
+    os.register_at_fork(after_in_child=channel_connection.close)
+    simulator.run(launch, channel_connection)
+
+
+def _end(pid: int) -> tuple[int, float]:
+    """Kill a guest and the processes that it has started. Return its exit code and its CPU time."""
+    for kill in (os.killpg, os.kill):
+        with suppress(ProcessLookupError, PermissionError):
+            kill(pid, signal.SIGKILL)
+    _, status, usage = os.wait4(pid, 0)
+    return os.waitstatus_to_exitcode(status), usage.ru_utime + usage.ru_stime
+
+
+if __name__ == "__main__":
+    serve(sys.argv[1:])
+    os._exit(0)

@@ -1,0 +1,37 @@
+"""The messages between the simulator, the fork server and a guest."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+# A request to the other side: the name of one of its handlers, followed by the arguments.
+Request = tuple[Any, ...]
+
+
+class Launch(NamedTuple):
+    """How to start a guest."""
+
+    main: str  # The module whose function `main` the guest runs. It returns the exit code.
+    arguments: tuple[Any, ...]
+    folder: str
+    environment: dict[str, str]
+    entropy: str  # The seed of the random numbers that the main thread draws.
+    timing: str  # The seed of everything else that is arbitrary, such as the order in which threads run.
+    now_us: int
+    temporary_folder: str
+    plant: str | None = None
+    constants: tuple[tuple[str, str, int], ...] = ()  # The limits that this run has changed; see `Patch.constants`.
+
+
+class Step(NamedTuple):
+    """Lets a guest run."""
+
+    now_us: int
+    events: list[Request]
+
+
+class Blocked(NamedTuple):
+    """Reports that all threads of a guest are blocked."""
+
+    wake_us: int | None  # The time at which the first timeout expires, if there is one.
+    requests: list[Request]

@@ -1,0 +1,25 @@
+"""Generated programs run on the production Executor and its nodes, under the simulator's faults."""
+
+import psutil
+import pytest
+
+from tasksprint.sim.campaign import run_seed
+from tasksprint.sim.lockstep.guest_process import SERVER
+from tasksprint.sim.planted_bugs.registry import EXECUTOR
+from tasksprint.sim.workloads.executor.generator import KINDS
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_program_of_each_kind_gives_the_outcomes_of_plain_python(kind):
+    outcome = run_seed(3, about=(EXECUTOR, kind))
+    assert outcome.ok, outcome.failure
+    assert outcome.counters["attempt started"] > 5
+
+
+def test_a_bug_is_planted_in_the_script_and_its_failure_is_reproducible():
+    one, other = (run_seed(0, plant="started-call-cancelled") for _ in range(2))
+    assert "has run, although cancel() returned True" in one.failure
+    assert (one.failure, one.trace_hash) == (other.failure, other.trace_hash)
+    servers = [child for child in psutil.Process().children() if SERVER in child.cmdline()]
+    assert servers
+    assert not [guest for server in servers for guest in server.children()], "a failed run must end its processes"
