@@ -12,6 +12,7 @@ import threading
 from concurrent.futures.process import BrokenProcessPool
 from functools import partial
 from multiprocessing.pool import MaybeEncodingError
+from types import SimpleNamespace
 
 import psutil
 import pytest
@@ -19,6 +20,8 @@ from tests.cluster.harness import TIMEOUT_S, running_cluster, wait_until
 from tests.cluster.pool_calls import count_calls, fail, hold, hold_at_150, make_pool, square, square_or_die
 
 from tasksprint import CallFailed, CallKilled
+from tasksprint.apps.calls import running
+from tasksprint.apps.calls.pool_functions import Chunk, StarChunk
 from tasksprint.executor.pool.iterators import CALLS_PER_SLOT, PERIOD_S, ReadAhead
 from tasksprint.executor.pool.pool import Pool
 
@@ -158,6 +161,20 @@ def test_a_killed_worker_fails_only_its_item(pool):
     assert list(results) == [number**2 for number in range(151, 300)]
     with pytest.raises(CallFailed):
         pool.map(square_or_die, range(300))
+
+
+@pytest.mark.parametrize(("kind", "items"), [(Chunk, "abc"), (StarChunk, [["a"], ["b"], ["c"]])])
+def test_a_repeated_chunk_restores_a_checkpoint_only_for_the_item_that_saved_it(kind, items):
+    def attempt(function, restored):
+        saved = []
+        running.begin(SimpleNamespace(checkpoint=saved.append, restored=restored))
+        try:
+            return kind(function, "name")(items), saved
+        finally:
+            running.end()
+
+    _, saved = attempt(running.checkpoint, None)
+    assert attempt(lambda _: running.restored(), saved[1])[0] == [None, "b", None]
 
 
 def test_a_failed_initializer_fails_all_work():

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from pickle import PicklingError
 from typing import Any
+
+from tasksprint.apps.calls import running
 
 # The attribute that marks a `PicklingError` as raised by the user's function. A `PicklingError` that comes from a
 # worker without this mark means that the function's result could not be pickled.
@@ -34,7 +36,7 @@ class Chunk(Plain):
 
     def run(self, items: Iterable[Any]) -> list[Any]:
         function = self.function
-        return [function(item) for item in items]
+        return [function(item) for item in _separated(items)]
 
 
 class StarChunk(Plain):
@@ -42,4 +44,11 @@ class StarChunk(Plain):
 
     def run(self, items: Iterable[Iterable[Any]]) -> list[Any]:
         function = self.function
-        return [function(*item) for item in items]
+        return [function(*item) for item in _separated(items)]
+
+
+def _separated(items: Iterable[Any]) -> Iterator[Any]:
+    """Yield the items of a chunk, and give each its own checkpoints."""
+    for position, item in enumerate(items):
+        running.start_item(position)
+        yield item
