@@ -1,4 +1,4 @@
-"""Run other projects' test suites on real clusters: CPython's executor tests, joblib's and Dask's.
+"""Run other projects' test suites on real clusters: CPython's executor and pool tests, joblib's and Dask's.
 
 This module runs CPython's tests and a sample of the others. `python -m tests.peers.suites` runs each suite in full.
 """
@@ -7,12 +7,14 @@ import asyncio
 import gc
 import re
 import unittest
+from unittest import mock
 
 import pytest
 from tests.cluster.harness import running_cluster
 from tests.peers import suites
 
 from tasksprint import Executor
+from tasksprint.executor.pool.pool import Pool
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -106,6 +108,48 @@ def test_executor_tests_pass_while_coordinators_and_clients_are_killed(tmp_path)
         asyncio.run(scenario())
     finally:
         gc.unfreeze()
+
+
+cpython_pool = suites.python_pool_tests()
+# `TestInitializers.test_pool_initializer` is left out too. It expects the initializer to run although no call is made.
+POOL_CASES = ("_TestPool", "_TestPoolWorkerErrors", "_TestPoolWorkerLifetime")
+# tests/cluster/test_pool.py checks the behaviour behind each of these in another way.
+POOL_LEFT_OUT = {
+    "test_make_pool": "it reads the standard pool's private list of processes",
+    "test_pool_worker_lifetime": "it reads the standard pool's private list of processes",
+    "test_unpickleable_result": "it expects that a lambda cannot be returned",
+}
+
+
+def with_pool(name):
+    """Return CPython's test case `name`, changed to use TaskSprint's Pool."""
+    theirs = getattr(cpython_pool, name)
+    run_script = cpython_pool.script_helper.assert_python_ok
+
+    def run_with_our_class(option, script):
+        assert "from multiprocessing import Pool" in script
+        return run_script(option, script.replace("from multiprocessing import", f"from {Pool.__module__} import"))
+
+    def set_up(self):
+        self.enterContext(mock.patch("multiprocessing.Pool", Pool))
+        self.enterContext(mock.patch("test.support.script_helper.assert_python_ok", run_with_our_class))
+
+    members = {"__module__": __name__, "Pool": Pool, "setUp": set_up}
+    members |= {test: None for test in POOL_LEFT_OUT if hasattr(theirs, test)}
+    # The workers call these class methods. Keep them bound to CPython's class, so that no worker imports this module.
+    members |= {each: getattr(theirs, each) for each in vars(theirs) if each.startswith("_test_")}
+    return type(name.removeprefix("_"), (theirs, cpython_pool.ProcessesMixin, unittest.TestCase), members)
+
+
+if isinstance(cpython_pool, str):
+
+    @pytest.mark.skip(reason=cpython_pool)
+    class TestPool:
+        def test_with_cpythons_tests(self):
+            """Show the reason for the skip in pytest's summary."""
+
+else:
+    globals().update({case.__name__: case for case in map(with_pool, POOL_CASES)})
 
 
 def assert_passed_on_tasksprint(done):

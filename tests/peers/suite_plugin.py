@@ -27,9 +27,11 @@ def _recording(function):
 
 def _install():
     from tasksprint import Executor
+    from tasksprint.executor.items import ItemSubmitter
 
     mapped = Executor._mapped
     Executor.submit = _recording(Executor.submit)
+    ItemSubmitter.submit = _recording(ItemSubmitter.submit)
     Executor._mapped = lambda *args, **kwargs: _recording(mapped(*args, **kwargs))
     if os.environ.get("SUITE") == "joblib":
         import tasksprint.joblib

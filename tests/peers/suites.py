@@ -1,6 +1,6 @@
 """Run the test suites of other projects with TaskSprint in place of their own executor.
 
-    python -m tests.peers.suites {cpython,joblib,dask,dask-array,dask-dataframe} [ARGUMENTS FOR PYTEST...]
+    python -m tests.peers.suites {cpython,cpython-pool,joblib,dask,dask-array,dask-dataframe} [ARGUMENTS FOR PYTEST...]
 
 The last line of output counts the tests that submitted a call to TaskSprint; the others prove nothing about it.
 docs/joblib-dask.md has the results.
@@ -83,6 +83,18 @@ def python_tests() -> ModuleType | str:
     return theirs
 
 
+def python_pool_tests() -> ModuleType | str:
+    """Return CPython's module `test._test_multiprocessing`, or the reason why it is unavailable."""
+    if sys.version_info[:2] != (3, 11):
+        return "CPython's pool tests are only run on Python 3.11"
+    if os.environ.get(SWITCH) != "1":
+        return f"CPython's pool tests are slow: run pytest with {SWITCH}=1"
+    # A downloaded copy would not do, because the workers must import the module too.
+    if not Path(sysconfig.get_path("stdlib"), "test", "_test_multiprocessing.py").exists():
+        return "this Python is installed without its own tests"
+    return importlib.import_module("test._test_multiprocessing")
+
+
 def joblib_tests(folder: Path) -> Path:
     """Write a copy of joblib's tests in which our backend replaces its two process backends. Return its path."""
     found = importlib.util.find_spec("joblib.test.test_parallel")
@@ -120,9 +132,10 @@ def _selection(chosen: str, excluded: Sequence[str]) -> list[str]:
     return ["-c", os.devnull, "-k", f"not ({' or '.join(excluded)})" + (f" and ({chosen})" if chosen else "")]
 
 
-def run_cpython(words: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
+def run_cpython(chosen: str, words: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
+    """Run those tests of tests/cluster/test_suites.py that match the expression `chosen`."""
     with tempfile.TemporaryDirectory() as name:
-        tests = [f"{PROJECT}/tests/cluster/test_suites.py", "-k", "not (test_while or test_joblib or test_dask)"]
+        tests = [f"{PROJECT}/tests/cluster/test_suites.py", "-k", chosen]
         return run(Path(name), [*tests, *words], {SWITCH: "1"})
 
 
@@ -143,7 +156,11 @@ def run_dask(modules: Sequence[str], words: Sequence[str] = (), chosen: str = ""
 
 
 if __name__ == "__main__":
-    runners = {"cpython": run_cpython, "joblib": run_joblib}
+    runners = {
+        "cpython": partial(run_cpython, "not (test_while or test_joblib or test_dask or TestPool)"),
+        "cpython-pool": partial(run_cpython, "TestPool"),
+        "joblib": run_joblib,
+    }
     runners |= {name: partial(run_dask, modules) for name, modules in DASK_MODULES.items()}
     if len(sys.argv) < 2 or sys.argv[1] not in runners:
         sys.exit(__doc__)
