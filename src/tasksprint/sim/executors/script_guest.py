@@ -13,7 +13,6 @@ import threading
 import traceback
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -91,9 +90,9 @@ def _main_stack() -> str:
 
 
 def _redirect_executors(setup: ScriptSetup, patch: Patch) -> None:
-    def limited(session: Callable[..., Any]) -> Callable[..., Any]:
+    def limited(settings: Callable[..., Any]) -> Callable[..., Any]:
         # A local cluster has exactly `workers` slots, but the simulated one may have more.
-        return lambda backend, settings: session(backend, replace(settings, in_flight_max=settings.workers))
+        return lambda *fields, **named: settings(*fields, **named | {"in_flight_max": named["workers"]})
 
     def as_asked(init: Callable[..., None]) -> Callable[..., None]:
         return lambda self, owner, *rest: init(self, _AsLocal(owner) if owner._backend.replaces_local else owner, *rest)
@@ -101,7 +100,7 @@ def _redirect_executors(setup: ScriptSetup, patch: Patch) -> None:
     patch.set(executor, "LocalBackend", lambda *_: SimulatedBackend(setup, replaces_local=True))
     patch.set(executor, "RemoteBackend", lambda _: SimulatedBackend(setup, replaces_local=False))
     patch.set(executor, "resolve_address", lambda *_: None)
-    patch.wrap(executor, "FullSession", limited)
+    patch.wrap(executor, "ExecutorSettings", limited)
     patch.wrap(Contexts, "__init__", as_asked)
 
 
