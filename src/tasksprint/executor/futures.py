@@ -85,7 +85,7 @@ class CallRequest:
         """
         own: list[object] = [each for each in self.arguments.spooled if each.size <= KEPT_BYTES or self.is_kept]
         if self.is_kept:
-            own += [each for each in self.inputs.values() if isinstance(each, Shared)]
+            own += [each for each in self.inputs.values() if isinstance(each, Shared) or each.is_data]
         return (*own, *[it.lineage for it in self.inputs.values() if isinstance(it, Call) and it.lineage])
 
 
@@ -101,6 +101,7 @@ class Call(Future[_T]):
         task: The task number for commands such as `tasksprint replay`. It is 0 until the call is sent to the cluster.
     """
 
+    is_data = False  # Whether the caller, and not a node, supplies the result to the calls that need it.
     history: ReportHistory | None = None  # Set once the call is known to have reported.
     end: CallEnd | None = None  # The outcome of the task, if it is needed later, as it is to fetch a kept result.
     fetch: Call[Any] | None = None  # The latest transfer of a kept result.

@@ -3,7 +3,9 @@
 - `handles` has the objects that users hold, and `creation` makes them. These run in the user's threads.
 - `chain` turns the calls of one actor into steps, `pool` spreads calls over several actors, and `stream` fetches the
   items of a stream. They build on `resident`, and run in the session's thread.
-- `method_call` has the future of a call, `step_tasks` builds the tasks, and `saving` decides when to save an actor.
+- `step_tasks` builds the tasks, `batching` decides which calls share one, and `saving` when to save an actor.
+- `method_call` has the future of a call. `future_arguments` and `held_outcome` pass futures as arguments.
+- `definition` describes an actor's class, also for a later Executor.
 - `watcher` asks the cluster about actors that make no progress.
 
 `executor.runtime.actor_session` connects all this to the Executor's session.

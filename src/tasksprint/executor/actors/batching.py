@@ -16,7 +16,7 @@ UNKNOWN_S = STEP_S  # The assumed duration of a method that has not been called 
 CALLS_MAX = 1_000
 ARGUMENTS_BYTES = 128 << 10
 RESULT_BYTES = 1 << 20
-INPUTS_MAX = 32
+INPUTS_MAX = 32  # The limit on the number of inputs plus the number of calls that have any.
 # The fingerprints of a step's results must fit into its report. Each run of calls of one method takes the length of the
 # method's name plus RUN_BYTES.
 CHECK_BYTES, RUN_BYTES = 16 << 10, 42
@@ -63,8 +63,8 @@ class Batcher:
 
 
 def _needs_own_step(call: MethodCall) -> bool:
-    """Return whether the call must be alone. A step with a future among its inputs may wait or fail because of it."""
+    """Return whether the call must be alone. A result that stays on the cluster may be lost, and delay its step."""
     if call.is_alone or call.op == steps.SAVE or call.request is None:
         return True
     given = call.request.arguments.given
-    return bool(given) and any(isinstance(each, Call) for each in given.values())
+    return bool(given) and any(isinstance(each, Call) and not each.is_data for each in given.values())

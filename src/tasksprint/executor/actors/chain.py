@@ -22,7 +22,8 @@ from tasksprint.apps.calls import blobs, steps
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.batching import Batcher
 from tasksprint.executor.actors.definition import Definition
-from tasksprint.executor.actors.method_call import Encoded, MethodCall, decoded
+from tasksprint.executor.actors.held_outcome import Encoded, decoded
+from tasksprint.executor.actors.method_call import MethodCall
 from tasksprint.executor.actors.resident import Resident, SentStep, Session
 from tasksprint.executor.actors.saving import SaveSchedule
 from tasksprint.executor.actors.step_tasks import Inputs, Setups
@@ -168,7 +169,7 @@ class ActorChain(Resident):
     def _is_plain(self, call: MethodCall) -> bool:
         """Return whether the call can be sent without looking at its arguments again."""
         request = call.request
-        return request is not None and not self.session.awaits_inputs(request, self.send_soon)
+        return request is not None and not self.session.arguments.awaits(request, self.send_soon)
 
     def _is_next_ready(self) -> bool:
         """Return whether the first call in the queue can be sent. Calls that have been cancelled are removed."""
@@ -178,18 +179,18 @@ class ActorChain(Resident):
                 self.queue.popleft()
             elif call.request is None:
                 return True
-            elif self.session.awaits_inputs(call.request, self.send_soon):
+            elif self.session.arguments.awaits(call.request, self.send_soon):
                 return False
-            elif reason := self.session.missing_input(call.request):
+            elif reason := self.session.arguments.missing(call.request):
                 self.session.reject(self.queue.popleft(), CancelledError(reason))
             else:
                 return True
         return False
 
     def _send_constructor(self, request: CallRequest, seed: int) -> bool:
-        if self.session.awaits_inputs(request, self.send_soon):
+        if self.session.arguments.awaits(request, self.send_soon):
             return False
-        if reason := self.session.missing_input(request):
+        if reason := self.session.arguments.missing(request):
             self.fail(reason)
             return False
         self._constructor = None

@@ -10,7 +10,7 @@ from typing import Any, Generic, NoReturn, Self, TypeVar
 from tasksprint.apps.calls import blobs, steps
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.chain import ActorChain
-from tasksprint.executor.actors.method_call import decoded
+from tasksprint.executor.actors.held_outcome import decoded
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.executor.caller_code.script_globals import GlobalsTable

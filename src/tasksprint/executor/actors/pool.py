@@ -42,7 +42,7 @@ class PoolQueue:
         self._waiting.pop(call, None)
         if self.error is not None:
             self.session.reject(call, self.error)
-        elif call.request is not None and self.session.awaits_inputs(call.request, partial(self.enqueue, call)):
+        elif call.request is not None and self.session.arguments.awaits(call.request, partial(self.enqueue, call)):
             self._waiting[call] = None
         else:
             self.queue.append(call)

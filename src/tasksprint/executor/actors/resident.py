@@ -8,13 +8,14 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from tasksprint.apps.calls.file_memory import MAP_BYTES
-from tasksprint.executor.actors.method_call import Encoded, MethodCall
+from tasksprint.executor.actors.future_arguments import FutureArguments
+from tasksprint.executor.actors.held_outcome import Encoded, encoded_piece
+from tasksprint.executor.actors.method_call import MethodCall
 from tasksprint.executor.actors.step_tasks import Setups, StepTasks
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import Options
 from tasksprint.executor.outcomes import ActorFailed
 from tasksprint.executor.settings import ExecutorSettings
-from tasksprint.executor.spool import SpoolFile
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.view.operations import EndActor, StartTask
 
@@ -40,6 +41,7 @@ class Session(Protocol):
 
     settings: ExecutorSettings
     calls: CallerJob
+    arguments: FutureArguments
     residents: dict[Resident, None]
     gate: str
     broken: str
@@ -56,8 +58,6 @@ class Session(Protocol):
     def forget_step(self, task: int) -> None: ...
     def remove_resident(self, resident: Resident) -> None: ...
     def seed_of(self, number: int) -> int: ...
-    def awaits_inputs(self, request: CallRequest, retry: Callable[[], None]) -> bool: ...
-    def missing_input(self, request: CallRequest) -> str: ...
     def begin(self, calls: list[MethodCall]) -> list[MethodCall]: ...
     def without_killed(self, calls: Sequence[MethodCall]) -> list[MethodCall]: ...
     def resolve(self, call: MethodCall, value: Any) -> None: ...
@@ -127,15 +127,9 @@ class Resident:
 
     async def _fetch(self, step: SentStep, end: End) -> None:
         try:
-            piece = await self.session.calls.read_only_piece(end, "value", MAP_BYTES)
+            step.value = encoded_piece(await self.session.calls.read_only_piece(end, "value", MAP_BYTES))
         except Exception as error:
             step.fetch_error = str(error) or type(error).__name__
-        else:
-            if piece.value is None:
-                assert piece.path is not None
-                step.value = SpoolFile(piece.path)
-            else:
-                step.value = bytes(piece.value) if piece.is_file else piece.value[1:-1].decode()
         self._advance(step, end)
 
     def _advance(self, step: SentStep, end: End) -> None:

@@ -11,7 +11,7 @@ import msgspec
 from tasksprint import limits
 from tasksprint.apps.calls.context import Blob
 from tasksprint.apps.calls.steps import Step
-from tasksprint.executor.actors.method_call import MethodCall
+from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import DEFAULTS, Options
 from tasksprint.executor.runtime.task_builder import PYTHON
@@ -40,9 +40,9 @@ class Inputs:
     inline: dict[str, str] = field(default_factory=dict)
 
     def add(self, given: Mapping[int, Any]) -> None:
-        """Add futures and uploaded data. The outcome of a method call that is not on the cluster is sent inline."""
+        """Add futures and uploaded data. An outcome that is not on the cluster is sent inline."""
         for number, each in given.items():
-            if isinstance(each, MethodCall) and not each.task:
+            if isinstance(each, HeldOutcome) and not each.task:
                 self.inline[str(number)] = each.as_text()
             else:
                 self.tasks[number] = each.task

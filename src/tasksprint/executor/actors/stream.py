@@ -13,7 +13,7 @@ from concurrent.futures import CancelledError
 
 from tasksprint.apps.calls import blobs, steps
 from tasksprint.executor import outcomes
-from tasksprint.executor.actors.method_call import decoded
+from tasksprint.executor.actors.held_outcome import decoded
 from tasksprint.executor.actors.resident import Resident, SentStep, Session
 from tasksprint.executor.actors.step_tasks import Inputs
 from tasksprint.executor.futures import CallRequest
@@ -75,9 +75,9 @@ class StreamFeed(Resident):
 
     def send(self) -> None:
         request = self._request
-        if self.flight or request is None or self.session.awaits_inputs(request, self.send_soon):
+        if self.flight or request is None or self.session.arguments.awaits(request, self.send_soon):
             return
-        if reason := self.session.missing_input(request):
+        if reason := self.session.arguments.missing(request):
             self.stop(CancelledError(reason))
             return
         with self._changed:

@@ -1,7 +1,6 @@
 """The part of the Executor's session that serves actors and streams (see `executor.actors`).
 
-It routes the ends of steps to their actors, and holds back any call until the futures of actors among its arguments are
-done and their outcomes are on the cluster.
+It routes the ends of steps to their actors, and stops or saves the actors at shutdown.
 """
 
 from __future__ import annotations
@@ -15,24 +14,22 @@ import os
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures.process import BrokenProcessPool
 from functools import partial
+from pathlib import Path
 from typing import Any
-
-from msgspec.structs import replace
 
 from tasksprint import codec
 from tasksprint.apps.calls import steps
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.chain import ActorChain
+from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.method_call import FIRST_NUMBER, CallTarget, MethodCall
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.resident import Resident, SentStep
 from tasksprint.executor.actors.step_tasks import PREFIX
 from tasksprint.executor.actors.watcher import Watcher
 from tasksprint.executor.futures import Call, CallRequest
-from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.backends import Backend
 from tasksprint.executor.runtime.full_session import FullSession
-from tasksprint.executor.runtime.session import MISSING_INPUT
 from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
@@ -49,14 +46,12 @@ class ActorSession(FullSession):
 
     def __init__(self, backend: Backend, settings: ExecutorSettings) -> None:
         self.residents: dict[Resident, None] = {}  # The actors and streams that have not stopped.
+        self.arguments = FutureArguments(self)
         self._watcher = Watcher(self)
         self.gate = backend.nodes.gate_name if backend.nodes is not None else ""
         self._steps: dict[int, tuple[Resident, SentStep]] = {}  # The steps on the cluster, by task number.
         self._method_numbers = itertools.count(FIRST_NUMBER + 1)
-        # For each future that is awaited as an argument, what to call when it ends or gets a task.
-        self._waiters: dict[Call[Any], dict[Callable[[], None], None]] = {}
-        self._parked: set[Call[Any]] = set()  # The ordinary calls that wait for such a future.
-        self._uploading: set[MethodCall] = set()
+        self._file_numbers = itertools.count(1)
         self._first_task = 1  # The first task number of this session. It keeps the seeds of sessions apart.
         self._earlier: asyncio.Task[dict[str, int]] | None = None  # The named actors of earlier Executors.
         self._has_actor_rules: bool | None = False  # None while the cluster is being asked.
@@ -199,80 +194,32 @@ class ActorSession(FullSession):
 
     # --- Futures as arguments ---
 
-    def awaits_inputs(self, request: CallRequest, retry: Callable[[], None], *, is_step: bool = True) -> bool:
-        """Return whether the request must wait for a future among its inputs. If so, call `retry` when that changes.
-
-        A step waits until all its futures are done, so that it cannot hold up its actor's replay.
-        """
-        if not (request.arguments.given or request.table.blob or request.function.given or request.context.given):
-            return False
-        for each in request.inputs.values():
-            if isinstance(each, Call) and self._is_awaited(each, is_step):
-                self._waiters.setdefault(each, {})[retry] = None
-                return True
-        return False
-
-    def _is_awaited(self, argument: Call[Any], is_step: bool) -> bool:
-        if not isinstance(argument, MethodCall):
-            return (is_step or argument in self._parked) and not argument.done()
-        if not argument.done():
-            return True
-        if not (argument.is_supplied or argument.cancelled() or (is_step and argument.as_text())):
-            self._supply(argument)
-        return argument in self._uploading
-
-    def _supply(self, call: MethodCall) -> None:
-        """Send the outcome of a method call to the cluster, as the result of a new task."""
-        call.is_supplied = True
-        if text := call.as_text():
-            call.task, call.arguments_size = self.calls.next_task, len(text)
-            self.calls.start(replace(task_builder.data_task(call.task, text), cores=0))
-            return
-        self._uploading.add(call)
-        self.in_background(self._upload_outcome(call))
-
-    async def _upload_outcome(self, call: MethodCall) -> None:
-        with contextlib.suppress(ClusterError, OSError):  # The calls that need the outcome will fail.
-            source = call.as_file(self._backend_opened.result().folder / f"outcome-{call.number}")
-            call.size = len(source) if isinstance(source, bytes) else source.stat().st_size
-            call.task, _ = await self.calls.put(source)
-        self._uploading.remove(call)
-        self._wake(call)
-
-    def missing_input(self, request: CallRequest) -> str:
-        """Return why a step cannot get one of its inputs, or "" if it can get them all."""
-        if not (request.arguments.given or request.table.blob or request.function.given):
-            return ""
-        for each in request.inputs.values():
-            is_inline = isinstance(each, MethodCall) and not each.cancelled() and not each.is_supplied
-            if not each.task and not is_inline:
-                return MISSING_INPUT
-        return ""
+    def new_path(self) -> Path:
+        """Return the path for a new temporary file."""
+        return self._backend_opened.result().folder / f"outcome-{next(self._file_numbers)}"
 
     def _awaits_inputs(self, call: Call[Any], request: CallRequest) -> bool:
-        if not self.awaits_inputs(request, partial(self._post, self._unpark, call), is_step=False):
+        if not self.arguments.awaits(request, partial(self._post, self._unpark, call), is_step=False):
             return False
-        self._parked.add(call)
+        self.arguments.parked.add(call)
         return True
 
     def _unpark(self, call: Call[Any]) -> None:
-        self._parked.discard(call)
+        self.arguments.parked.discard(call)
         self._start(call)
-
-    def _wake(self, call: Call[Any]) -> None:
-        for retry in self._waiters.pop(call, ()):
-            retry()
 
     def _register_task(self, call: Call[Any], task: int) -> None:
         super()._register_task(call, task)
-        if self._waiters:
-            self._wake(call)
+        self.arguments.on_task(call)
+
+    def _settle(self, call: Call[Any], piece: Path | bytearray | bytes) -> None:
+        self.arguments.on_result(call, piece)
+        super()._settle(call, piece)
 
     def _forget(self, call: Call[Any]) -> None:
         super()._forget(call)
-        if self._waiters:
-            self._parked.discard(call)
-            self._wake(call)
+        if not self.broken:
+            self.arguments.on_end(call)
         if isinstance(call, MethodCall) and call.withdrawn:
             call.target.send_soon()
 

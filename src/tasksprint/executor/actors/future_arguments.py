@@ -1,0 +1,180 @@
+"""Passes futures between actors and ordinary calls, by sending their outcomes to the cluster as data.
+
+A call that has such a future among its arguments waits in the caller until the outcome is there. `held_outcome` says
+why. Only a result that stays on the cluster (`fetch=False`) is a direct input of a step.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import Any, Protocol
+from weakref import WeakKeyDictionary
+
+from msgspec.structs import replace
+
+from tasksprint.apps.calls import blobs
+from tasksprint.apps.calls.file_memory import MAP_BYTES
+from tasksprint.executor import outcomes
+from tasksprint.executor.actors.held_outcome import Encoded, HeldOutcome, encoded_piece
+from tasksprint.executor.futures import Call, CallRequest
+from tasksprint.executor.runtime import task_builder
+from tasksprint.executor.runtime.session import MISSING_INPUT
+from tasksprint.executor.spool import SpoolFile
+from tasksprint.submitter.caller_job import CallerJob, End
+from tasksprint.submitter.errors import ClusterError
+
+# A step carries the outcomes that one call needs in its own arguments, if they are at most this large together.
+INLINE_BYTES = 16 << 10
+TINY_CHARS, TINY_MAX = 64, 4_096  # It also carries up to TINY_MAX outcomes of at most TINY_CHARS each.
+
+
+class ArgumentSession(Protocol):
+    """What `FutureArguments` needs from the Executor's session."""
+
+    calls: CallerJob
+
+    def in_background(self, work: Coroutine[Any, Any, None]) -> None: ...
+
+    def new_path(self) -> Path: ...
+
+
+class FutureArguments:
+    """The futures that calls and steps are waiting for. Only the session's thread may call these methods."""
+
+    def __init__(self, session: ArgumentSession) -> None:
+        self.parked: set[Call[Any]] = set()  # The ordinary calls that wait for such a future.
+        self._session = session
+        # For each future that is awaited, what to call when it ends or gets a task.
+        self._waiters: dict[Call[Any], dict[Callable[[], None], None]] = {}
+        self._copies: WeakKeyDictionary[Call[Any], HeldOutcome] = WeakKeyDictionary()
+        self._unfinished: dict[Call[Any], HeldOutcome] = {}  # The copies whose calls have not ended.
+        self._uploading: set[HeldOutcome] = set()
+
+    # --- Waiting ---
+
+    def awaits(self, request: CallRequest, retry: Callable[[], None], *, is_step: bool = True) -> bool:
+        """Return whether the request must wait for a future among its inputs. If so, call `retry` when that changes."""
+        if not (request.arguments.given or request.table.blob or request.function.given or request.context.given):
+            return False
+        if is_step:
+            self._use_copies(request.arguments.given)
+        inputs = request.inputs
+        inline_chars = max(INLINE_BYTES // len(inputs), TINY_CHARS * (len(inputs) <= TINY_MAX)) if inputs else 0
+        # Futures usually end in order, so waiting for the last one avoids going through them again and again.
+        for each in reversed(inputs.values()):
+            if isinstance(each, Call) and self._is_awaited(each, inline_chars if is_step else None):
+                self._waiters.setdefault(each, {})[retry] = None
+                return True
+        return False
+
+    def _is_awaited(self, argument: Call[Any], inline_chars: int | None) -> bool:
+        """Return whether to wait for the future. `inline_chars` is None if it is an argument of an ordinary call."""
+        if not isinstance(argument, HeldOutcome):
+            return (inline_chars is not None or argument in self.parked) and not argument.done()
+        if not argument.done():
+            return True
+        if not (argument.is_supplied or argument.cancelled()):
+            text = argument.as_text()
+            if not text or len(text) > (inline_chars or 0):
+                self._supply(argument, text)
+        return argument in self._uploading
+
+    def missing(self, request: CallRequest) -> str:
+        """Return why a step that no longer waits cannot get one of its inputs, or "" if it can get them all."""
+        if not (request.arguments.given or request.table.blob or request.function.given):
+            return ""
+        for each in request.inputs.values():
+            is_inline = isinstance(each, HeldOutcome) and not each.cancelled() and not each.is_supplied
+            if not each.task and not is_inline:
+                return MISSING_INPUT
+        return ""
+
+    def on_task(self, call: Call[Any]) -> None:
+        """Handle a call that has been given a task, which other calls can refer to."""
+        if self._waiters:
+            for retry in self._waiters.pop(call, ()):
+                retry()
+
+    def on_end(self, call: Call[Any]) -> None:
+        self.parked.discard(call)
+        if self._unfinished and (copy := self._unfinished.pop(call, None)) is not None:
+            self._complete(call, copy)
+        self.on_task(call)
+
+    # --- Copies of the outcomes of ordinary calls ---
+
+    def _use_copies(self, given: dict[int, Any]) -> None:
+        """Replace the ordinary futures among the inputs of a step by their copies."""
+        for number, each in list(given.items()):
+            if not isinstance(each, Call) or isinstance(each, HeldOutcome) or each.is_kept:
+                continue
+            if each not in self._copies:
+                copy = self._copies[each] = HeldOutcome(each.owner, each.number, each.name, None)
+                if each.done():
+                    self._complete(each, copy)
+                else:
+                    self._unfinished[each] = copy
+            given[number] = self._copies[each]
+
+    def on_result(self, call: Call[Any], piece: Path | bytearray | bytes) -> None:
+        """Keep the result that has arrived for an ordinary call, if a step is waiting for it."""
+        if not self._unfinished or (copy := self._unfinished.get(call)) is None:
+            return
+        if isinstance(piece, Path):
+            with contextlib.suppress(OSError):  # The result is then fetched again.
+                os.link(piece, path := self._session.new_path())
+                copy.encoded = SpoolFile(path)
+        else:
+            copy.encoded = bytes(piece) if isinstance(piece, bytearray) else piece[1:-1].decode()
+
+    def _complete(self, call: Call[Any], copy: HeldOutcome) -> None:
+        """Resolve the copy of a call that has ended. A result that was not kept and may have changed is fetched."""
+        if call.cancelled() or not call.task:
+            copy.set_cancelled()
+        elif copy.encoded is not None:
+            copy.set_result(None)
+        elif call.exception() is None and type(call.result()) in blobs.SIMPLE:
+            copy.set_result(call.result())
+        else:
+            self._session.in_background(self._fetch(call, copy))
+            return
+        self.on_task(copy)
+
+    async def _fetch(self, call: Call[Any], copy: HeldOutcome) -> None:
+        encoded: Encoded | None = None
+        error = call.exception()
+        if not isinstance(error, outcomes.CallFailed | outcomes.CallKilled):
+            try:
+                end = End(call.task, "done", {}, "", 0, "")
+                encoded = encoded_piece(await self._session.calls.read_only_piece(end, "value", MAP_BYTES))
+            except (ClusterError, OSError) as fault:
+                error = fault
+        if encoded is None:
+            copy.set_exception(outcomes.CallFailed(f"an argument is missing, because {call} has no result: {error}"))
+        else:
+            copy.encoded = encoded
+            copy.set_result(None)
+        self.on_task(copy)
+
+    # --- Sending outcomes ---
+
+    def _supply(self, held: HeldOutcome, text: str) -> None:
+        """Send an outcome to the cluster, as the result of a new task. `text` is the outcome if it is small."""
+        calls, held.is_supplied = self._session.calls, True
+        if text:
+            held.task, held.arguments_size = calls.next_task, len(text)
+            calls.start(replace(task_builder.data_task(held.task, text), cores=0))
+            return
+        self._uploading.add(held)
+        self._session.in_background(self._upload(held))
+
+    async def _upload(self, held: HeldOutcome) -> None:
+        with contextlib.suppress(ClusterError, OSError):  # The calls that need the outcome will fail.
+            source = held.as_file(self._session.new_path())
+            held.size = len(source) if isinstance(source, bytes) else source.stat().st_size
+            held.task, _ = await self._session.calls.put(source)
+        self._uploading.remove(held)
+        self.on_task(held)
