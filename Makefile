@@ -7,7 +7,7 @@ INPUTS ?= 100000
 SEEDS ?= 300
 MINUTES ?= 10
 
-.PHONY: develop check test quick fuzz differential models reached soak docs build clean
+.PHONY: develop check test quick fuzz differential actors models reached soak docs build clean
 
 develop:            ## Create a virtual environment with an editable install and all development tools.
 	$(PYTHON) -m venv $(VENV)
@@ -26,6 +26,9 @@ fuzz:               ## Feed INPUTS mutated inputs to each decoder.
 
 differential:       ## Compare generated programs on a process pool and on Executors, for MINUTES minutes.
 	python -m tests.differential --minutes $(MINUTES)
+
+actors:             ## Compare actors with plain objects while real processes are killed, for MINUTES minutes.
+	python -m tests.cluster.actors --minutes $(MINUTES)
 
 models:             ## Check the large configurations of the Promela models. This needs Spin.
 	python -m tests.models

@@ -18,7 +18,7 @@ import site
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -36,6 +36,9 @@ class IsolatedCluster:
     shared: Path  # the one directory that the test and all clients see, like a network file system
     clients: dict[str, subprocess.Popen[bytes]]  # by name, which is also a label of the client
     hides_files: bool  # False without mount namespaces: the directories are separate, but visible
+    coordinators: dict[str, subprocess.Popen[bytes]]  # by name
+    root: Path  # has a directory for each daemon, with its `data` and its `log`
+    start: Callable[[str], None]  # starts a daemon again that has ended, and waits until it is ready
 
     @property
     def options(self) -> dict[str, str]:
@@ -55,9 +58,9 @@ class IsolatedCluster:
 
 @contextlib.contextmanager
 def isolated_cluster(
-    folder: Path, *, clients: int = 2, slots: int = 1, hidden: Sequence[Path] = ()
+    folder: Path, *, clients: int = 2, slots: int = 1, hidden: Sequence[Path] = (), coordinators: int = 1, gpus: int = 0
 ) -> Iterator[IsolatedCluster]:
-    """Start a coordinator and the clients "client-1", "client-2" and so on, and stop them afterwards.
+    """Start the daemons "coordinator-1", "client-1", "client-2" and so on, and stop them afterwards.
 
     Their data and logs go into a new directory in `folder`.  The clients cannot see `folder`, the project, the working
     directory, HOME, the temporary directories, or the directories in `hidden`.
@@ -68,30 +71,46 @@ def isolated_cluster(
     shared = root / "shared"
     shared.mkdir()
     secret = secrets.token_hex(32)
-    address = f"127.0.0.1:{free_ports(1)[0]}"
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(coordinators)]
+    address, peers = ",".join(addresses), ",".join(f"{number}={each}" for number, each in enumerate(addresses, 1))
     private = [folder, PROJECT, Path.cwd(), Path.home(), tempfile.gettempdir(), "/tmp", "/var/tmp", "/dev/shm", *hidden]
+    daemons: dict[str, dict[str, subprocess.Popen[bytes]]] = {"coordinator": {}, "client": {}}
 
     with contextlib.ExitStack() as stack:
 
-        def start(name: str, *args: str) -> subprocess.Popen[bytes]:
-            prefix = _hiding(private, [root / name, shared, *_software()])
-            return stack.enter_context(_daemon(root / name, secret, prefix, args))
-
-        daemons = {"coordinator": start("coordinator", "coordinator", "--id", "1", "--peers", f"1={address}")}
-        for name in (f"client-{number}" for number in range(1, clients + 1)):
+        def launch(name: str) -> None:
+            role, number = name.split("-")
             args = ["--coordinators", address, "--listen", "127.0.0.1:0", "--slots", str(slots), "--labels", name]
-            daemons[name] = start(name, "client", *args)
-        for name, daemon in daemons.items():
+            args += ["--gpus", str(gpus)] if gpus else []
+            args = args if role == "client" else ["--id", number, "--peers", peers]
+            prefix = _hiding(private, [root / name, shared, *_software()])
+            daemons[role][name] = stack.enter_context(_daemon(root / name, secret, prefix, [role, *args]))
+
+        def wait_for(name: str) -> None:
+            daemon = daemons[name.split("-")[0]][name]
             assert daemon.stdout.readline(), f"{name} did not start:\n{(root / name / 'log').read_text()}"
-        del daemons["coordinator"]
-        yield IsolatedCluster(address, root / "coordinator" / "secret", shared, daemons, bool(_unshare()))
+
+        def start(name: str) -> None:
+            launch(name)
+            wait_for(name)
+
+        names = [f"coordinator-{number}" for number in range(1, coordinators + 1)]
+        names += [f"client-{number}" for number in range(1, clients + 1)]
+        for name in names:
+            launch(name)
+        for name in names:
+            wait_for(name)
+        secret_file = root / names[0] / "secret"
+        yield IsolatedCluster(
+            address, secret_file, shared, daemons["client"], bool(_unshare()), daemons["coordinator"], root, start
+        )
 
 
 @contextlib.contextmanager
 def _daemon(machine: Path, secret: str, prefix: list[str], args: Sequence[str]) -> Iterator[subprocess.Popen[bytes]]:
     """Run a daemon whose files are all in the directory `machine`.  It also ends when the test's process dies."""
     for name in ("cwd", "user", "temporary"):
-        (machine / name).mkdir(parents=True)
+        (machine / name).mkdir(parents=True, exist_ok=True)
     (machine / "secret").touch(0o600)
     (machine / "secret").write_text(secret)
     environment = {name: os.environ[name] for name in ("PATH", "LANG", "LD_LIBRARY_PATH") if name in os.environ}
@@ -100,7 +119,7 @@ def _daemon(machine: Path, secret: str, prefix: list[str], args: Sequence[str]) 
     command += ["--cluster", NAME, "--secret-file", str(machine / "secret"), "--sandbox", "none"]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with (
-        open(machine / "log", "wb") as log,
+        open(machine / "log", "ab") as log,
         subprocess.Popen(command, cwd=machine / "cwd", env=environment, stderr=log, **pipes) as daemon,
     ):
         try:

@@ -1,0 +1,1 @@
+"""Tests of actors, pools and streams on real clusters."""

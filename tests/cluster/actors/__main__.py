@@ -1,0 +1,32 @@
+"""Run generated programs on actors for some minutes, while real processes are killed. Stop at the first failure."""
+
+import argparse
+import itertools
+import secrets
+import shutil
+import tempfile
+import time
+from collections import Counter
+from pathlib import Path
+
+from tests.cluster.actors import programs
+from tests.cluster.faults import faulty_cluster
+
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("--minutes", type=float, default=10)
+parser.add_argument("--from-seed", type=int, default=secrets.randbelow(1 << 32))
+arguments = parser.parse_args()
+
+root = Path(tempfile.mkdtemp(prefix="tasksprint-actors-"))
+print(f"The daemons' logs are in {root}, which is kept after a failure.")
+end_s = time.monotonic() + 60 * arguments.minutes
+total: Counter[str] = Counter()
+with faulty_cluster(root, coordinators=3, clients=3) as cluster:
+    for seed in itertools.count(arguments.from_seed):
+        print(f"seed {seed}:", end=" ", flush=True)
+        total += programs.run(seed, cluster) + Counter(programs=1)
+        print("equal", flush=True)
+        if time.monotonic() > end_s:
+            break
+print(", ".join(f"{count} {what}" for what, count in sorted(total.items())))
+shutil.rmtree(root)

@@ -1,0 +1,29 @@
+"""An actor gives the same results as a plain object, while workers, clients and coordinators are killed."""
+
+import pytest
+from tests.cluster.actors import programs
+from tests.cluster.faults import faulty_cluster
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with faulty_cluster(tmp_path_factory.mktemp("programs"), coordinators=3, clients=3) as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize(
+    ("seed", "faults"),
+    [
+        (0, ["coordinator", "client"]),
+        (1, ["worker", "machine"]),
+        (2, ["suspension", "worker"]),
+        (3, ["client", "worker"]),
+        *(pytest.param(seed, None, marks=pytest.mark.slow) for seed in range(4, 8)),
+    ],
+)
+def test_an_actor_gives_the_results_of_a_plain_object(cluster, seed, faults):
+    cluster.heal()
+    counts = programs.run(seed, cluster, faults)
+    assert counts["calls"] > 20
