@@ -94,7 +94,7 @@ class ActorNode:
         assert isinstance(token, str)
         if token.startswith(BROKEN):
             return {"token": token, "state": "", "broken": token[1:]}
-        if token != self._token:
+        if token != self._token or not token:
             if not state:
                 return {"token": "", "state": "", "stale": True}
             self._restore(step, token, state)

@@ -17,7 +17,7 @@ from tasksprint.view.operations import ACTOR_FAILED, DefineActor, EndActor
 from tasksprint.view.placement import backoff
 from tasksprint.view.placement.task_queues import attempt_kind, place_again
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
-from tasksprint.view.state.records import Actor, Client, JobState, Need, Task
+from tasksprint.view.state.records import AGAIN, Actor, Client, JobState, Need, Task
 from tasksprint.view.tasks import attempts, tasks
 
 AHEAD: Final = 8  # The number of an actor's steps that are assigned at a time.
@@ -106,7 +106,10 @@ class HostSearch:
         other = hosts.best([client for client in clients if client is not host], actor, task)
         if other is None and not any(hosts.has_room(state.clients[one], actor) for one in state.live_clients):
             self._unmet.add(key)
-        if any(client is host for client in clients) and (other is None or other.id in task.shunned):
+        # A replay stays on the host to which a later step has moved the actor, or the two could move it back and forth.
+        if any(client is host for client in clients) and (
+            other is None or other.id in task.shunned or task.state is AGAIN
+        ):
             return host
         return other
 

@@ -118,7 +118,8 @@ def begin(state: ClusterState, job: JobState, task: Task) -> None:
 
     If the previous task has the same inputs, the new task joins its group. Otherwise it starts a new group.
     """
-    if len(task.inputs) < SHARED_INPUTS:
+    # A step that saves an actor has one input, and loses it later.
+    if len(task.inputs) < SHARED_INPUTS or (task.spec.actor and len(task.inputs) == 1):
         return
     before = job.tasks.get(task.number - 1)
     first = job.counting(before) if before is not None else None

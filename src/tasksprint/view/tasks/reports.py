@@ -206,7 +206,12 @@ def done(state: ClusterState, job: JobState, task: Task, client: Client, report:
         state.notify(client, Drop(job.number, task.number, attempt.number))
         return
     if task.spec.actor and replay.STALE in report.values:
-        replay.stale(state, job, task, attempt, client)
+        # A step also reports this if its input came from another step that was stale. That says nothing about the
+        # object, and a replay for each such report would undo the replay that is under way.
+        if judge_inputs(job, task, report) == GOOD:
+            replay.stale(state, job, task, attempt, client)
+        else:
+            refuse_and_rerun(state, job, task, attempt)
         return
     client.done_since += 1
     verdict = judge_inputs(job, task, report) if task.inputs else GOOD
