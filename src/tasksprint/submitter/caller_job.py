@@ -89,6 +89,9 @@ class CallerJob:
         self._over = ""  # The reason why the job ended or was closed. Empty while it is running.
         self._state = ""  # The job's final state.
         self._job = 0
+        self.has_history = (
+            False  # Whether the cluster has confirmed that it has sent the outcomes of earlier processes.
+        )
         self._last_received = 0  # The number of the last event received.
         self._last_acknowledged = 0  # The number of the last event acknowledged to the cluster.
         self._unacknowledged_bytes = 0
@@ -258,9 +261,12 @@ class CallerJob:
 
     # --- outcomes and data --------------------------------------------------------------------------------
 
-    async def ends(self) -> list[End]:
-        """Wait for at least one new outcome, and return all new ones. Raises ClusterError if the job is over."""
-        await self._until(lambda: bool(self._ends))
+    async def ends(self, *, or_history: bool = False) -> list[End]:
+        """Wait for at least one new outcome, and return all new ones. Raises ClusterError if the job is over.
+
+        With `or_history`, stop waiting as soon as `has_history` is true.
+        """
+        await self._until(lambda: bool(self._ends) or (or_history and self.has_history))
         ends, self._ends = self._ends, []
         return ends
 
@@ -501,6 +507,7 @@ class CallerJob:
         """Record the leader's acknowledgement of batches and the new outcomes, and schedule our own acknowledgement."""
         self._batches.acknowledged(message.number)
         self._settled = (self._batches.applied, message.latest)
+        self.has_history |= 0 < message.latest <= message.last_event
         if message.last_event > self._last_received:
             self._last_received = message.last_event
             self._ends += map(self._with_limit_error, message.ends) if self._unlimitable else message.ends

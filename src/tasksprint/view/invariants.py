@@ -122,7 +122,15 @@ def jobs(state: ClusterState) -> Iterator[str]:
 
 def job_records(state: ClusterState, job: JobState) -> Iterator[str]:
     seqs = [event.seq for event in job.events]
-    if seqs != list(range(job.saved.event + 1, job.last_event + 1)):
+    expected = list(range(job.saved.event + 1, job.last_event + 1))
+    if job.has_actors and job.spec.caller == "detached":
+        # Answered events may be missing, but not those of the calls that a later Executor will list.
+        expected = sorted({*expected} & {*seqs, *range(job.decided + 1, job.last_event + 1)})
+        reported = {event.task for event in job.events}
+        for task in job.tasks.values():
+            if not (task.state is OPEN or task.released or task.spec.actor or task.number in reported):
+                yield f"the outcome of task {task.number} is lost"
+    if seqs != expected:
         yield "its events are not exactly those after the last save, in order"
     unanswered = sum(event.size for event in job.events if event.seq > job.decided)
     if unanswered != job.unanswered_bytes:

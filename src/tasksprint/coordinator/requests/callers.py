@@ -189,6 +189,9 @@ class Callers:
         while sum(size for _, size in caller.unacked) < UNACKED_BYTES:
             events = self._core.machine.events(job, caller.sent, ENDS, ENDS_BYTES)
             if not events:
+                if caller.sent < state.last_event:  # The remaining events have been dropped.
+                    caller.sent = state.last_event
+                    self._acknowledge(job, state.caller.last_batch)
                 return
             caller.sent, caller.last_sent_ms, caller.acked = events[-1].seq, self._core.now_ms, state.caller.last_batch
             caller.unacked.append((caller.sent, sum(event.size for event in events)))

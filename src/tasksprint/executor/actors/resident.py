@@ -144,10 +144,6 @@ class Resident:
         self.release(step.task)
 
     def release(self, task: int) -> None:
-        # A named job drops the outcomes of its tasks up to the first one that is not released, and a later Executor
-        # would wait for those outcomes. So the first step stays.
-        if task == self.number and self.session.settings.name:
-            return
         self._releases.append(task)
         if not self._is_release_scheduled:
             self._is_release_scheduled = True

@@ -22,6 +22,7 @@ from tasksprint.apps.calls import steps
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.future_arguments import FutureArguments
+from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.actors.method_call import FIRST_NUMBER, CallTarget, MethodCall
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.resident import Resident, SentStep
@@ -51,8 +52,9 @@ class ActorSession(FullSession):
         self.gate = backend.nodes.gate_name if backend.nodes is not None else ""
         self._steps: dict[int, tuple[Resident, SentStep]] = {}  # The steps on the cluster, by task number.
         self._method_numbers = itertools.count(FIRST_NUMBER + 1)
+        # The uploads and outcomes that only steps use. Even a named Executor releases them when they are dropped.
+        self._step_data: set[int] = set()
         self._file_numbers = itertools.count(1)
-        self._first_task = 1  # The first task number of this session. It keeps the seeds of sessions apart.
         self._earlier: asyncio.Task[dict[str, int]] | None = None  # The named actors of earlier Executors.
         self._has_actor_rules: bool | None = False  # None while the cluster is being asked.
         self._last_save_until_s = 0.0
@@ -83,7 +85,7 @@ class ActorSession(FullSession):
         return self.seed_of(next(self._method_numbers))
 
     def seed_of(self, number: int) -> int:
-        # A task's arguments are JSON, whose integers have at most 53 bits.
+        # The first task's number keeps the scripts of a named Executor apart. Integers in JSON have at most 53 bits.
         return codec.seed64(self.settings.seed, "actor", self._first_task, number) >> 11
 
     def earlier_actor(self, name: str) -> dict[str, Any] | None:
@@ -159,6 +161,9 @@ class ActorSession(FullSession):
         self._steps[step.task] = resident, step
         if resident.options["prints"]:
             self._output.begin(step.calls[0] if step.calls else resident, step.task)
+        for request in step.requests:
+            own = (each for each in request.arguments.given.values() if _is_private(each, request))
+            self._step_data.update(each.task for each in own if each.task)
         self.calls.start(task)
         self._watcher.watch()
 
@@ -242,12 +247,23 @@ class ActorSession(FullSession):
             self.reject(call, outcomes.CallKilled(f"{call} was killed"))
             call.target.send_soon()
 
+    def _release_data(self, upload: tuple[int, int]) -> None:
+        if upload[0] in self._step_data:
+            self._step_data.remove(upload[0])
+            self.calls.release([upload[0]])
+        else:
+            super()._release_data(upload)
+
+    def _may_release(self, task: int) -> bool:
+        is_step_data = task in self._step_data
+        self._step_data.discard(task)
+        return is_step_data or super()._may_release(task)
+
     def _is_call(self, task_name: str) -> bool:
         return super()._is_call(task_name) and not task_name.startswith(PREFIX)
 
     def _adopt(self) -> None:
         super()._adopt()
-        self._first_task = self.calls.next_task
         if self._first_task > 1 and self.calls.has_new_rules:
             self._earlier = self._loop.create_task(self._list_earlier())
             self._earlier.add_done_callback(lambda task: task.cancelled() or task.exception())
@@ -296,6 +312,11 @@ class ActorSession(FullSession):
         super()._break(reason)
         for resident in self.residents:
             resident.stop(BrokenProcessPool(f"{resident} cannot continue: {reason}"))
+
+
+def _is_private(given: Any, request: CallRequest) -> bool:
+    """Return whether an input of a method's call is one that no ordinary call can use too."""
+    return given is request.arguments.shared or type(given) is HeldOutcome
 
 
 def _call(action: Callable[[], None]) -> None:

@@ -323,9 +323,6 @@ class RangeSession(ExecutorSession):
                 self.run_callbacks(partial(group.on_done, list(items)))
         self._end_if_over()
 
-    def _is_over(self) -> bool:
-        return self.is_closing and (self._at_once or not self.unfinished)
-
     def _break(self, reason: str) -> None:
         with self.lock:
             self.broken = self.broken or reason

@@ -88,10 +88,12 @@ class ExecutorSession:
         # The calls whose task has failed because an argument's call was restarted, and that have no new task yet.
         self._to_resend: weakref.WeakSet[Call[Any]] = weakref.WeakSet()
         self._named_calls: dict[int, Call[Any]] = {}  # All calls of a named Executor, by call number.
-        # For a named Executor, the tasks that ended before this process attached, and whose outcomes have not arrived
-        # yet.
-        self._missing_outcomes: set[int] = set()
-        self._history_loaded: Future[None] = Future()  # Resolved when `_missing_outcomes` is empty.
+        # For a named Executor, the number of tasks that ended before this process attached, and whose outcomes may
+        # still arrive. Those of actors' steps never do.
+        self._missing_outcomes = 0
+        self._first_task = 1  # The number of the first task of this process.
+        self._adopted: set[int] = set()  # The earlier tasks that were unfinished then.
+        self._history_loaded: Future[None] = Future()  # Resolved when the missing outcomes have arrived.
         self._posted: deque[tuple[Callable[..., None], Any]] = deque()
         self._posting = False  # Whether the loop is already scheduled to process `_posted`.
         self._at_once = False  # Whether to close without waiting for the calls.
@@ -166,7 +168,7 @@ class ExecutorSession:
             invoke()
 
     def dropped(self, task: int, size: int) -> None:
-        if not self.settings.name:
+        if self._may_release(task):
             self._dropped.append(task)
             self._dropped_bytes += size
 
@@ -233,7 +235,7 @@ class ExecutorSession:
         """Return all calls of a named Executor, including those of earlier processes."""
         self._history_loaded.result()
         with self.lock:
-            return list(self._named_calls.values())
+            return [self._named_calls[number] for number in sorted(self._named_calls)]
 
     def close(self, *, wait: bool, cancel: bool = False, at_once: bool = False) -> None:
         """Stop accepting calls.
@@ -361,24 +363,27 @@ class ExecutorSession:
             self._main_task.cancel()
 
     def _adopt(self) -> None:
-        """Create futures for the calls that earlier processes submitted to the named Executor."""
-        first = self.calls.next_task
-        # Only the names of running calls are known here. The names of finished calls arrive with their outcomes.
+        """Create futures for the unfinished calls that earlier processes submitted to the named Executor."""
+        first = self._first_task = self.calls.next_task
+        # The cluster sends only the first few names. The others arrive with the outcomes.
         names = dict(zip(self.calls.running, self.calls.names, strict=False))
-        with self.lock:
-            for task in range(1, first):
-                if not self._is_call(names.get(task, "")):
-                    continue
-                call: Call[Any] = Call(self, task, names.get(task, ""), None)
-                call.task, call.begun = task, True
-                self._open[task] = self._named_calls[task] = self._by_task[task] = call
-        self._missing_outcomes = set(range(1, first)).difference(self.calls.running)
+        self._adopted = set(self.calls.running)
+        for task in self.calls.running:
+            self._adopt_call(task, names.get(task, ""))
+        self._missing_outcomes = first - 1 - len(self.calls.running)
         # Continue the numbering only if the job already has tasks. For a new job, this process may already have used
         # the counters to number calls while the cluster was starting.
         if first > 1:
             self._numbers, self._data_numbers = itertools.count(first), itertools.count(first)
         if not self._missing_outcomes:
             self._history_loaded.set_result(None)
+
+    def _adopt_call(self, task: int, name: str) -> None:
+        if self._is_call(name):
+            call: Call[Any] = Call(self, task, name, None)
+            call.task, call.begun = task, True
+            with self.lock:
+                self._open[task] = self._named_calls[task] = self._by_task[task] = call
 
     def _state(self) -> tuple[int, int]:
         """Return the number of calls on the cluster and the latest task number. Any progress changes this pair."""
@@ -387,16 +392,21 @@ class ExecutorSession:
     async def _receive_ends(self) -> None:
         """Receive and handle the outcomes of tasks until the session is over."""
         while not self._is_over():
-            ends = await self.calls.ends()
+            ends = await self.calls.ends(or_history=not self._history_loaded.done())
             if self._local is not None:
                 self._local.handle_records()  # Deliver a call's log records before its result.
             for end in ends:
+                if end.task < self._first_task and end.task not in self._adopted:
+                    self._missing_outcomes -= 1
+                    self._adopt_call(end.task, end.name)
                 if not self._output.holds_back(end):
                     self._on_task_end(end)
+            if not self._history_loaded.done() and (self.calls.has_history or not self._missing_outcomes):
+                self._history_loaded.set_result(None)
             self._release()
 
     def _is_over(self) -> bool:
-        return self.is_closing and (self._at_once or not self._open)
+        return self.is_closing and (self._at_once or (not self.unfinished and self._history_loaded.done()))
 
     def _end_if_over(self, _: object = None) -> None:
         if self._is_over() and self._receiver is not None:
@@ -513,6 +523,10 @@ class ExecutorSession:
             # A local cluster has only one client, so its results are not lost with a machine.
             self.calls.release([task] if self.is_local else self._spare_uploads.add(task, size))
 
+    def _may_release(self, task: int) -> bool:
+        """Return whether to release a result that this process has dropped. A later Executor may still need it."""
+        return not self.settings.name
+
     def _withdrawn(self, call: Call[Any]) -> None:
         if call.task in self._by_task and call.number in self._open:
             self._kill_task(call)
@@ -563,11 +577,6 @@ class ExecutorSession:
 
     def _on_call_end(self, end: End) -> None:
         call = self._by_task.pop(end.task, None)
-        if self._missing_outcomes:
-            self._missing_outcomes.discard(end.task)
-            if not self._missing_outcomes:
-                # Defer resolving `_history_loaded`, so that this last outcome is handled first.
-                self._loop.call_soon(self._history_loaded.set_result, None)
         if call is not None and call.number in self._open:
             self._conclude(call, end)
         while self._held_back and len(self._by_task) < self.settings.in_flight_max:

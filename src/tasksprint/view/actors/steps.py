@@ -38,7 +38,7 @@ def define(state: ClusterState, job: JobState, action: DefineActor) -> None:
         job.actors[action.actor] = Actor(
             action.actor, action.name, action.kind, need, action.is_stream, action.description
         )
-        state.actor_jobs[job.number] = None
+        state.actor_jobs[job.number], job.has_actors = None, True
 
 
 def _is_valid(action: DefineActor) -> bool:

@@ -5,7 +5,7 @@ standby replays them, so an invalid decision fails only the call that it concern
 
 The end of a call becomes an event, as it does for a scheduler. An attached job never gets another caller, so events are
 dropped once the caller acknowledges them. A detached job keeps the event of each call until the call is released,
-because a later caller may need it.
+because a later caller may need it. That does not apply to the steps of actors.
 """
 
 from __future__ import annotations
@@ -181,10 +181,18 @@ def start(state: ClusterState, job: JobState, action: StartTask) -> None:
 def acknowledge(job: JobState, heard: int) -> None:
     """Record that the caller has received all events up to `heard`, and drop those that are no longer needed."""
     if job.decided < heard <= job.last_event:
+        before = job.decided
         events.answered(job, heard)
+        if job.has_actors and job.spec.caller == "detached":
+            events.drop_answered(job, before, lambda event: is_step(job.tasks.get(event.task)))
     droppable = last_droppable(job)
     if droppable > job.saved.event:
         events.saved(job, droppable, b"")
+
+
+def is_step(task: Task | None) -> bool:
+    """Return whether the task is a step of an actor. A released task counts too, since its record may be gone."""
+    return task is not None and (task.spec.actor > 0 or task.released)
 
 
 def last_droppable(job: JobState) -> int:

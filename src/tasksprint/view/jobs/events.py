@@ -8,10 +8,13 @@ An event may wait in one of three places before it is appended to `JobState.even
 - `timers` holds timers until a tick advances cluster time past them.
 
 Invariant: a job's events are numbered 1, 2, 3, ... without gaps, and an event never changes once it has its number.
+Only a detached job removes events from the middle of its list (`drop_answered`).
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 
 from tasksprint import codec
@@ -156,23 +159,33 @@ def due_timers(state: ClusterState) -> list[tuple[JobState, str]]:
 
 def answered(job: JobState, seq: int) -> None:
     """Record that all events up to `seq` are completely answered."""
-    first = job.last_event - len(job.events) + 1
-    for event in job.events[job.decided + 1 - first : seq + 1 - first]:
+    for event in job.events[position_after(job, job.decided) : position_after(job, seq)]:
         job.unanswered_bytes -= event.size
     job.decided = seq
 
 
 def saved(job: JobState, seq: int, data: bytes) -> None:
     """Store the scheduler's state after event `seq`, and drop the events up to that one."""
-    first = job.last_event - len(job.events) + 1
-    del job.events[: seq + 1 - first]
+    del job.events[: position_after(job, seq)]
     job.saved = SavedState(seq, data)
+
+
+def drop_answered(job: JobState, seq: int, is_droppable: Callable[[Event], bool]) -> None:
+    """Remove the droppable events among those after `seq` that have been answered."""
+    span = slice(position_after(job, seq), position_after(job, job.decided))
+    job.events[span] = [event for event in job.events[span] if not is_droppable(event)]
+
+
+def position_after(job: JobState, seq: int) -> int:
+    """Return the index in `job.events` of the first event after `seq`."""
+    if len(job.events) == job.last_event - job.saved.event:
+        return max(seq - job.saved.event, 0)
+    return bisect_right(job.events, seq, key=lambda event: event.seq)
 
 
 def after(job: JobState, seq: int, limit: int, limit_bytes: int) -> list[Event]:
     """Return at most `limit` events after `seq`, of at most `limit_bytes` in total. The first may be larger."""
-    first = job.last_event - len(job.events) + 1
-    start = max(seq + 1 - first, 0)
+    start = position_after(job, seq)
     found: list[Event] = []
     for event in job.events[start : start + limit]:
         limit_bytes -= event.size

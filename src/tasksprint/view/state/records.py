@@ -580,6 +580,7 @@ class JobState(Struct, array_like=True):
     # The tasks whose recorded digest was computed with the hash of release 0.1.
     old_digests: TaskSet = msgspec.field(default_factory=TaskSet)
     actors: dict[int, Actor] = {}
+    has_actors: bool = False  # Whether the job has ever had an actor.
 
     def preserve_for_snapshot(self, task_number: int) -> None:
         """Let a snapshot in progress copy the task. Call this before changing an attempt through a client's record.

@@ -239,7 +239,7 @@ class Writer:
                 self._add(("args", job, task), piece)
         for some in groups(events):
             row = ("events", job, some[0].seq)
-            self._add(row, self._same(row, (some[0].seq, some[-1].seq), some))
+            self._add(row, self._same(row, (some[0].seq, some[-1].seq, len(some)), some))
             yield
         for place, some in enumerate(groups(withheld)):
             self._add(("withheld", job, place), SnapshotChunk(_encode(some)))
