@@ -43,6 +43,7 @@ class StreamNode:
     def __init__(self, node: NodeServices) -> None:
         self._node = node
         self._producer: Producer | None = None
+        self._first_step = 0  # The task that has started the generator.
 
     def run(self, step: Step, durable: bool) -> dict[str, Any]:
         """Return the items after `step["position"]`, waiting until there is one or the generator has ended.
@@ -50,7 +51,9 @@ class StreamNode:
         The result's value is (outcomes, their fingerprint, `Ending`).
         """
         node, position = self._node, step["position"]
-        if self._producer is None or self._producer.first > position:
+        # The step that has started the generator runs again if its inputs were corrupt, so start again with it.
+        if self._producer is None or self._producer.first > position or self._first_step == node.work.task:
+            self._first_step = node.work.task
             self._start(step, durable)
         assert self._producer is not None
         producer = self._producer
