@@ -8,7 +8,7 @@ a missed difference is better than an actor that fails without a reason.
 
 from __future__ import annotations
 
-import sys
+import marshal
 from collections.abc import Iterable, Mapping, Set
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Any
@@ -17,6 +17,8 @@ from xxhash import xxh3_64
 
 DEPTH_MAX = 50  # Values that are nested more deeply are compared by type only.
 _BY_REPR = frozenset([float, complex, bool, str, type(None)])
+_FLAT = _BY_REPR | {int, bytes}
+_MARSHAL_VERSION = 2  # Later versions record which items are the same object.
 _BY_NAME = (type, FunctionType, BuiltinFunctionType, ModuleType)
 _SMALL = 1 << 64  # `repr` refuses very large integers.
 
@@ -31,11 +33,15 @@ def add(found: xxh3_64, value: Any) -> None:
 
 
 class _Traversal:
-    """Computes the digest of one value. An object that occurs several times is traversed once."""
+    """Computes the digest of one value.
+
+    A cycle is followed until DEPTH_MAX. Stopping at an object that has already been seen would make the digest depend
+    on the order in which the members of a set are visited.
+    """
 
     def __init__(self) -> None:
-        # By `id`, each object that has been reached and its digest. The digest is empty while it is being computed.
-        self._known: dict[int, tuple[Any, bytes]] = {}
+        # By `id` and depth, each object that has been traversed and its digest. Keeping the object reserves its `id`.
+        self._known: dict[tuple[int, int], tuple[Any, bytes]] = {}
 
     def digest(self, value: Any, depth: int) -> bytes:
         kind = type(value)
@@ -43,34 +49,40 @@ class _Traversal:
             return xxh3_64(repr(value).encode()).digest()
         if kind is int:
             return xxh3_64(hex(value).encode()).digest()
-        if id(value) in self._known:
-            return self._known[id(value)][1]
-        self._known[id(value)] = value, b""
-        found = xxh3_64(kind.__qualname__.encode())
-        try:
-            for part in self._parts(value, depth + 1) if depth < DEPTH_MAX else ():
-                found.update(part)
-        except Exception:
+        key = id(value), depth
+        if key not in self._known:
             found = xxh3_64(kind.__qualname__.encode())
-        self._known[id(value)] = value, found.digest()
-        return found.digest()
+            try:
+                for part in self._parts(value, depth + 1) if depth < DEPTH_MAX else ():
+                    found.update(part)
+            except Exception:
+                found = xxh3_64(kind.__qualname__.encode())
+            self._known[key] = value, found.digest()
+        return self._known[key][1]
 
     def _parts(self, value: Any, depth: int) -> Iterable[Any]:
         """Return the buffers that stand for the contents of the value."""
+        kind = type(value)
         if isinstance(value, bytes | bytearray):
             return [value]
         if isinstance(value, _BY_NAME):
             return [getattr(value, "__qualname__", value.__name__).encode()]
         if isinstance(value, list | tuple):
-            if _BY_REPR.issuperset(map(type, value)):
-                return [repr(list(value)).encode()]
+            if _FLAT.issuperset(map(type, value)):
+                return [marshal.dumps(list(value), _MARSHAL_VERSION)]
             return [self.digest(each, depth) for each in value]
+        if kind.__module__.startswith("scipy.sparse.") and hasattr(kind, "tocoo"):
+            matrix = value.tocoo(copy=True)
+            matrix.sum_duplicates()  # This also sorts the entries.
+            return [self.digest([matrix.shape, matrix.row.tolist(), matrix.col.tolist(), matrix.data], depth)]
         if isinstance(value, Mapping):
             return sorted(self.digest(key, depth) + self.digest(each, depth) for key, each in value.items())
         if isinstance(value, Set):
             return sorted(self.digest(each, depth) for each in value)
-        if hasattr(value, "__array__") and "numpy" in sys.modules:
-            return self._array_parts(value, depth)
+        if hasattr(kind, "__array__"):
+            # Converting a lazy array, as of Dask or Zarr, would compute it or read it from storage.
+            is_lazy = hasattr(kind, "__dask_graph__") or hasattr(kind, "chunks")
+            return [] if is_lazy else self._array_parts(value, depth)
         reduced = value.__reduce_ex__(4)
         if isinstance(reduced, str):
             return [reduced.encode()]
@@ -79,12 +91,19 @@ class _Traversal:
 
     def _array_parts(self, value: Any, depth: int) -> Iterable[Any]:
         """Return the contents of an array, or of a table or tensor that can be converted to one."""
-        numpy = sys.modules["numpy"]
-        array = numpy.ma.filled(value) if hasattr(value, "filled") else numpy.asarray(value)
+        import numpy
+
+        if hasattr(type(value), "filled"):  # The data under a mask is arbitrary.
+            return [self.digest([value.filled(), numpy.ma.getmaskarray(value)], depth)]
+        array = numpy.asarray(value)
+        if not array.dtype.isnative:  # Unpickling may change the byte order.
+            array = array.astype(array.dtype.newbyteorder("="))
         head = f"{array.dtype} {array.shape}".encode()
+        if hasattr(type(value), "axes"):  # The row and column labels of a table.
+            head += self.digest(value.axes, depth)
         # Records and long doubles contain padding, whose bytes are arbitrary.
         if array.dtype.hasobject or array.dtype.kind in "VT":
-            return [head, self.digest(array.tolist(), depth)]
+            return [head, self.digest(array.reshape(-1).tolist(), depth)]
         if array.dtype.char in "gG":
             array = array.astype(complex)
         return [head, numpy.ascontiguousarray(array).reshape(-1).view("u1")]
