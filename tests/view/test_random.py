@@ -300,6 +300,9 @@ class Play:
         acts = [self.decide, self.work, self.tick, self.join, self.keep, self.rare]
         self.random.choices(acts, [20, 45, 15, 4 if self.jobs else 1, 5, 4])[0]()
 
+    def finish(self) -> None:
+        """Make further checks after the last step."""
+
 
 def whole(machine: Machine) -> SnapshotChunks:
     return machine.snapshot()
@@ -326,9 +329,9 @@ def compare_actor(actor: FakeClient) -> None:
                 assert holder is not None and holder.alive, "an input's location must not be a dead client"
 
 
-def play(seed: int, steps: int = STEPS) -> bytes:
+def play(seed: int, steps: int = STEPS, kind: type[Play] = Play) -> bytes:
     """Run one random sequence of operations, and return the final digest."""
-    act = Play(seed)
+    act = kind(seed)
     other, third = Machine(), Machine()
     slowly = third.begin_snapshot()
     expected = whole(other)
@@ -357,7 +360,9 @@ def play(seed: int, steps: int = STEPS) -> bytes:
                 actor.poll()
                 compare_actor(actor)
     assert whole(other) == whole(act.stage.machine)
-    return act.stage.machine.digest
+    digest = act.stage.machine.digest
+    act.finish()
+    return digest
 
 
 MORE = [pytest.param(seed, marks=pytest.mark.slow) for seed in range(12, 40)]
@@ -365,6 +370,12 @@ MORE = [pytest.param(seed, marks=pytest.mark.slow) for seed in range(12, 40)]
 
 @pytest.mark.parametrize("seed", [*FOUND, *range(12), *MORE])
 def test_replicas_agree_on_random_operations(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    shrink_limits(seed, monkeypatch)
+    play(seed)
+
+
+def shrink_limits(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the pages and the batches of deferred work so small that a short run has many of them."""
     monkeypatch.setattr(task_pages, "PAGE_TASKS", 1 + seed % 7)
     monkeypatch.setattr(task_pages, "LARGE_BYTES", 3 * (seed % 3))
     monkeypatch.setattr(dependencies, "SHARED_INPUTS", 1 + seed % 3 if seed % 5 else 100)
@@ -381,7 +392,6 @@ def test_replicas_agree_on_random_operations(seed: int, monkeypatch: pytest.Monk
     monkeypatch.setattr(placement, "PLACED_PER_ENTRY", 3 if seed % 7 == 3 and seed not in FOUND else 600)
     monkeypatch.setattr(placement, "RERUNS_AHEAD", 1 + seed % 2)
     monkeypatch.setattr("tasksprint.view.tasks.tombstones.RETIRED_PER_ENTRY", 1 + seed % 9)
-    play(seed)
 
 
 def test_the_state_does_not_depend_on_the_hash_seed() -> None:

@@ -79,13 +79,14 @@ def _copy(state: ClusterState, job: JobState, task: Task, save: SavedActor) -> N
     if copier is not None:
         save.next_copy_ms = state.time_ms + COPY_RETRY_MS
         result_copies.ask(state, job, task.number, source, copier)
-    elif _is_alone(state, len(names)) and state.time_ms >= save.since_ms + ALONE_MS:
+    elif _is_alone(state, names) and state.time_ms >= save.since_ms + ALONE_MS:
         _cut(state, job, task, save)
 
 
-def _is_alone(state: ClusterState, holders: int) -> bool:
-    """Return whether no client besides the holders is alive or expected to return."""
-    if len(state.live_clients) > holders:
+def _is_alone(state: ClusterState, holders: list[str]) -> bool:
+    """Return whether no client besides the holders could take a copy, or is expected to return."""
+    others = (state.clients[name] for name in state.live_clients if name not in holders)
+    if any(capacity.eligible(client, result_copies.ANY_CLIENT.need) for client in others):
         return False
     return not state.dead or state.time_ms >= state.clients[next(reversed(state.dead))].heard_ms + RETURN_MS
 
