@@ -37,6 +37,7 @@ from tasksprint.view.tasks.tasks import split_failure
 # than SMALL_AHEAD are there. The steps of a named Executor continue without it, so it sends many more.
 SMALL_AHEAD, AHEAD, NAMED_AHEAD = 2, 4, 1_000
 HISTORY_WARNING_STEPS = 10_000
+UNSAFE_S = 2.0  # A state that the user waits for and that is not safe after this time may have been lost.
 _logger = logging.getLogger("tasksprint")
 
 
@@ -75,6 +76,7 @@ class ActorChain(Resident):
         self._constructor: tuple[CallRequest, int] | None = None  # The constructor's request and seed, until sent.
         self._is_adopting = False  # Whether the steps of an earlier Executor must end first.
         self._tail = self._confirmed = Link(0, False)  # The latest step that was sent, and the latest that succeeded.
+        self._confirmed_s = 0.0  # When the latest step succeeded.
         self._schedule = SaveSchedule()
         self._save_timer_s = math.inf
         self._saves: list[int] = []  # The steps with saved states that have not been released, oldest first.
@@ -283,7 +285,7 @@ class ActorChain(Resident):
 
     def _confirm(self, step: SentStep) -> None:
         """Make a step that has succeeded the one that a repair builds on, and release what it replaces."""
-        self.is_ready = True
+        self.is_ready, self._confirmed_s = True, self.session.now_s()
         if step.op == steps.READ:
             self.release(step.task)
             return
@@ -410,6 +412,9 @@ class ActorChain(Resident):
             self._finish_adoption(row)
         elif self.pool is not None and self.is_ready and row["state"] in (ActorState.WAITING, ActorState.UNPLACEABLE):
             self._hand_back()
+        elif self._awaiting_safety and not self.flight and self.session.now_s() > self._confirmed_s + UNSAFE_S:
+            # The state may have been lost before it was copied. The cluster recomputes it only if a step needs it.
+            self._send_calls([], self._tail)
 
     def _finish_adoption(self, row: dict[str, Any]) -> None:
         self._is_adopting, self.is_ready = False, True
