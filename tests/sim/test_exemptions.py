@@ -27,6 +27,10 @@ TESTS = {
         "view/tasks/test_failover.py",
         "test_a_task_that_waits_for_a_paused_client_says_so_and_runs_when_the_pause_ends",
     ),
+    Exemption.HOLDER_AWAITED: (
+        "view/results/test_checkpoints.py",
+        "test_a_task_does_not_wait_forever_for_its_checkpoint",
+    ),
     Exemption.LOST_RESULT: (
         "client/test_effect_errors.py",
         "test_a_result_that_cannot_be_stored_is_reported_as_lost_after_it_is_reported_as_done",

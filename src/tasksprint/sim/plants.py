@@ -1,6 +1,7 @@
 """All planted bugs. `PLANTS` maps their names to descriptions, and `planted` activates one."""
 
 from tasksprint.sim.planted_bugs import (  # noqa: F401  # Importing these modules registers their bugs.
+    actors,
     agreement,
     calls,
     clients,

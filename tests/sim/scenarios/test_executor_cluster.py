@@ -6,10 +6,10 @@ import pytest
 from tasksprint.sim.campaign import run_seed
 from tasksprint.sim.lockstep.guest_process import SERVER
 from tasksprint.sim.planted_bugs.registry import EXECUTOR
-from tasksprint.sim.workloads.executor.generator import KINDS
+from tasksprint.sim.workloads.executor.generator import KINDS, NAMED
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", [*KINDS, NAMED])
 def test_a_program_of_each_kind_gives_the_outcomes_of_plain_python(kind):
     outcome = run_seed(3, about=(EXECUTOR, kind))
     assert outcome.ok, outcome.failure

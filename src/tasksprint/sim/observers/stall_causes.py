@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Protocol
 
+from tasksprint.limits import RETURN_MS
 from tasksprint.paxos.rejoin import BALLOTS_BEYOND
 from tasksprint.sim.faults.faults import Faults
 from tasksprint.sim.observers.exemptions import Exemption
@@ -17,6 +18,7 @@ from tasksprint.view import JobState, Machine
 from tasksprint.view.placement import backoff
 from tasksprint.view.placement.capacity import eligible
 from tasksprint.view.placement.task_queues import need_of
+from tasksprint.view.results import checkpoints
 from tasksprint.view.state.cluster_state import ClusterState
 
 POLL_US = 50 * MS_US  # The interval between progress checks.
@@ -78,7 +80,14 @@ class StallCauses:
 
     def waiting(self) -> set[str]:
         """Return the ids of the jobs that have a valid reason of their own to stall."""
-        return self._with_hanging_scheduler() | self._waiting_for_backoff()
+        return self._with_hanging_scheduler() | self._waiting_for_backoff() | self._waiting_for_holders()
+
+    def _waiting_for_holders(self) -> set[str]:
+        shadow = self._cluster.shadow
+        waiting = {job.job_id for job in shadow.running_jobs() if waits_for_holder(shadow.world, job)}
+        if waiting and self._cluster.faults.over:
+            self._cluster.world.exempt(Exemption.HOLDER_AWAITED)
+        return waiting
 
     def _waiting_for_backoff(self) -> set[str]:
         shadow = self._cluster.shadow
@@ -118,3 +127,13 @@ def waits_for_backoff(state: ClusterState, job: JobState) -> bool:
         if left & paused and left <= paused.union(task.unfit):
             return True
     return False
+
+
+def waits_for_holder(state: ClusterState, job: JobState) -> bool:
+    """Return whether the job is within the time that it gives a dead client to return with a checkpoint or a state."""
+    lost_ms = (save.lost_ms for actor in job.actors.values() if not actor.error for save in actor.saves.values())
+    if any(since_ms and state.time_ms < since_ms + RETURN_MS for since_ms in lost_ms):
+        return True
+    return any(
+        number in job.open and checkpoints.is_awaited(state, job, job.tasks[number]) for number in job.checkpoints
+    )

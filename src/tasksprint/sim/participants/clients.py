@@ -29,7 +29,7 @@ from tasksprint.storage.result_store import is_whole
 from tasksprint.view.client_changes import Assign
 from tasksprint.view.placement import gpu_labels
 from tasksprint.wire.messages import OfferResults, RegisterClient
-from tasksprint.wire.results import result_key
+from tasksprint.wire.results import result_key, split_result_key
 
 FAULTABLE_EFFECTS = (effects.StartNode, effects.Run, effects.FetchPieces, effects.KeepResult, effects.DropResult)
 # The kinds of effect (I/O requests of the client's core) that may trigger a fault when they are performed (see
@@ -252,6 +252,12 @@ class SimulatedClient(Host):
         kept = self.agent.result_store._jobs.get(result.job_id, {}).get(result_key(result.task, result.attempt))
         pieces = kept.result.pieces.values() if kept is not None else ()
         return all(piece.path is None or is_whole(piece) for piece in pieces)
+
+    def has_result(self, job_id: str, task: int) -> bool:
+        """Return whether the client is running and has an intact result of the task."""
+        stored = self.agent.result_store._jobs.get(job_id, {}) if self.is_up else {}
+        results = [kept.result for key, kept in stored.items() if split_result_key(key)[0] == task]
+        return any(all(piece.path is None or is_whole(piece) for piece in it.pieces.values()) for it in results)
 
     def lose_result(self) -> None:
         """Delete a random result file."""

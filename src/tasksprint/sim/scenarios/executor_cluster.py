@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from random import Random
 
+from tasksprint.sim.checkers.base import Checker
+from tasksprint.sim.checkers.saved_actors import SavedActorChecker
 from tasksprint.sim.executors.guests import Guests
 from tasksprint.sim.executors.node_host import ExecutorPrograms
 from tasksprint.sim.executors.script_host import ScriptHost
@@ -16,6 +18,8 @@ from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.sim.workloads.executor import generator
+from tasksprint.view.actors import saved_states
+from tasksprint.view.state import task_pages
 
 # For each fault, the probability in thousandths that a run is forced to include it.
 FEATURES = {"client crash": 300, "nodes crash": 200, "client pause": 100, "result lost": 200, "result damaged": 100}
@@ -87,10 +91,25 @@ class ScriptCluster(SimulatedCluster):
 class ExecutorCluster(ScriptCluster):
     """One run of a generated program."""
 
+    ends_us = 120 * SECOND_US  # Each of several actors may have to wait for the holders of its saved state.
+
     def __init__(self, world: World) -> None:
         self._kinds = generator.choose_kinds(world.seed, world.about)
         self.preloaded = generator.modules_for(self._kinds)
+        self._may_kill_script = generator.NAMED in self._kinds
         super().__init__(world)
+
+    def _prepare(self, patch: Patch) -> None:
+        super()._prepare(patch)
+        if not {"actors", generator.NAMED}.isdisjoint(self._kinds):
+            # The arguments of a step that saves an actor change later, which is allowed only below this limit.
+            patch.set(task_pages, "LARGE_BYTES", vars(saved_states)["LARGE_BYTES"])
+
+    def _checkers(self) -> list[Checker]:
+        return [*super()._checkers(), SavedActorChecker(self._holders)]
+
+    def _holders(self, job_id: str, task: int) -> list[str]:
+        return [client.name for client in self.clients if client.has_result(job_id, task)]
 
     def _populate(self) -> None:
         world = self.world
@@ -101,6 +120,19 @@ class ExecutorCluster(ScriptCluster):
         self._start_under_faults(script)
         if world.chance(200):
             world.injector.repeat("script pause", lambda: script.pause(world.between(10, 3_000) * MS_US), 2 * SECOND_US)
+        if self._may_kill_script:
+            script.handlers["finished"] = self._spare_script
+            world.injector.repeat("script killed", self._kill_script, 1_500 * MS_US)
+
+    def _kill_script(self) -> None:
+        if self._may_kill_script and self.script.running:
+            self.world.counters.hit("script killed")
+            self.script.crash()
+            self.world.after(self.world.between(0, 2_000) * MS_US, self.script.start)
+
+    def _spare_script(self) -> None:
+        """Stop killing the script, which is about to end its job."""
+        self._may_kill_script = False
 
     def add_client(self, *, start: bool = True) -> None:
         super().add_client(start=False)

@@ -13,9 +13,9 @@ from tasksprint.sim.workloads.executor.program import Program, outcome, step
 SIZES = (10, 3_000, 70_000, 300_000)  # Results of these sizes travel through the log, in messages, or as files.
 
 
-def first_draw(program: Program, number: int) -> float:
-    """Return the first random number of the call with this number, wherever and however often it runs."""
-    return Random(seed_of(program.seed, number) ^ seeding._SEED_SALT).random()
+def first_draw(seed: int) -> float:
+    """Return the first random number of the call with this seed, wherever and however often it runs."""
+    return Random(seed ^ seeding._SEED_SALT).random()
 
 
 def _keep(program: Program, future: Future[int], value: int) -> None:
@@ -63,7 +63,7 @@ def exception(program: Program) -> None:
 @step
 def random_number(program: Program) -> None:
     future = program.executor.submit(draw)
-    program.expect(future, first_draw(program, future.number))
+    program.expect(future, first_draw(seed_of(program.seed, future.number)))
 
 
 @step

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from tasksprint.executor.runtime.task_builder import seed_of
 from tasksprint.sim.workloads.executor.calls import first_draw
 from tasksprint.sim.workloads.executor.functions import draw, inflate, mix, refuse
 from tasksprint.sim.workloads.executor.program import Program, Raised, outcome, step
@@ -78,4 +79,4 @@ def random_numbers(program: Program) -> None:
     # The items get the numbers before that of the next call. Numbers before the map may go to an earlier lazy map.
     results = program.executor.map(draw, range(count))
     end = program.executor.submit(draw).number
-    expect_items(program, results, [first_draw(program, number) for number in range(end - count, end)])
+    expect_items(program, results, [first_draw(seed_of(program.seed, number)) for number in range(end - count, end)])

@@ -17,6 +17,7 @@ from typing import Any, NoReturn
 from tasksprint.executor.executor import Executor
 from tasksprint.executor.runtime import session
 from tasksprint.sim.lockstep.guest import simulator
+from tasksprint.sim.workloads.executor.generator import NAMED
 
 STEPS = (6, 24)  # The range of the number of steps in a program.
 Step = Callable[["Program"], None]
@@ -131,5 +132,10 @@ def run(seed: int, kinds: Sequence[str], scaled: Callable[[int], int]) -> None:
         "environment": rng.choice(({}, {}, {}, {"SIMULATED": "1"})),  # A node restarts itself to set a variable.
         "max_tasks_per_child": rng.choice((None,) * 11 + (10,)),
     }
-    with Executor("simulated:1", seed=seed, **options) as executor:
+    name = NAMED if NAMED in kinds else ""
+    with Executor("simulated:1", name=name, seed=seed, **options) as executor:
         Program(seed, rng, executor, scaled).run([each for kind in kinds for each in _steps[kind]])
+        if name:
+            simulator.send("finished")
+            simulator.flush()
+            executor.end()

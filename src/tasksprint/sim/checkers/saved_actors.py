@@ -1,0 +1,42 @@
+"""Checks that an actor's saved state is really safe, and that the actor is given up only when that state is gone."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from tasksprint.sim.checkers.base import Checker
+from tasksprint.view import JobState, Machine
+from tasksprint.view.actors.saved_states import LOST
+from tasksprint.view.operations import AnyOperation
+from tasksprint.view.state.records import Actor
+
+
+class SavedActorChecker(Checker):
+    name = "saved actors"
+    promise = "a saved state is safe only with a second copy, and an actor fails only if every copy is lost"
+
+    def __init__(self, holders: Callable[[str, int], list[str]]) -> None:
+        """`holders(job id, task)` returns the running clients on whose disk the task's result is intact."""
+        self._holders = holders
+        self._safe: set[tuple[str, int]] = set()
+        self._failed: set[tuple[str, int]] = set()
+
+    def after_entry(self, machine: Machine, operations: Sequence[AnyOperation]) -> None:
+        for job in machine.running_jobs():
+            for actor in job.actors.values():
+                self._check_copies(machine, job, actor)
+                if actor.error == LOST and (job.job_id, actor.number) not in self._failed:
+                    self._failed.add((job.job_id, actor.number))
+                    self._check_loss(job, actor)
+
+    def _check_copies(self, machine: Machine, job: JobState, actor: Actor) -> None:
+        for task, save in actor.saves.items():
+            if save.is_safe and not save.is_logged and (job.job_id, task) not in self._safe:
+                self._safe.add((job.job_id, task))
+                if len(job.tasks[task].holders) < min(2, len(machine.world.live_clients)):
+                    self.fail(f"the state that task {task} has saved counts as safe, but has no second copy")
+
+    def _check_loss(self, job: JobState, actor: Actor) -> None:
+        needed = [task for task, save in actor.saves.items() if save.lost_ms and not save.is_logged]
+        if all(holders := [self._holders(job.job_id, task) for task in needed]):
+            self.fail(f"actor {actor.number} was given up, but its states {needed} are on the clients {holders}")
