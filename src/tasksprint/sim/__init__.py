@@ -9,6 +9,7 @@ requires it to recover. Checkers verify invariants throughout.
 - `runtime/` provides the event queue (`World`), an asyncio event loop, the network, disks and processes.
 - `scenarios/` builds whole clusters: `cluster` has all faults, `busy_cluster` has short runs with busy clients,
   `executor_cluster` runs an Executor's script, and `user_job` runs a user's own job.
+- `user_scripts/` tests whether faults change the output of a user's script.
 - `executors/` connects an Executor's script and its nodes to the cluster, and `lockstep/` runs them as real processes
   in virtual time.
 - `paxos_only/` runs Paxos replicas alone, over a datagram network that is worse than any real one.

@@ -1,6 +1,8 @@
 """Tests of users' programs in the simulator: correct ones always give the same answer, and faulty ones fail."""
 
 import json
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
@@ -289,3 +291,20 @@ def test_a_negative_sleep_fails_the_task(tmp_path: Path) -> None:
     with programs(tmp_path, FIRST_COME) as (made, job):
         (tmp_path / "program.py").write_text(HEAD + back + FIRST_COME)
         assert "sleep length must be non-negative" in undisturbed_run(made, job).error
+
+
+def test_a_program_can_import_pandas_under_the_virtual_clock() -> None:
+    pytest.importorskip("pandas")
+    code = """
+import datetime
+from tasksprint.sim.runtime.patch import Patch
+from tasksprint.sim.runtime.world import World
+from tasksprint.sim.workloads.sdk_environment import VirtualEnvironment
+with Patch() as patch:
+    VirtualEnvironment().enter(World(0), patch)
+    import pandas
+    print(pandas.Timestamp(datetime.datetime.now()).year)
+print(datetime.datetime.now().year > 2023)
+"""
+    found = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=250)
+    assert found.stdout.split() == ["2023", "True"]

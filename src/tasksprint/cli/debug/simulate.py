@@ -1,7 +1,7 @@
 """`tasksprint sim`: simulate whole clusters in virtual time, with faults that a seed determines.
 
 Without a job, the command tests TaskSprint itself with scripted programs. With a job, it tests that job (see
-`simulate_job`).
+`simulate_job`), and with a script that uses an Executor, it tests that script (see `simulate_script`).
 """
 
 from __future__ import annotations
@@ -11,18 +11,21 @@ import shlex
 import sys
 import time
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import click
 
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.debug.simulate_job import JobOptions, replay_job, simulate_job
+from tasksprint.cli.debug.simulate_script import simulate_script
+from tasksprint.sim.user_scripts.source import is_executor_script
 
 
 @click.command()
 @click.argument("what", required=False, metavar="[APP|FILE.py|FOLDER]")
 @click.argument("words", nargs=-1, metavar="[ARGUMENTS...]")
-@click.option("--seeds", type=click.IntRange(1), help="Run this many seeds.  [default: 100]")
+@click.option("--seeds", type=click.IntRange(1), help="Run this many seeds.  [default: 100, or 30 for a script]")
 @click.option(
     "--from-seed",
     type=click.IntRange(0),
@@ -79,6 +82,7 @@ def sim(
     \b
     tasksprint sim --seeds 1000                 test TaskSprint with scripted jobs
     tasksprint sim program.py name=value ...    test that your job always gives the same answer
+    tasksprint sim script.py [-- ARGUMENTS]     test that faults do not change an Executor script's output
     """
     is_one_seed = from_seed is not None and seeds is None and minutes is None
     if (trace or shrink or faults is not None) and not is_one_seed:
@@ -94,11 +98,18 @@ def sim(
             raise click.UsageError(
                 "--apart and --upgrade apply only to simulations of TaskSprint itself: leave the job out"
             )
+        if plant is not None or list_plants:
+            raise click.UsageError(
+                "--plant and --list-plants apply only to simulations of TaskSprint itself: leave the job out"
+            )
+        if is_executor_script(Path(what)):
+            if shrink or faults is not None:
+                raise click.UsageError("--shrink and --faults do not work with a script: leave the script out")
+            simulate_script(JobOptions(what, words, **options), seeds, from_seed, minutes, trace=trace)
+            return
         if minutes or shrink or faults is not None:
             raise click.UsageError("--minutes, --shrink and --faults do not work with a job: leave the job out")
-        run_job(
-            JobOptions(what, words, **options), seeds, from_seed, trace, uses_plants=plant is not None or list_plants
-        )
+        run_job(JobOptions(what, words, **options), seeds, from_seed, trace)
         return
     if any(options.values()):
         raise click.UsageError(
@@ -158,13 +169,7 @@ def run_one_seed(
     raise Failure(f"seed {seed} fails ({outcome.checker}): {outcome.failure}")
 
 
-def run_job(
-    job_options: JobOptions, seeds: int | None, from_seed: int | None, trace: bool, *, uses_plants: bool
-) -> None:
-    if uses_plants:
-        raise click.UsageError(
-            "--plant and --list-plants apply only to simulations of TaskSprint itself: leave the job out"
-        )
+def run_job(job_options: JobOptions, seeds: int | None, from_seed: int | None, trace: bool) -> None:
     if from_seed is not None and seeds is None:
         replay_job(job_options, from_seed, trace=trace)
     else:

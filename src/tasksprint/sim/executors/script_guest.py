@@ -13,13 +13,16 @@ import threading
 import traceback
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from types import ModuleType
 from typing import Any
 
+import tasksprint
 from tasksprint.apps.calls import lifecycle
 from tasksprint.executor import executor
 from tasksprint.executor.caller_code.context import Contexts
+from tasksprint.executor.runtime import output_relay
 from tasksprint.executor.runtime.backends import OpenBackend
 from tasksprint.sim.executors.relayed_loop import RelayedLoop
 from tasksprint.sim.executors.script_setup import ScriptSetup
@@ -30,6 +33,10 @@ from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.world import World
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport import link
+
+# The initial error of a wrong clock, about 400 days and 13 hours. It changes every part of a printed date.
+CLOCK_ERROR_US = 34_607_071_234_567
+RIGHT_CLOCK = ("tasksprint", "asyncio", "concurrent")  # The packages that never read a wrong clock.
 
 
 class SimulatedBackend:
@@ -73,11 +80,32 @@ def main(setup: ScriptSetup) -> int:
     patch.set(link, "encrypting", lambda *, dials: None)
     colocate(World(setup.seed, about=setup.about), patch)
     turns.preemption = setup.preemption
+    if setup.clock_jump_us:
+        simulator.read_us = _wrong_clock(setup.clock_jump_us)
     simulator.handlers["stacks"] = lambda: simulator.send("stacks", _main_stack())
     code = _run(setup.command)
     patch.set(lifecycle, "THREADS_S", math.inf)  # Unlike a worker, a script waits for its threads without limit.
     lifecycle.finish()
     return code
+
+
+def _wrong_clock(jump_us: int) -> Callable[[], int]:
+    """Return a clock that is right only for TaskSprint and for the standard library's timeouts."""
+    errors_us = itertools.count(CLOCK_ERROR_US, jump_us)
+
+    def read_us() -> int:
+        modules = (str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_stack(sys._getframe()))
+        reader = next((name for name in modules if not name.startswith("tasksprint.sim.")), "")
+        return turns.read_us() + (0 if reader.partition(".")[0] in RIGHT_CLOCK else next(errors_us))
+
+    return read_us
+
+
+def _refuse(what: str) -> Callable[..., Any]:
+    def refuse(*_: Any, **__: Any) -> Any:
+        raise RuntimeError(f"{what} cannot be used in a script that `tasksprint sim` runs")
+
+    return refuse
 
 
 def _main_stack() -> str:
@@ -102,6 +130,10 @@ def _redirect_executors(setup: ScriptSetup, patch: Patch) -> None:
     patch.set(executor, "resolve_address", lambda *_: None)
     patch.wrap(executor, "ExecutorSettings", limited)
     patch.wrap(Contexts, "__init__", as_asked)
+    patch.set(executor.Executor, "mapreduce", _refuse("MapReduce"))
+    vars(tasksprint)["Cluster"] = _refuse("tasksprint.Cluster")  # It would start or reach a real cluster.
+    # As on a real cluster, the output of calls may be repeated. It is not the script's own, so it is not compared.
+    vars(output_relay)["print"] = partial(print, file=sys.stderr)
 
 
 def _run(command: tuple[str, ...]) -> int:

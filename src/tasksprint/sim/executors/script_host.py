@@ -28,7 +28,7 @@ class ScriptContext(Protocol):
 
 
 class ScriptHost(Host):
-    """A machine that runs a script once, in the directory `folder`."""
+    """A machine that runs a script in the directory `folder`."""
 
     def __init__(
         self, cluster: ScriptContext, folder: Path, command: Sequence[str], environment: Mapping[str, str]
@@ -38,7 +38,7 @@ class ScriptHost(Host):
         self.stdout = self.stderr = b""
         self.executors = 0  # The number of Executors that the script has created.
         self.entropy = ""  # The seed of the script's own random numbers. By default, it depends on the run's seed.
-        self.preemption = 0.0
+        self.preemption, self.clock_jump_us = 0.0, 0  # See `ScriptSetup`.
         # The handlers of the guest's requests, by name. A scenario may add its own.
         self.handlers: dict[str, Callable[..., None]] = {
             "connect": self._connect,
@@ -58,7 +58,7 @@ class ScriptHost(Host):
         cluster, world = self._cluster, self.world
         return ScriptSetup(
             self._command, tuple(cluster.addresses.values()), Identity(SECRET, NAME, "command"), cluster.patience_ms,
-            world.seed, tuple(world.about), self.preemption,
+            world.seed, tuple(world.about), self.preemption, self.clock_jump_us,
         )  # fmt: skip
 
     def begin(self) -> None:
@@ -66,7 +66,7 @@ class ScriptHost(Host):
         launch = guests.launch(SCRIPT, (self.setup(),), self.folder, self._environment, self.entropy)
         self._guest = guests.start(launch, "the script")
         self._guest.end_input()
-        self._relays, self._events, self._timer_us = {}, [], None
+        self._relays, self._events, self._timer_us, self._is_step_due = {}, [], None, False
         self._step()
 
     def forget(self) -> None:

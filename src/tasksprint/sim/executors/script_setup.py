@@ -15,3 +15,5 @@ class ScriptSetup(NamedTuple):
     seed: int
     about: tuple[str, ...]  # See `World.about`.
     preemption: float  # See `Turns.preemption`.
+    # If this is not 0, the clock that the script itself reads is wrong, and jumps this far at each reading.
+    clock_jump_us: int

@@ -25,9 +25,10 @@ DESCRIPTOR = 3
 def serve(modules: list[str]) -> None:
     """Fork a guest for each `Launch`, and end the guest for each process id, until the simulator disconnects."""
     gc.disable()
-    standard_library.install(lambda: simulator.read_us())
+    standard_library.install(simulator.time_us)
     for module in modules:
-        import_module(module)
+        with suppress(Exception):  # The guest that needs the module imports it again, and reports the error.
+            import_module(module)
     gc.freeze()
     connection, guests = Connection(DESCRIPTOR), set()
     with suppress(EOFError, OSError):

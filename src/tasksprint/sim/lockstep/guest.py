@@ -33,6 +33,9 @@ class Simulator:
         self._requests: list[Request] = []
         self._steps = 0
 
+    def time_us(self) -> int:
+        return self.read_us()
+
     def send(self, *request: Any) -> None:
         """Queue a request. The simulator receives it when all threads are blocked."""
         self._requests.append(request)

@@ -6,6 +6,7 @@ before other modules are imported, because they bind names such as `time.monoton
 
 from __future__ import annotations
 
+import _thread
 import functools
 import itertools
 import os
@@ -94,7 +95,13 @@ def install(read_us: Callable[[], int]) -> None:
     _replace_threads(patch)
     patch.wrap(Future, "done", _polling)
     Future.__hash__ = seeded_hash  # type: ignore[method-assign, assignment]
-    os.register_at_fork(after_in_child=turns.detach)
+    os.register_at_fork(after_in_child=_after_fork)
+
+
+def _after_fork() -> None:
+    turns.detach()
+    # `Thread.start` takes this lock before the thread exists, so it must not pass the turn to that thread.
+    vars(threading)["_active_limbo_lock"] = _thread.RLock()
 
 
 def seed(entropy: str, timing: str) -> None:

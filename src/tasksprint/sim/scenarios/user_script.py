@@ -1,0 +1,144 @@
+"""Runs a user's Executor script once, on a cluster with or without faults.
+
+The cluster has its real limits, and only faults that TaskSprint promises to tolerate. It has no checkers, because the
+subject of the test is the script.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from tasksprint.sim.checkers.base import Checker
+from tasksprint.sim.executors.script_host import ScriptHost
+from tasksprint.sim.observers.failure_report import waits
+from tasksprint.sim.runtime.patch import Patch
+from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
+from tasksprint.sim.scenarios.executor_cluster import ScriptCluster
+from tasksprint.view.placement import gpu_labels
+from tasksprint.view.tasks import tasks
+
+CLIENTS, SLOTS, GPUS = 3, 8, ("0", "1")  # The default size of the cluster, and the GPUs of each client.
+GATHER_US = 2 * SECOND_US  # Without faults, every client has registered by this time.
+STALLED_US = 300 * SECOND_US  # A script is assumed to hang if it prints nothing and no call ends for this long.
+FAULTS_MAX_US = 60 * SECOND_US
+TASK_MAX_US = 50 * MS_US  # The upper limit of the mean time that the simulator adds to a call.
+CRASHES_AT_WORK = 2  # How many clients are crashed during a call in an average run with faults.
+
+
+@dataclass(frozen=True)
+class Script:
+    """A user's script, and the cluster that it needs."""
+
+    folder: Path
+    command: Sequence[str]
+    preloaded: Sequence[str] = ()
+    clients: int | None = None
+    slots: int | None = None
+    labels: Sequence[str] = ()
+
+
+@dataclass(frozen=True)
+class Extent:
+    """How much a script does in a run without faults."""
+
+    tasks: int
+    virtual_us: int
+
+
+class UserScriptCluster(ScriptCluster):
+    """One run of a user's script."""
+
+    def __init__(
+        self, world: World, script: Script, extent: Extent | None, *, has_faults: bool, clock_jump_us: int = 0
+    ) -> None:
+        """Without an `extent`, calls take hardly any time. `clock_jump_us` is described in `ScriptSetup`."""
+        self._has_faults, self._clock_jump_us = has_faults, clock_jump_us
+        if not has_faults:
+            world.drift = 0
+        super().__init__(world)
+        self.preloaded, self.node_environment = script.preloaded, os.environ
+        self.needs_all_clients = True
+        self.shadow_snapshots = 0
+        self.runs: Counter[tuple[str, int]] = Counter()  # How often each (job id, task) has started on a node.
+        self.names: dict[tuple[str, int], str] = {}
+        self.stall = ""  # Why the script has not ended, if it has not.
+        self.began_us = 0
+        self._user_script, self._extent = script, extent
+        if extent is not None:
+            self.faults_us = min(self.faults_us + 2 * extent.virtual_us, FAULTS_MAX_US)
+
+    def _count_coordinators(self) -> int:
+        return super()._count_coordinators() if self._has_faults else 1
+
+    def _checkers(self) -> list[Checker]:
+        return []
+
+    def _prepare(self, patch: Patch) -> None:
+        # Real machines rarely die so often that a call is suspected of killing them.
+        patch.set(tasks, "CLIENT_DEATHS", 1_000)
+        self._prepare_guests(patch)
+
+    def add_client(self, *, start: bool = True) -> None:
+        super().add_client(start=False)
+        client, script = self.clients[-1], self._user_script
+        client.slots, client.gpus = script.slots or SLOTS, GPUS
+        client.labels = [*script.labels, *gpu_labels.offered(len(GPUS))]
+        # The added time is kept small for a script with many calls, so that its run stays short.
+        most_us = min(self.faults_us // max(self._extent.tasks, 1), TASK_MAX_US) if self._extent else 0
+        client.mean_us = self.world.between(most_us // 10, most_us) + 100
+        if start:
+            client.start()
+
+    def _run(self) -> None:
+        for _ in range(self._user_script.clients or CLIENTS):
+            self.add_client(start=False)
+        script = self.script = ScriptHost(self, self._user_script.folder, self._user_script.command, os.environ)
+        # The script's own random numbers are the same in every run, because they do not depend on faults.
+        script.entropy, script.clock_jump_us = "script", self._clock_jump_us
+        self.behaviour.task_started = self._task_started
+        for host in self.coordinators.values():
+            host.start()
+        if self._has_faults:
+            self._run_with_faults(script)
+        else:
+            for client in self.clients:
+                client.start()
+            self.world.run(GATHER_US)
+            self.began_us = self.world.now_us
+            script.start()
+        self._await_ends()
+
+    def _run_with_faults(self, script: ScriptHost) -> None:
+        self.behaviour.has_spare = self.can_spare
+        self._start_under_faults(script)
+        self.faults.begin()
+        self.client_faults.begin(self.faults_us)
+        self._run_fault_phase()
+        self._heal()
+
+    def _task_started(self, task: tuple[str, int], node: Any) -> None:
+        self.runs[task] += 1
+        job = self.shadow.job(self.shadow.job_number(task[0]) or 0)
+        if job is not None and (known := job.tasks.get(task[1])) is not None:
+            self.names[task] = known.spec.name
+        # Faults at random times would rarely hit the few calls of a short script.
+        if self._has_faults and self._extent and self.world.random.random() * self._extent.tasks < CRASHES_AT_WORK:
+            client = next(client for client in self.clients if client.name == node.machine)
+            delay_us = self.world.between(0, client.mean_us)
+            self.world.after(delay_us, self.world.injector.inject, "crash at work", self.client_faults.crash, client)
+
+    def _await_ends(self) -> None:
+        while not self._ended():
+            before = self._progress()
+            if not self._wait(lambda: self._ended() or self._progress() != before, STALLED_US):  # noqa: B023
+                reasons = [waits(job, self.shadow) for job in self.shadow.running_jobs()]
+                self.stall = "\n".join(filter(None, [*reasons, self.script.stacks()]))
+                return
+
+    def _progress(self) -> tuple[object, ...]:
+        return len(self.script.stdout), [(job.done, job.failed) for job in self.shadow.running_jobs()]

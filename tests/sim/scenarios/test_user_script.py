@@ -1,0 +1,114 @@
+"""`tasksprint sim script.py` finds the mistakes in the examples, and none in a correct script."""
+
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tasksprint.sim.user_scripts import folder_copy
+from tasksprint.sim.user_scripts.source import is_executor_script
+
+MISTAKES = Path(__file__).parents[3] / "examples" / "mistakes"
+CORRECT = """
+import asyncio, datetime, os, random, sys, time, uuid
+import tasksprint, squares
+
+class Counter:
+    total = 0
+    def add(self, number):
+        self.total += number
+        return self.total
+
+def work(number):
+    print("this output of a call is not compared", os.getpid())
+    time.sleep(0.05)
+    with open("data.txt") as data, open(f"part-{number}.txt", "w") as part:
+        part.write(data.read())
+    return squares.square(number) + random.random()
+
+async def awaited(executor):
+    return await executor.asubmit(abs, -1)
+
+began = time.time()
+print(datetime.datetime.now(), uuid.uuid4(), os.getcwd(), sys.argv[1:])
+with tasksprint.Executor(2) as executor:
+    counter = executor.actor(Counter)
+    print([counter.add(each).result() for each in executor.map(work, range(4))], asyncio.run(awaited(executor)))
+print(f"done in {time.time() - began:.1f} s")
+os.remove("data.txt")
+"""
+
+
+def sim(*words):
+    command = [sys.executable, "-m", "tasksprint", "sim", *map(str, words)]
+    return subprocess.run(command, capture_output=True, text=True, timeout=250, check=False)
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        ("repeated_append", "the file invoices.txt has repeated lines"),
+        ("completion_order", "This run had no faults"),
+        ("actor_reads_clock", "Sessions.open gave a different result when it was replayed"),
+    ],
+)
+def test_each_example_of_a_mistake_is_found_and_its_seed_repeats_it(name, expected):
+    before = set(MISTAKES.iterdir())
+    found = sim(MISTAKES / f"{name}.py", "--seeds", 30)
+    assert (found.returncode, "will run many times" in found.stderr) == (1, True), found.stderr
+    assert expected in found.stdout
+    command = found.stdout.rpartition("To repeat this run: ")[2]
+    assert sim(*shlex.split(command)[2:]).stdout == found.stdout
+    assert set(MISTAKES.iterdir()) == before
+
+
+def test_a_correct_script_gives_no_alarm_and_leaves_its_directory_alone(tmp_path):
+    files = {"script.py": CORRECT, "squares.py": "def square(x): return x * x", "data.txt": "data"}
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    found = sim(tmp_path / "script.py", "--from-seed", 2, "--seeds", 4, "--", "--own-option")
+    assert found.returncode == 0, found.stdout + found.stderr
+    assert "3 lines printed, 5 files written" in found.stdout
+    assert "the same in 4 runs" in found.stdout
+    assert "worker machine crash" in found.stdout
+    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == files
+
+
+def test_a_script_that_fails_without_faults_is_reported_with_its_traceback(tmp_path):
+    (tmp_path / "script.py").write_text("import tasksprint\ntasksprint.Executor().submit(int, 'x').result()")
+    found = sim(tmp_path / "script.py")
+    assert found.returncode == 2
+    assert "even without faults" in found.stderr
+    assert f'File "{tmp_path.resolve()}/script.py", line 2' in found.stderr
+
+
+def test_a_script_is_recognized_through_its_own_modules_but_a_job_is_not(tmp_path):
+    (tmp_path / "pools.py").write_text("from tasksprint import Executor")
+    (tmp_path / "script.py").write_text("import pools")
+    (tmp_path / "job.py").write_text("import tasksprint, dask\nclass Mine(tasksprint.Scheduler): ...")
+    assert [is_executor_script(tmp_path / name) for name in ("script.py", "job.py", "none.py")] == [True, False, False]
+
+
+def test_a_large_directory_is_refused_but_an_environment_in_it_does_not_count(tmp_path):
+    original = tmp_path / "original"
+    (original / "env").mkdir(parents=True)
+    with (original / "env" / "large").open("wb") as file:
+        file.truncate(folder_copy.BYTES_MAX + 1)
+    with pytest.raises(folder_copy.TooLarge, match="more than 200 MiB"):
+        folder_copy.FolderCopy(original, tmp_path / "copies" / "copy")
+    (original / "env" / "pyvenv.cfg").touch()
+    folder_copy.FolderCopy(original, tmp_path / "copies" / "copy")
+
+
+def test_a_link_in_the_copy_does_not_lead_back_to_the_original(tmp_path):
+    original = tmp_path.resolve() / "original"
+    original.mkdir()
+    (original / "data").write_text("old")
+    (original / "link").symlink_to(original / "data")
+    copy = folder_copy.FolderCopy(original, tmp_path / "copy")
+    copy.renew()
+    (copy.path / "link").write_text("newer")
+    assert (original / "data").read_text() == "old"
+    assert list(copy.changes()) == ["data"]
