@@ -24,8 +24,11 @@ class FaultyCluster:
         self.isolated, self.api = isolated, api
         self.executor, self.shared = isolated.executor, isolated.shared
 
+    def query(self, query: queries.Query) -> Any:
+        return self.api._call(lambda connection: connection.query(query))
+
     def status(self) -> dict[str, Any]:
-        return self.api._call(lambda connection: connection.query(queries.ClusterStatus()))
+        return self.query(queries.ClusterStatus())
 
     def leader(self) -> str:
         return f"coordinator-{self.status()['ballot'][1]}"

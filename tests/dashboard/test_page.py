@@ -48,6 +48,8 @@ class FakeConnection:
     async def answer(self, make: Any) -> bytes:
         what = make(1).what
         responses: dict[str, Any] = {"cluster": {"clients": [self.client(number) for number in range(MACHINES)]}}
+        actor = {"job": JOB, "name": NAME, "class": NAME, "stream": False, "client": f"{3:016x}", "state": "idle"}
+        responses["cluster"]["actors"] = [actor | {"reason": ""}, actor | {"name": "", "stream": True, "reason": NAME}]
         responses["jobs"] = [self.job("6" * 32, "quiet", 5), self.job(JOB, NAME, round(time.monotonic() * 1_000))]
         why = "task 7 waits for a machine with the label gpu"
         return json.dumps(responses.get(what, why if what.startswith("explain") else responses["jobs"][1])).encode()
@@ -146,6 +148,14 @@ def test_names_are_escaped_and_no_other_host_is_contacted(page: Browser, address
     assert page.value("document.querySelectorAll('img').length") == 1, "the only image is the icon"
     assert page.errors() == []
     assert page.requested_hosts() == {address}
+
+
+def test_actors_are_listed_with_their_texts_unchanged(page: Browser) -> None:
+    texts = page.value("[...document.querySelectorAll('#actors li > *')].map((each) => each.textContent)")
+    assert texts[1].startswith(f"{NAME}: idle on ") and not page.value(
+        "document.querySelector('#actors-section').hidden"
+    )
+    assert [texts[0], *texts[2:]] == [f"{NAME} · {NAME}", f"{NAME} (stream)", f"{NAME}: {NAME}"]
 
 
 def test_a_stalled_job_shows_the_reason(page: Browser) -> None:

@@ -24,8 +24,9 @@ total: Counter[str] = Counter()
 with faulty_cluster(root, coordinators=3, clients=3) as cluster:
     for seed in itertools.count(arguments.from_seed):
         print(f"seed {seed}:", end=" ", flush=True)
+        began_s = time.monotonic()
         total += programs.run(seed, cluster) + Counter(programs=1)
-        print("equal", flush=True)
+        print(f"equal after {time.monotonic() - began_s:.0f} s", flush=True)
         if time.monotonic() > end_s:
             break
 print(", ".join(f"{count} {what}" for what, count in sorted(total.items())))

@@ -2,15 +2,13 @@
 
 import pytest
 from tests.cluster.actors import programs
-from tests.cluster.faults import faulty_cluster
 
 pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with faulty_cluster(tmp_path_factory.mktemp("programs"), coordinators=3, clients=3) as cluster:
-        yield cluster
+def cluster_options():
+    return {"coordinators": 3, "clients": 3}
 
 
 @pytest.mark.parametrize(
@@ -24,6 +22,5 @@ def cluster(tmp_path_factory):
     ],
 )
 def test_an_actor_gives_the_results_of_a_plain_object(cluster, seed, faults):
-    cluster.heal()
     counts = programs.run(seed, cluster, faults)
     assert counts["calls"] > 20

@@ -1,0 +1,132 @@
+"""Classes and generators for the tests of actors and streams. Workers import it, so it does not use pytest."""
+
+import asyncio
+import os
+import random
+import threading
+import time
+
+import tasksprint
+
+PATIENCE_S = 90
+
+
+def note(path, text):
+    with open(path, "a") as file:
+        file.write(f"{text}\n")
+
+
+def notes(path):
+    return path.read_text().split() if path.exists() else []
+
+
+def wait_for(path):
+    limit_s = time.monotonic() + PATIENCE_S
+    while not os.path.exists(path):
+        assert time.monotonic() < limit_s, f"{path} was not created"
+        time.sleep(0.01)
+
+
+def machine():
+    """Return the name of the client of an isolated cluster on which this runs."""
+    return os.path.basename(os.path.dirname(os.environ["HOME"]))
+
+
+class Counter:
+    """A counter with `padding` more bytes of state. If `journal` is a path, each change is also written there."""
+
+    def __init__(self, start=0, *, padding=0, journal=None):
+        self.total, self.padding, self.journal = start, bytes(padding), journal
+        self.note("created")
+
+    def note(self, text):
+        if self.journal is not None:
+            note(self.journal, text)
+
+    def add(self, amount):
+        self.note(amount)
+        self.total += amount
+        return self.total
+
+    def add_after(self, amount, gate):
+        """Change the object, and then wait until the file `gate` exists."""
+        self.add(amount)
+        wait_for(gate)
+        return self.total
+
+    def add_and_raise(self, amount):
+        raise KeyError(self.add(amount))
+
+    def add_and_crash(self, amount):
+        self.add(amount)
+        os._exit(1)
+
+    async def add_async(self, amount):
+        before = self.total
+        await asyncio.sleep(0.01)
+        self.total = before + amount
+        return self.total
+
+    def add_random(self):
+        return self.add(random.random())
+
+    def clock(self):
+        return time.time_ns()
+
+    def run(self, function, *args):
+        return function(*args)
+
+    @tasksprint.read_only
+    def get(self):
+        self.note("get")
+        return self.total
+
+    @tasksprint.read_only
+    def ask(self, function, *args):
+        return function(*args)
+
+
+class Locked(Counter):
+    """A counter that cannot be pickled."""
+
+    def __init__(self, *args, **kwargs):
+        super().__init__(*args, **kwargs)
+        self.lock = threading.Lock()
+
+
+class Reconnecting(Locked):
+    """A counter that is saved without its lock."""
+
+    def __getstate__(self):
+        return {**vars(self), "lock": None}
+
+    def __setstate__(self, state):
+        vars(self).update(state, lock=threading.Lock())
+
+
+def count(end, journal=None, size=0):
+    try:
+        for number in range(end):
+            if journal is not None:
+                note(journal, number)
+            yield bytes(size) if size else number
+    finally:
+        if journal is not None:
+            note(journal, "closed")
+
+
+def pausing(make, gate):
+    """Yield three items, wait until the file `gate` exists, and yield three more."""
+    for number in range(6):
+        if number == 3:
+            wait_for(gate)
+        yield make()
+
+
+def draw():
+    return random.random()
+
+
+def failing():
+    yield from "ab"
+    raise KeyError("c")

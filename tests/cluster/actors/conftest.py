@@ -1,0 +1,54 @@
+"""Clusters that the tests of a module share."""
+
+import contextlib
+import tempfile
+from pathlib import Path
+
+import pytest
+from tests.cluster.faults import faulty_cluster
+
+from tasksprint import ClusterError
+
+
+@pytest.fixture(scope="module")
+def cluster_options():
+    return {"clients": 2}
+
+
+@pytest.fixture(scope="module")
+def module_cluster(tmp_path_factory, cluster_options):
+    with faulty_cluster(tmp_path_factory.mktemp("actors"), **cluster_options) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def cluster(module_cluster):
+    """The module's cluster, with all its daemons running and without the actors of earlier tests."""
+    module_cluster.heal()
+    for job in {row["job"] for row in module_cluster.status()["actors"]}:
+        with contextlib.suppress(ClusterError):  # The job may have ended meanwhile.
+            module_cluster.api.job(job).cancel()
+    return module_cluster
+
+
+@pytest.fixture
+def ex(cluster):
+    executor = cluster.executor()
+    yield executor
+    executor.end()
+
+
+@pytest.fixture
+def shared(cluster):
+    """A new directory that the test and all clients see."""
+    return Path(tempfile.mkdtemp(dir=cluster.shared))
+
+
+@pytest.fixture
+def journal(shared):
+    return shared / "journal"
+
+
+@pytest.fixture
+def gate(shared):
+    return shared / "gate"
