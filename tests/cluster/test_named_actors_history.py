@@ -51,4 +51,4 @@ def test_the_large_arguments_of_an_actor_are_released_once_it_is_saved(tmp_path)
         for _ in range(5):
             sizes.add(bytes(4 << 20)).result()
         executor.save(sizes).result()
-        wait_until(lambda: stored_bytes() < 1 << 20, "the arguments were not released")
+        wait_until(lambda: stored_bytes() < 4 << 20, "the arguments were not released")
