@@ -103,6 +103,24 @@ def test_a_saved_state_is_loaded_on_a_machine_that_has_never_seen_its_classes(cl
     assert notes(journal) == ["1", "10"]
 
 
+def test_a_small_state_that_is_saved_twice_survives_all_clients(cluster, script):
+    """The second save may have to load the first, so the script's code is sent with it."""
+    body = """
+    with Executor(address) as ex:
+        shop = ex.actor(Shop, b"", journal)
+        shop.add(1)
+        print(ex.save(shop).result(), ex.save(shop).result(), flush=True)
+        input()
+        print(shop.total().result())
+    """
+    process = script(body, "script")
+    assert process.stdout.readline() == "None None\n"
+    for name in cluster.running():
+        cluster.kill(name, with_disk=True)
+    cluster.heal()
+    assert output(process) == ["2"]
+
+
 @pytest.mark.parametrize(
     ("classes", "padding", "is_killed"), [("script", 0, False), ("module", 100_000, False), ("script", 100_000, True)]
 )
@@ -127,6 +145,7 @@ def test_pending_calls_survive_their_script_and_then_their_machine(
     cluster.kill(*cluster.hosts(), with_disk=True)
     gate.touch()
     wait_until(lambda: notes(journal).count("100") == 50, "the calls did not continue without their script")
+    cluster.heal()  # A large state needs a second client.
 
     later = """
     with Executor(address, name=name) as ex:

@@ -209,8 +209,11 @@ class ActorChain(Resident):
     def _describe(self) -> None:
         self.define(self.definition.description(self.setups) if self.is_persistent else b"")
 
-    def _send_calls(self, calls: list[MethodCall], after: Link, *, is_oldest: bool = False) -> None:
-        op = calls[0].op if calls else steps.READ
+    def _send_calls(
+        self, calls: list[MethodCall], after: Link, *, is_oldest: bool = False, op: str = steps.READ
+    ) -> None:
+        """Send a step with these calls. `op` applies only if there are none."""
+        op = calls[0].op if calls else op
         inputs, rows, requests = Inputs(), [], []
         for call in calls:
             request = call.request
@@ -233,6 +236,9 @@ class ActorChain(Resident):
             self._schedule.changed(self.session.now_s(), self.batcher.seconds(calls))
 
     def _send_save(self, calls: list[MethodCall]) -> None:
+        if self._tail.may_have_state:
+            # The step after a save carries the actor's code. Such large arguments would keep a state out of the log.
+            self._send_calls([], self._tail, op=steps.CHANGE)
         sent = SentStep(self.session.calls.next_task, steps.SAVE, calls)
         self._start(sent, "(save)", steps.Step(op=steps.SAVE), Inputs(), self._tail, False)
         self._tail = Link(sent.task, True)
@@ -269,7 +275,7 @@ class ActorChain(Resident):
             elif kind != ACTOR_FAILED:
                 description = str(outcomes.failure("its constructor", end.error))
             self.fail(description)
-        elif end.state == "failed" and step.op == steps.READ and not step.calls:
+        elif end.state == "failed" and step.op != steps.SAVE and not step.calls:
             self.fail(str(outcomes.failure("rebuilding it", end.error)))
         elif end.state != "done":
             self._repair(step, end)
