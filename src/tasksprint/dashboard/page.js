@@ -97,7 +97,7 @@ function showActors({ cluster, jobs: rows }) {
   byId('actors').replaceChildren(...actors.map((row) => {
     const where = row.client ? ` on ${hosts.get(row.client)}` : ''
     return create('li', { className: row.reason ? 'gone' : '' },
-      create('b', {}, `${row.name ? `${row.name} · ` : ''}${row.class}${row.stream ? ' (stream)' : ''}`),
+      create('b', {}, `${row.name || row.actor} · ${row.class}${row.stream ? ' (stream)' : ''}`),
       create('small', {}, `${names.get(row.job) ?? row.job.slice(0, 8)}: ${row.reason || row.state.replace('_', ' ') + where}`))
   }))
 }

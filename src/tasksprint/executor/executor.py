@@ -22,7 +22,7 @@ from tasksprint.api.connect import resolve_address
 from tasksprint.apps.calls import given, inner, running
 from tasksprint.executor import map_iterator
 from tasksprint.executor.actors.creation import Actors
-from tasksprint.executor.actors.handles import Actor
+from tasksprint.executor.actors.handles import Actor, Stream
 from tasksprint.executor.actors.interface import NO_NESTED_ACTORS, ActorMethods
 from tasksprint.executor.caller_code.context import Preparation
 from tasksprint.executor.futures import NO_NESTED_REPORTS, Call, InnerCall
@@ -426,20 +426,22 @@ class Executor(ActorMethods, futures.Executor):
         view._crash_retries = count
         return view
 
-    def kill(self, future: Future[Any] | Actor) -> None:
+    def kill(self, future: Future[Any] | Actor | Stream[Any]) -> None:
         """Stop a call, even if it is running. Its future raises `CallKilled`, unless the call finishes first.
 
         A killed call of an actor's method has no effect on the object. If an actor or a pool is given instead, it is
-        stopped and its state is discarded. Its unfinished calls raise `ActorFailed`.
+        stopped and its state is discarded. Its unfinished calls raise `ActorFailed`. A stream is closed.
 
         Parameters:
-            future: A future, actor or actor pool that this Executor returned.
+            future: A future, actor, actor pool or stream that this Executor returned.
 
         Raises:
             ValueError: The future does not come from this Executor.
         """
         if isinstance(future, Actor):
             self._actors.kill(future)
+        elif isinstance(future, Stream):
+            future.close()
         else:
             self._session.kill(self._own(future, "kill"))
 

@@ -249,6 +249,19 @@ class Pickler(by_value.Pickler):
             self._pickled.maps_files |= value.maps_files
 
 
+class FunctionCopyingPickler(Pickler):
+    """Pickles the script's functions with copies of their globals, so that they use no global of a worker."""
+
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, FunctionType | by_value.CachedFunction) and value.__module__ == "__main__":
+            main, self._main = self._main, None
+            try:
+                return super().reducer_override(value)
+            finally:
+                self._main = main
+        return super().reducer_override(value)
+
+
 def _in_place(array: Any) -> Any:
     """Return a pickle reduction with which the array is loaded as a view of the memory-mapped file, without a copy."""
     if not array.flags.forc:
@@ -342,6 +355,7 @@ def pickled_arguments(
     arrays: Arrays | None = None,
     *,
     is_cached: bool = False,
+    pickler: Callable[..., Pickler] = Pickler,
 ) -> Pickled:
     """Pickle a call's arguments.
 
@@ -353,7 +367,7 @@ def pickled_arguments(
             replaced = {id(value): blobs.out_of_band(value) for value in positional}
             return Pickled(*blobs.dumps_simple((tuple(replaced[id(value)] for value in positional), named)))
         return plain((positional, named))
-    return pickled((positional, named), owner, lambda: _which(positional, named, owner, name), arrays)
+    return pickled((positional, named), owner, lambda: _which(positional, named, owner, name), arrays, pickler)
 
 
 def _which(positional: tuple[Any, ...], named: dict[str, Any], owner: Owner, name: str) -> str:

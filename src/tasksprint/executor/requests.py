@@ -19,6 +19,7 @@ from tasksprint.executor.options import Options
 from tasksprint.executor.pickling import (
     Arrays,
     Pickled,
+    Pickler,
     are_same,
     pickled,
     pickled_arguments,
@@ -99,12 +100,15 @@ class Requests:
         kwargs: dict[str, Any],
         options: Options,
         arrays: Arrays | None = None,
+        pickler: Callable[..., Pickler] = Pickler,
     ) -> CallRequest:
         """Build a call's request. Raise PicklingError for unpicklable arguments, or ValueError for uncacheable ones."""
         is_cached = bool(options["cache"])
         if arrays is not None and not is_cached:  # A cache key must not depend on where an array is stored.
             arrays.spool = self._spool
-        arguments = pickled_arguments(args, kwargs, self._owner, function.name, arrays, is_cached=is_cached)
+        arguments = pickled_arguments(
+            args, kwargs, self._owner, function.name, arrays, is_cached=is_cached, pickler=pickler
+        )
         table, modules = function.table, function.modules
         if arguments.names:
             table = self._script.table([function.pickled, arguments], function.checked)

@@ -1,5 +1,6 @@
 """Streams deliver each item once, as soon as it is made, and keep their generator close to the reader."""
 
+import asyncio
 import gc
 import os
 import time
@@ -9,7 +10,8 @@ import pytest
 from tests.cluster.actors.classes import Counter, count, draw, failing, notes, pausing
 from tests.cluster.harness import wait_until
 
-from tasksprint import ActorFailed, CallFailed
+from tasksprint import ActorFailed, CallFailed, Executor
+from tasksprint.executor.actors import watcher
 
 pytestmark = pytest.mark.cluster
 
@@ -97,3 +99,23 @@ def test_a_stream_that_is_read_after_the_shutdown_raises(cluster):
         stream = ex.stream(count, 10**9)
     with pytest.raises(RuntimeError, match="shut down before the end of the stream count"):
         list(stream)
+
+
+def test_an_asynchronous_generator_is_a_stream_too(ex):
+    async def count(end):
+        for number in range(end):
+            await asyncio.sleep(0)
+            yield number
+
+    assert list(ex.stream(count, 50)) == list(range(50))
+
+
+def test_a_stream_that_waits_for_a_slot_forever_fails_on_a_local_cluster(monkeypatch):
+    monkeypatch.setattr(watcher, "DEADLOCK_S", 1.0)
+    with Executor(1) as executor:
+        first, second = (executor.stream(range, 100_000) for _ in range(2))
+        assert next(first) == 0
+        with pytest.raises(ActorFailed, match=r"cannot get a slot.*close another stream"):
+            next(second)
+        executor.kill(first)
+        assert list(first) == []

@@ -8,7 +8,8 @@
 - `inner` runs nested calls, which a call submits to an Executor.
 - `ranges` runs several items of a `map` in one task, and `range_journal` records how far that task has got.
 - `running` has `report`, `checkpoint` and `restored` for the running call, and `report_values` encodes a report.
-- `actors` and `streams` run the `steps` of actors and streams, and `fingerprints` compares their replayed results.
+- `actors` and `streams` run the `steps` of actors and streams, `actor_state` pickles an actor's object, and
+  `fingerprints` compares replayed results.
 - `legacy` and `modules` run calls in the format of release 0.2.
 
 Pickles are loaded only here and in the caller's process. Whatever a function does, its node either replies or exits. An

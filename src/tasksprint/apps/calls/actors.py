@@ -11,16 +11,15 @@ Stored pickles refer to `read_only` by name.
 from __future__ import annotations
 
 import os
+import threading
 import types
 from collections.abc import Callable, Sequence
-from functools import partial
 from time import monotonic
 from typing import Any, TypeVar
 
 from xxhash import xxh3_64, xxh3_128
 
-from tasksprint.apps.calls import blobs, by_value, fingerprints, given, running, steps, unpickling
-from tasksprint.apps.calls.script import ResultPickler
+from tasksprint.apps.calls import actor_state, blobs, fingerprints, given, running, steps, unpickling
 from tasksprint.apps.calls.steps import NodeServices, Step
 from tasksprint.apps.calls.worker import InitializerFailed
 from tasksprint.sdk.faults import describe_error
@@ -80,6 +79,7 @@ class ActorNode:
         self._object: Any = None
         self._token = ""  # The token of the object's current state, or "" if there is no usable object.
         self._is_verified = False
+        self._threads: list[threading.Thread] = []  # The threads that the constructor has started.
         self._loop: Any = None  # The event loop for `async` methods.
 
     def run(self, step: Step, chain: Sequence[str | File], durable: bool) -> dict[str, Any]:
@@ -106,7 +106,9 @@ class ActorNode:
         ((factory, seed, arguments),) = step["calls"]
         try:
             node.set_up(step)
-            self._object = self._invoke(node.worker.load(factory), seed, arguments)
+            called, before = node.worker.load(factory), threading.enumerate()
+            self._object = self._invoke(called, seed, arguments)
+            self._threads = [thread for thread in threading.enumerate() if thread not in before]
         except BaseException as caught:
             steps.leave_if_forked(self._process, 1)
             error = (caught.__cause__ or caught) if isinstance(caught, InitializerFailed) else caught
@@ -173,6 +175,8 @@ class ActorNode:
                 node.worker.extend(*setup)
             called = getattr(self._object, method)
             value = self._invoke(called, seed, arguments)
+            if type(value) in (types.GeneratorType, types.AsyncGeneratorType):
+                raise TypeError(f"the method {method} is a generator: return a list, or use Executor.stream")
             is_simple = type(value) in blobs.SIMPLE
             return value, None, value if is_simple else (blobs.VALUE, *node.pickle_result(value, called, durable))
         except BaseException as error:  # This includes SystemExit, which must not end the node.
@@ -203,10 +207,11 @@ class ActorNode:
         began_s = monotonic()
         result: dict[str, Any] = {"token": self._token, "check": SAVE_CHECK}
         try:
-            pickled, buffers = by_value.dumps(self._object, partial(ResultPickler, outlives_caller=False))
+            pickled, buffers = actor_state.dumps(self._object, self._threads)
             self._verify(pickled, buffers)
         except Exception as error:
-            reason = describe_error(error)[0][:REASON_CHARS].encode(errors="replace").decode()
+            text = str(error) if isinstance(error, actor_state.NotSaveable) else describe_error(error)[0]
+            reason = text[:REASON_CHARS].encode(errors="replace").decode()
             return result | {"state": "", "unsaved": reason, "took_s": {"": monotonic() - began_s}}
         state = self._node.piece(blobs.VALUE, pickled, buffers, "state")
         restores = {"step": {"op": steps.RESTORE, "token": self._token, "state": state}}

@@ -48,9 +48,18 @@ class Script:
         # The script's classes: name → (version, class, digest of each attribute).
         self._classes: dict[str, tuple[int, type, dict[str, bytes]]] = {}
         self._fallbacks: dict[str, bytes] = {}
+        self.initialized: dict[str, Any] = {}  # The globals as the initializer has left them.
+        self.is_frozen = False  # Whether a global that has been loaded is never replaced, as in an actor's process.
 
     def update(self, table: Mapping[str, Definition]) -> None:
         """Load those globals in `table` that are new to this process, or that the caller has changed."""
+        if self.is_frozen:
+            kept = {
+                name: each._replace(digest=self._loaded[name][0])
+                for name, each in table.items()
+                if name in self._loaded
+            }
+            table = {**table, **kept}
         self._table = table
         for name, definition in table.items():
             if self._is_loaded(name):
@@ -113,6 +122,14 @@ class Script:
         digests.clear()
         digests.update((key, digest) for key, (digest, _) in attributes.items())
 
+    def changed(self) -> list[str]:
+        """Return the names of the globals that code in this process has assigned or created."""
+        return [
+            name
+            for name, value in vars(self.module).items()
+            if not name.startswith("__") and (name not in self._loaded or self._loaded[name][1] is not value)
+        ]
+
     def has(self, value: Any) -> bool:
         """Return whether the value is a function or class that the caller has under the same name."""
         name = name_in(self.module, value)
@@ -142,6 +159,14 @@ def _script() -> Script:
     if _current is None:
         raise pickle.UnpicklingError("this pickle belongs to a call, and can be loaded only in its worker process")
     return _current
+
+
+def changed_globals() -> list[str]:
+    """Return the script's globals that have been assigned since the worker process was set up."""
+    if _current is None:
+        return []
+    namespace = vars(_current.module)
+    return [name for name in _current.changed() if _current.initialized.get(name, _current) is not namespace[name]]
 
 
 def name_in(main: ModuleType, value: Any) -> str:

@@ -13,7 +13,7 @@ import atexit
 import os
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterable, Callable, Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -94,6 +94,20 @@ def _raising(error: Exception) -> Callable[[], Any]:
     return generate
 
 
+def _awaited(source: AsyncIterable[Any]) -> Iterator[Any]:
+    """Yield the items of an asynchronous generator, which runs on an event loop of its own."""
+    import asyncio
+
+    items, end = aiter(source), object()
+
+    async def take() -> Any:
+        return await anext(items, end)
+
+    with asyncio.Runner() as runner:
+        while (item := runner.run(take())) is not end:
+            yield item
+
+
 class Producer:
     """Runs a generator, and buffers the items that the caller has not confirmed yet."""
 
@@ -171,7 +185,8 @@ class Producer:
     def _encoded(self, generate: Callable[[], Any]) -> Any:
         """Yield the generator's items. Each is pickled at once, because the generator may change it afterwards."""
         found = xxh3_64()
-        items: Iterator[Any] = iter(generate())
+        source = generate()
+        items: Iterator[Any] = _awaited(source) if isinstance(source, AsyncIterable) else iter(source)
         try:
             for value in items:
                 fingerprints.add(found, value)

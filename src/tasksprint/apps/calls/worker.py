@@ -88,11 +88,13 @@ class Worker:
     def extend(self, blob: Blob, table: Blob) -> None:
         """Like `prepare`, but for an actor, whose object would be lost in a restart.
 
-        Only the first context may restart the process. Modules that are already imported stay as they are.
+        Only the first context may restart the process. Modules and globals that are already loaded stay as they are.
         """
         self._calls_limit = math.inf
         self.prepare(blob, table)
-        self._may_restart = False
+        if self._may_restart:
+            self._script.initialized = dict(vars(self._script.module))
+        self._may_restart, self._script.is_frozen = False, True
 
     def prepare_legacy(self, modules: int, preparation: Mapping[str, Any], authkey: str) -> None:
         """Prepare the process for a call in the format of release 0.2. This may restart the process."""

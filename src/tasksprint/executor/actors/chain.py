@@ -36,8 +36,11 @@ from tasksprint.view.tasks.tasks import split_failure
 # The number of steps that may be on the cluster at a time. A step that has room for more calls is sent only if fewer
 # than SMALL_AHEAD are there. The steps of a named Executor continue without it, so it sends many more.
 SMALL_AHEAD, AHEAD, NAMED_AHEAD = 2, 4, 1_000
-HISTORY_WARNING_STEPS = 10_000
 UNSAFE_S = 2.0  # A state that the user waits for and that is not safe after this time may have been lost.
+UNSAVED_ADVICE = (
+    "After a failure, all its calls will be repeated. Mark the methods that do not change the object with "
+    "@tasksprint.read_only, or define __getstate__ and __setstate__."
+)
 _logger = logging.getLogger("tasksprint")
 
 
@@ -83,7 +86,7 @@ class ActorChain(Resident):
         self._safe = 0  # The latest step whose saved state survives the loss of a client.
         self._history: deque[tuple[int, list[CallRequest]]] = deque()  # The steps that a replay may need.
         self._awaiting_safety: list[tuple[int, MethodCall]] = []
-        self._unsaved_reason = ""
+        self._has_warned = False
 
     def __str__(self) -> str:
         return f"actor {self.name!r} ({self.kind})" if self.name else f"actor {self.kind}"
@@ -99,7 +102,6 @@ class ActorChain(Resident):
 
     @property
     def is_needed(self) -> bool:
-        """Whether calls are waiting that no other actor can take."""
         return self.has_calls if self.pool is None else self.pool.is_stuck
 
     # --- Requests from the user ---
@@ -299,11 +301,6 @@ class ActorChain(Resident):
             self.release(self._confirmed.task)
         self._confirmed = Link(step.task, step.op == steps.SAVE)
         self._history.append((step.task, step.requests))
-        if len(self._history) == HISTORY_WARNING_STEPS and self._unsaved_reason:
-            _logger.warning(
-                "%s cannot be saved (%s), so all its calls are kept for a replay: mark the methods that do not change "
-                "it with @tasksprint.read_only, or define __getstate__", self, self._unsaved_reason,
-            )  # fmt: skip
 
     def _created(self, step: SentStep, end: End) -> None:
         kind, value = self._decode(step, step.value, "its constructor")
@@ -344,13 +341,15 @@ class ActorChain(Resident):
         took_s = json.loads(end.values["took_s"])[""]
         if "saved" not in end.values:
             self._schedule.failed(took_s)
-            self._unsaved_reason = json.loads(end.values["unsaved"])
+            problem = f"{self} cannot be saved: {json.loads(end.values['unsaved'])}"
             for call in step.calls:
-                self.session.reject(call, PicklingError(f"{self} cannot be saved: {self._unsaved_reason}"))
+                self.session.reject(call, PicklingError(problem))
+            if not (step.calls or self._has_warned):
+                self._has_warned = True
+                _logger.warning("%s. %s", problem, UNSAVED_ADVICE)
             return
         self._schedule.saved(took_s, end.size)
         self._saves.append(step.task)
-        self._unsaved_reason = ""
         self._awaiting_safety += [(step.task, call) for call in step.calls]
         if json.loads(end.values["saved"]) == "logged":
             self._mark_safe(step.task)
@@ -427,6 +426,12 @@ class ActorChain(Resident):
         if not row["last"]:
             self.fail("its constructor did not finish")
             return
+        if row["broken_at"] > row["last"]:
+            _logger.warning(
+                "a call of %s failed while no script was connected, and the calls after it were dropped: %s",
+                self,
+                row["broken_by"],
+            )
         self._saves, self._safe = row["saves"], row["safe"]
         self._tail = self._confirmed = Link(row["last"], row["last"] in self._saves)
         if not self._tail.may_have_state and row["last"] != self.number:

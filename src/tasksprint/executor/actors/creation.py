@@ -16,6 +16,7 @@ from tasksprint.executor.actors.handles import Actor, ActorPool, Stream
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.step_tasks import check_options
 from tasksprint.executor.actors.stream import StreamFeed
+from tasksprint.executor.caller_code.script_globals import Checked
 from tasksprint.executor.futures import Call, CallRequest
 from tasksprint.executor.options import Options
 from tasksprint.executor.outcomes import ActorFailed
@@ -65,17 +66,18 @@ class Actors:
     ) -> list[tuple[ActorChain, Callable[[], None]]]:
         """Return `count` new actors, each with the function that starts it."""
         session = self._session
-        request = self._request(count, factory, arguments, options, "actors")
+        request, checked = self._request(count, factory, arguments, options, "actors")
         methods, read_only = definitions.methods_of(factory)
         definition = definitions.Definition(
-            name_of(factory), options, methods, read_only, request.modules, request.table.classes
+            name_of(factory), options, methods, read_only, request.modules, request.table.classes, checked
         )
         chains = [ActorChain(session, definition, name) for _ in range(count)]
         return [(chain, partial(chain.construct, request, session.next_seed())) for chain in chains]
 
     def _request(
         self, count: int, function: Callable[..., Any], arguments: Arguments, options: Options, what: str
-    ) -> CallRequest:
+    ) -> tuple[CallRequest, Checked]:
+        """Return the request that starts an actor or stream, and the script's globals that it has."""
         session = self._session
         session.check_open()
         if not callable(function):
@@ -88,7 +90,8 @@ class Actors:
             )
         if len(session.residents) + count > limits.ACTORS_MAX:
             raise ValueError(f"an Executor can have at most {limits.ACTORS_MAX} actors and streams at a time")
-        return self._requests.request(self._requests.function(function, options), *arguments, options)
+        pickled = self._requests.function(function, options)
+        return self._requests.request(pickled, *arguments, options), pickled.checked
 
     def _drop_with(self, handle: Actor, target: ActorChain | PoolQueue) -> None:
         weakref.finalize(handle, self._session.post, target.drop).atexit = False
@@ -131,7 +134,7 @@ class Actors:
     def stream(
         self, executor: object, function: Callable[..., Any], arguments: Arguments, options: Options
     ) -> Stream[Any]:
-        request = self._request(1, function, arguments, options, "streams")
+        request, _ = self._request(1, function, arguments, options, "streams")
         feed = StreamFeed(self._session, name_of(function), request, self._session.next_seed())
         self._session.add_resident(feed, feed.send_soon)
         return Stream(feed, executor)

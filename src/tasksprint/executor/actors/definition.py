@@ -9,6 +9,7 @@ from typing import Any
 
 from tasksprint.apps.calls.actors import READ_ONLY
 from tasksprint.executor.actors.step_tasks import OPTIONS, Setups
+from tasksprint.executor.caller_code.script_globals import Checked
 from tasksprint.executor.options import DEFAULTS, Options
 
 
@@ -23,6 +24,8 @@ class Definition:
     # The user modules and the script's classes that another call needs in order to unpickle the actor's results.
     modules: set[str] = field(default_factory=set)
     names: set[str] = field(default_factory=set)
+    # The script's globals as the actor has first got them. Every call uses these, so that a replay sees the same.
+    globals: Checked = field(default_factory=dict)
 
     def description(self, setups: Setups) -> bytes:
         """Return the JSON text from which `from_description` rebuilds this definition and the setups."""

@@ -15,7 +15,7 @@ from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.futures import Call
-from tasksprint.executor.pickling import plain
+from tasksprint.executor.pickling import FunctionCopyingPickler, plain
 from tasksprint.executor.requests import Function, Requests
 from tasksprint.executor.runtime.actor_session import ActorSession
 
@@ -38,7 +38,7 @@ class Actor:
     ) -> None:
         self._ts_target, self._ts_session, self._ts_requests = target, session, requests
         self._ts_executor = executor  # This keeps the Executor from shutting down.
-        self._ts_function = Function(target.kind, plain(None), GlobalsTable(), {}, set(), "")
+        self._ts_function = Function(target.kind, plain(None), GlobalsTable(), target.definition.globals, set(), "")
 
     def __getattr__(self, name: str) -> Callable[..., Call[Any]]:
         if name.startswith(("_ts_", "__")):
@@ -100,10 +100,9 @@ def _call(actor: Actor, method: str, args: tuple[Any, ...], kwargs: dict[str, An
     target, function = actor._ts_target, actor._ts_function
     session, definition = actor._ts_session, target.definition
     session.check_open()
-    function.checked = {}  # Functions and classes among the arguments are sent as they are now.
     function.name = f"{definition.kind}.{method}"
     try:
-        request = actor._ts_requests.request(function, args, kwargs, definition.options)
+        request = actor._ts_requests.request(function, args, kwargs, definition.options, None, FunctionCopyingPickler)
     except PicklingError as error:
         return session.failed(function.name, error)
     return session.submit_method(
@@ -147,7 +146,9 @@ class Stream(Iterator[_T], Generic[_T]):
         self.close()
 
     def __reduce__(self) -> NoReturn:
-        raise PicklingError(f"only the script can read the {self._feed}: pass its items instead")
+        raise PicklingError(
+            f"only the script can read the {self._feed}: pass its items instead, as in ex.map(function, stream)"
+        )
 
     def __repr__(self) -> str:
         return f"<{self._feed}>"

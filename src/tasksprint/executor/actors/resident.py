@@ -91,6 +91,11 @@ class Resident:
         """Handle the cluster's description of this actor, which has stalled or awaits a report."""
 
     @property
+    def is_needed(self) -> bool:
+        """Whether the user is waiting for this actor, or has calls for it that no other can take."""
+        raise NotImplementedError
+
+    @property
     def awaits_report(self) -> bool:
         """Whether the cluster should be asked about this actor often, even if it makes progress."""
         return False

@@ -30,7 +30,7 @@ class StreamFeed(Resident):
 
     def __init__(self, session: Session, kind: str, request: CallRequest, seed: int) -> None:
         super().__init__(session, kind, request.options)
-        self.is_awaited = False  # Whether the reader is waiting for an item.
+        self._is_awaited = False  # Whether the reader is waiting for an item.
         self._request: CallRequest | None = request
         self._seed = seed
         self._changed = threading.Condition()
@@ -44,13 +44,17 @@ class StreamFeed(Resident):
     def __str__(self) -> str:
         return f"stream {self.kind}"
 
+    @property
+    def is_needed(self) -> bool:
+        return self._is_awaited
+
     def next_outcome(self) -> steps.Outcome:
         """Wait for the next item. Raise StopIteration at the end, or the exception that has ended the stream."""
         with self._changed:
             while not self._items and self._ending is None:
-                self.is_awaited = True
+                self._is_awaited = True
                 self._changed.wait()
-            self.is_awaited = False
+            self._is_awaited = False
             if not self._items:
                 assert self._ending is not None
                 ending, self._ending = self._ending, StopIteration()

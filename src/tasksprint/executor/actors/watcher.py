@@ -7,7 +7,6 @@ import contextlib
 import logging
 from typing import Any
 
-from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.resident import Resident, Session
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.submitter.errors import ClusterError
@@ -16,8 +15,8 @@ from tasksprint.view.operations import EndActor
 
 POLL_MIN_S, POLL_S = 0.01, 1.0  # While a report is awaited, the pause between queries doubles from the first value.
 STALL_S = 1.0
-# On a local cluster, an actor that has calls and no slot fails once the actors that hold the slots have been idle for
-# this long. Its caller is then most likely waiting for it.
+# On a local cluster, an actor or stream that is needed and has no slot fails once those that hold the slots have been
+# idle for this long. Its caller is then most likely waiting for it.
 DEADLOCK_S = 10.0
 _logger = logging.getLogger("tasksprint")
 
@@ -87,15 +86,17 @@ class Watcher:
         resident.on_report(row)
         if not reason or state in (ActorState.FAILED, ActorState.NO_CLIENT if is_local else None):
             return
-        is_stuck = isinstance(resident, ActorChain) and resident.is_needed
+        is_stream = isinstance(resident, StreamFeed)
         if is_local and state == ActorState.UNPLACEABLE:
             resident.fail(reason)
         elif (
-            is_local and state == ActorState.WAITING and is_stuck and self._session.now_s() > self._busy_s + DEADLOCK_S
+            is_local
+            and state == ActorState.WAITING
+            and resident.is_needed
+            and self._session.now_s() > self._busy_s + DEADLOCK_S
         ):
-            resident.fail(f"{reason}; stop another actor with Executor.kill, or raise max_workers")
-        elif (str(resident), reason) not in self._warned and (
-            not isinstance(resident, StreamFeed) or resident.is_awaited
-        ):
+            remedy = "close another stream" if is_stream else "stop another actor with Executor.kill"
+            resident.fail(f"{reason}; {remedy}, or raise max_workers")
+        elif (str(resident), reason) not in self._warned and (not is_stream or resident.is_needed):
             self._warned.add((str(resident), reason))
             _logger.warning("%s is waiting: %s", resident, reason)

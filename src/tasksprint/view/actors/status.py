@@ -52,6 +52,7 @@ def for_caller(state: ClusterState, job: JobState, number: int) -> list[dict[str
         actor = job.actors[each["actor"]]
         each["safe"] = max((task for task, save in actor.saves.items() if save.is_safe), default=0)
         each["last"], each["saves"] = actor.last, [task for task in actor.saves if not job.tasks[task].released]
+        each["broken_at"], each["broken_by"] = actor.broken_at, actor.broken_by
         if actor.number == number:
             each["description"] = actor.description.decode("utf-8", "replace")
     return found

@@ -454,6 +454,9 @@ class Actor(Struct, array_like=True):
     saves: dict[int, SavedActor] = {}  # The saved states, by the number of their step.
     error: str = ""  # Why the actor cannot run any more steps, or "".
     is_stopped: bool = False  # Whether the record is removed once all steps have ended.
+    # The latest step that failed because of the step before it, and its error. Only a caller can continue such a chain.
+    broken_at: int = 0
+    broken_by: str = ""
 
 
 class Ending(Struct, array_like=True):

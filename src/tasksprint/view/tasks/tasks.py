@@ -479,6 +479,11 @@ def step_error(state: ClusterState, job: JobState, task: Task, error: str) -> st
     if actor is None:
         return error
     state.actors_due[job.number, actor.number] = None
+    before = job.tasks[task.inputs[0]] if task.inputs else None
+    if task.state is OPEN and before is not None and before.spec.actor and before.state in (FAILED, KILLED):
+        if actor.broken_at < before.number:
+            actor.broken_by = f"{before.spec.name}: {before.error or 'killed'}"[:ERROR_BYTES]
+        actor.broken_at = max(actor.broken_at, task.number)
     if task.state is AGAIN and task.check and not actor.error:
         actor.error = f"its process was lost, and replaying {task.spec.name} failed: {error}"[:ERROR_BYTES]
     return f"{ACTOR_FAILED}: {actor.error}" if actor.error and error else error

@@ -1,9 +1,15 @@
 """Tests that a named Executor keeps the outcomes of its calls for later scripts, but not those of its actors' steps."""
 
+import contextlib
+import os
+import re
+import time
+
 import pytest
 from tests.cluster.harness import wait_until
 from tests.cluster.isolated import isolated_cluster
 
+from tasksprint.executor.actors import saving
 from tasksprint.submitter.caller_job import CallerJob
 
 pytestmark = pytest.mark.cluster
@@ -34,21 +40,43 @@ def test_a_later_script_gets_the_calls_but_not_the_steps_of_an_earlier_one(tmp_p
             assert len(executor.futures()) == 2
 
 
-def test_the_large_arguments_of_an_actor_are_released_once_it_is_saved(tmp_path):
+def test_the_large_arguments_of_an_actor_are_released_once_it_is_saved(tmp_path, monkeypatch):
+    monkeypatch.setattr(saving, "INTERVAL_S", 1_000)
+
     class Sizes:
         total = 0
 
         def add(self, data):
             self.total += len(data)
 
-    def stored_bytes():
-        return sum(
-            path.stat().st_size for path in tmp_path.glob("isolated-*/client-1/data/jobs/**/*") if path.is_file()
-        )
+    def stored_arguments():
+        with contextlib.suppress(FileNotFoundError):  # A file was removed just now.
+            return sum(path.stat().st_size >= 4 << 20 for path in tmp_path.glob("*/client-1/data/jobs/*/tasks/*/*"))
 
     with isolated_cluster(tmp_path, clients=1) as cluster, cluster.executor(name="sizes") as executor:
         sizes = executor.named_actor("sizes", Sizes)
         for _ in range(5):
             sizes.add(bytes(4 << 20)).result()
+        assert stored_arguments() != 0
         executor.save(sizes).result()
-        wait_until(lambda: stored_bytes() < 4 << 20, "the arguments were not released")
+        wait_until(lambda: stored_arguments() == 0, "the arguments were not released")
+
+
+def test_a_later_script_is_told_of_calls_that_were_dropped_without_a_script(tmp_path, caplog):
+    class Log(list):
+        def crash(self, gate):
+            while not gate.exists():
+                time.sleep(0.01)
+            os._exit(1)
+
+    with isolated_cluster(tmp_path, clients=1) as cluster:
+        executor = cluster.executor(name="log")
+        log = executor.named_actor("log", Log)
+        log.append(1).result()
+        log.crash(cluster.shared / "gate")
+        log.append(2)
+        executor.__exit__(SystemExit, None, None)
+        (cluster.shared / "gate").touch()
+        with cluster.executor(name="log") as executor:
+            assert executor.get_actor("log").copy().result() == [1]
+    assert re.search("the calls after it were dropped: .*Log.crash: crash: the node exited with code 1", caplog.text)
