@@ -67,6 +67,7 @@ class Assign(Change, tag="assign", frozen=True, gc=False):
     gpus: int = 0
     tries: int = 0  # The number of earlier tries that failed.
     actor: int = 0  # The actor in whose node the task must run, or 0.
+    is_rerun: bool = False  # Whether the task has been done before, and its result was lost.
 
 
 class Supplier(Change, tag="supplier", frozen=True, gc=False):

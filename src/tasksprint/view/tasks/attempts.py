@@ -13,7 +13,7 @@ from tasksprint.view.operations import GIVEN
 from tasksprint.view.placement import gpu_labels, permits
 from tasksprint.view.results import checkpoints, result_locations
 from tasksprint.view.state.cluster_state import ClusterState
-from tasksprint.view.state.records import PARKED, Attempt, Client, JobState, Task
+from tasksprint.view.state.records import AGAIN, PARKED, Attempt, Client, JobState, Task
 from tasksprint.view.tasks import dependencies
 
 
@@ -54,6 +54,7 @@ def assign(state: ClusterState, job: JobState, task: Task, attempt: int) -> Assi
         job.number, task.number, attempt, spec.name, task.args, task.seed, task.prerequisites, spec.keys,
         spec.timeout_ms, spec.cores, spec.side_effects, spec.memory, checkpoint,
         gpu_labels.wanted(spec.labels) if spec.labels else 0, task.tries, spec.actor,
+        state.rules.since_6 and task.state is AGAIN,
     )  # fmt: skip
 
 
