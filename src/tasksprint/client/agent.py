@@ -371,7 +371,8 @@ class Agent:
         # loop iteration.
         if not node.runs:
             self.turns.flush(node)
-        node.run(Run(*what, inputs, assign.seed, folder, assign.timeout_ms, assign.memory, last, assign.tries))
+        history = (last, assign.tries, assign.is_rerun)
+        node.run(Run(*what, inputs, assign.seed, folder, assign.timeout_ms, assign.memory, *history))
         # Record the task's start in the job's log last. If it were recorded earlier and a call above raised, the task
         # would be shown as running forever.
         self.logs.begun(effect)

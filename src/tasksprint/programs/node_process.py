@@ -67,6 +67,7 @@ class Run:
     memory: int = 0  # The memory limit in bytes, or 0 for none.
     checkpoint: node_protocol.Input | None = None  # The last checkpoint of an earlier attempt.
     tries: int = 0  # The number of earlier attempts of the task that failed.
+    is_rerun: bool = False  # Whether the task has been done before, and its result was lost.
     cancelled: bool = field(default=False, init=False)
     timed_out: bool = field(default=False, init=False)
 
@@ -146,7 +147,9 @@ class NodeProcess(UserProcess):
         assert self._child is not None
         assert self.is_ready, "an attempt was sent to a node that is not ready"
         what = (run.task, run.name, run.args, run.inputs, run.seed, run.folder)
-        line = node_protocol.run(*what, attempt=run.attempt, checkpoint=run.checkpoint, tries=run.tries)
+        line = node_protocol.run(
+            *what, attempt=run.attempt, checkpoint=run.checkpoint, tries=run.tries, is_rerun=run.is_rerun
+        )
         if not self.lazy_folders:
             os.makedirs(run.folder, exist_ok=True)
         if not self.runs:

@@ -37,6 +37,7 @@ class TaskContext:
         self._progress_at = 0.0
         self.seed = 0
         self.tries = 0
+        self.is_rerun = False  # Whether the task recomputes a lost result.
         self.read = 0
         self.unfit = ""
         # The text of an exception that the task caught and returns as part of its result, or "". The client writes this
@@ -61,7 +62,7 @@ class TaskContext:
             raise ValueError(f"the `run` message has no {'folder' if 'seed' in run else 'seed'}")
         self._run, self._path = run, run["folder"]
         self._folder_made = self._random_is_seeded = False
-        self.tries, self.read = run.get("tries", 0), 0
+        self.tries, self.is_rerun, self.read = run.get("tries", 0), "rerun" in run, 0
         last = run.get("checkpoint")
         self.restored = None if last is None else last["value"] if "value" in last else File(last["$file"])
         if self._send_lock is None:

@@ -88,10 +88,12 @@ def run(
     attempt: int = 0,
     checkpoint: Input | None = None,
     tries: int = 0,
+    is_rerun: bool = False,
 ) -> bytes:
     """Encode a `run` message. The JSON text of the arguments and input values is inserted unchanged.
 
-    `inputs` may also be bytes that `encode_inputs` returned. `tries` is the number of attempts that have failed.
+    `inputs` may also be bytes that `encode_inputs` returned. `tries` is the number of attempts that have failed, and
+    `is_rerun` says that the task recomputes a lost result.
 
     Raises:
         ValueError: The line would be too long.
@@ -99,6 +101,7 @@ def run(
     parts = inputs if isinstance(inputs, bytes) else encode_inputs(inputs) if inputs else b""
     last = b',"checkpoint":%b' % _input(checkpoint) if checkpoint is not None else b""
     last += b',"tries":%d' % tries if tries else b""
+    last += b',"rerun":true' if is_rerun else b""
     line = b'{"type":"run","task":%d,"attempt":%d,"name":%b,"args":%b,"inputs":[%b],"seed":"%016x","folder":%b%b}\n' % (
         task, attempt, _json(name), args or b"null", parts, seed, _json(folder), last
     )  # fmt: skip

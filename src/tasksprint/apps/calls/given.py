@@ -85,6 +85,11 @@ def shared(number: int | str) -> Any:
     return _open(number, own=False)[1]
 
 
+def piece(number: int) -> str | File:
+    """Return an input as the node has received it."""
+    return _inputs[number]
+
+
 def raw(number: int) -> tuple[memoryview | bytes, blobs.Buffers]:
     """Return the pickle and the buffers of an input, without loading them."""
     piece = _inputs[number]

@@ -6,6 +6,10 @@ cluster if that is expected to be faster. In the second case the outer call is a
 calls become tasks, and the outer call runs again from the start with their outcomes available.
 
 The results are the same either way: each nested call has its own random seed and gets copies of its arguments.
+
+The choice depends on timing, so a task that recomputes a lost result cannot repeat it. Such a task runs all nested
+calls itself, and returns LOST in place of those that it may have handed over before. The tasks that would have run
+these calls return LOST too, and the outer call then submits them again.
 """
 
 from __future__ import annotations
@@ -33,6 +37,7 @@ RESTART_S = 0.1  # The estimated overhead of aborting and restarting the outer c
 # If the pickled nested calls are larger than this, they run in this process instead of on the cluster.
 ARGUMENTS_BYTES = 64 << 20
 NO_CHECKPOINTS = "a nested call may share a task with other calls; save its result in the outer call's checkpoint"
+LOST = ""
 WRITEABLE = SimpleNamespace(writeable=True)
 
 # How a nested call ended: either (VALUE, return value) or (ERROR, (pickled exception, message, traceback)).
@@ -197,6 +202,16 @@ def run(seed: int, inner: Inner) -> Outcome:
     name, took_s = _name(inner), time.monotonic() - began_s
     _means_s[name] = (_means_s.get(name, took_s) + took_s) / 2
     return outcome
+
+
+def is_lost(number: int) -> bool:
+    """Return whether the task input with this number is LOST."""
+    return given.piece(number) == LOST
+
+
+def complete_rounds(rounds: Sequence[Round]) -> list[Round]:
+    """Return the rounds of which nothing is lost."""
+    return [(handover, results) for handover, results in rounds if not any(map(is_lost, (handover, *results)))]
 
 
 def run_group(handover: int, group: int) -> list[Outcome]:

@@ -65,6 +65,11 @@ def _reported(call: running.RunningCall | None, voted: bool) -> dict[str, Any]:
     return {"reported": True} if call is not None and call.report_count and not voted else {}
 
 
+def _no_handover(may_spread: bool) -> dict[str, Any]:
+    """Return an empty piece "inner" if the call has nested calls, since an earlier run may have handed them over."""
+    return {"inner": inner.LOST} if may_spread and given.current_calls is not None else {}
+
+
 class Calls(Node):
     """The node program of an Executor. Each task runs one call, or a *range*: a batch of short calls from a `map`."""
 
@@ -140,17 +145,24 @@ class Calls(Node):
             raise TaskFailed("cancelled")
         if step is not None:
             return self._run_step(step, inputs, given_by, python, prints, durable)
-        call = None
+        call, may_spread = None, bool(spreads)
+        given.current_calls = None
         try:
             _check_python(python)
             given.take(dict(zip(given_by, inputs, strict=True)))
+            if group is not None and inner.is_lost(group[0]):
+                return {"value": inner.LOST}
             if moved is not None and not rounds:
+                if inner.is_lost(moved[0]):
+                    return {"inner": inner.LOST, "left": moved[1]}
                 pickled, buffers = given.raw(moved[0])
                 return {"inner": self._piece(blobs.VALUE, bytes(pickled), buffers), "left": moved[1]}
             if context:
                 worker.prepare(context, script)
             else:
                 worker.prepare_legacy(modules, preparation or {}, authkey)
+            # A recomputed result must have a value, because nobody would restart the call if it handed calls over.
+            spreads = 0 if self._sprint.is_rerun else spreads
             if journal:
                 return self._run_range(function, arguments, spreads, journal, limit_s)
             began_s = monotonic()
@@ -158,7 +170,7 @@ class Calls(Node):
             called, positional, named = (
                 self._load(function, arguments) if group is None else (inner.run_group, group, {})
             )
-            given.begin(self._sprint, spreads, rounds)
+            given.begin(self._sprint, spreads, inner.complete_rounds(rounds))
             with local.printing_to_job_log() if prints and local is not None else nullcontext():
                 value = called(*positional, **named)
                 if given.current_calls is not None:
@@ -166,7 +178,7 @@ class Calls(Node):
             if os.getpid() != self._process:
                 os._exit(0)  # The function forked and this is the child. Only the parent may reply.
             result = {"value": self._piece(blobs.VALUE, *self._pickled_result(value, called, durable))}
-            result |= _reported(call, voted)
+            result |= _reported(call, voted) | _no_handover(may_spread)
             took_s = monotonic() - began_s
             # Omit the duration of a restarted call. It is too low, because its nested calls have run in other tasks.
             # Also omit it if the call uses checkpoints, so that a `map` keeps sending each item in a task of its own.
@@ -175,7 +187,7 @@ class Calls(Node):
         except BaseException as error:  # This includes SystemExit, which must not end the node.
             if os.getpid() != self._process:
                 os._exit(1)
-            return self._raised(error, retries, durable) | _reported(call, voted)
+            return _no_handover(may_spread) | self._raised(error, retries, durable) | _reported(call, voted)
         finally:
             running.end()
             if local is not None:
@@ -290,6 +302,8 @@ class Calls(Node):
         if given.handover is not None:
             (pickled, buffers, _), given.handover = given.handover, None
             result["inner"] = self._piece(blobs.VALUE, pickled, buffers, "inner")
+        elif self._sprint.is_rerun:
+            result["inner"] = inner.LOST
         return result
 
     def _run_item(self, copies: ranges.FunctionCopies, spreads: int, seed: int, arguments: ranges.Arguments) -> Any:

@@ -2,7 +2,8 @@
 
 A call that submits calls of its own can abort, and hand these nested calls over to the cluster in groups. Each group
 becomes a task. When all groups have finished, the outer call restarts with their outcomes. A nested call may hand over
-calls too, so the tasks form a tree. Values move between nodes without passing through this process.
+calls too, so the tasks form a tree. Values move between nodes without passing through this process, except that
+small nested calls are stored in the log. Without that, their loss would make the outer call run them all by itself.
 """
 
 from __future__ import annotations
@@ -15,12 +16,13 @@ import msgspec
 from msgspec.structs import replace
 
 from tasksprint.executor.futures import Call
-from tasksprint.executor.runtime.task_builder import INPUT
+from tasksprint.executor.runtime.task_builder import INPUT, data_task
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.view.operations import StartTask
 
 # The task arguments that nested calls inherit from the outer call.
 INHERITED_ARGUMENTS = ("python", "context", "script", "prints", "spreads")
+Handover = tuple[int, str]  # The task and the key of the piece that holds the nested calls of an aborted call.
 
 
 @dataclass(eq=False)
@@ -33,9 +35,10 @@ class _OuterTask:
     parent: _OuterTask | None
     # The parent task's nested calls are divided into groups, one per task. This is the index of this task's group.
     index: int
-    # One entry for each time that the call has aborted to let its nested calls run on the cluster: the number of the
-    # task that aborted, and the numbers of the tasks that run the nested calls.
-    rounds: list[tuple[int, list[int]]] = field(default_factory=list)
+    # One entry for each time that the call has aborted to let its nested calls run on the cluster: the piece that holds
+    # the nested calls, and the numbers of the tasks that run them.
+    rounds: list[tuple[Handover, list[int]]] = field(default_factory=list)
+    aborted: list[int] = field(default_factory=list)  # The aborted tasks whose nested calls were copied to the log.
     unfinished: int = 0  # The number of tasks from the latest entry of `rounds` that have not finished.
 
 
@@ -68,7 +71,8 @@ class NestedCallTracker:
             self._start_groups(waiting, end)
             return None
         if waiting is not None and end.state == "done":
-            self._calls.release([task for left, groups in waiting.rounds for task in (left, *groups)])
+            used = [task for (source, _), groups in waiting.rounds for task in (source, *groups)]
+            self._calls.release([*waiting.aborted, *used])
             parent, index = waiting.parent, waiting.index
         if parent is None:
             return end
@@ -93,9 +97,14 @@ class NestedCallTracker:
     def _start_groups(self, waiting: _OuterTask, end: End) -> None:
         waiting.unfinished = int(end.values["left"])
         groups: list[int] = []
-        waiting.rounds.append((end.task, groups))
+        handover = end.task, "inner"
+        if blob := msgspec.json.decode(end.values.get("inner", b'""')):
+            handover = self._calls.next_task, "value"
+            self._calls.start(data_task(handover[0], blob))
+            waiting.aborted.append(end.task)
+        waiting.rounds.append((handover, groups))
         for index in range(waiting.unfinished):
-            start = group_task(waiting.start, end.task, index)
+            start = group_task(waiting.start, handover, index)
             groups.append(self._start(waiting.call, start))
             self._groups[groups[-1]] = waiting, index, start
         if waiting.parent is None:
@@ -114,24 +123,25 @@ class NestedCallTracker:
         return task
 
 
-def group_task(start: StartTask, left: int, index: int) -> StartTask:
+def group_task(start: StartTask, handover: Handover, index: int) -> StartTask:
     """Return the task that runs one group of nested calls, with the options of the outer task `start`.
 
-    `left` is the number of the task that handed over the nested calls, and `index` selects the group.
+    `index` selects the group among the nested calls in `handover`.
     """
     before: dict[str, Any] = msgspec.json.decode(start.args)
     arguments = {name: before[name] for name in INHERITED_ARGUMENTS if name in before}
     # The nested calls may use the script's globals, and through them any input of the outer call.
-    given = {INPUT - left: (left, "inner"), **dict(zip(before.get("given_by", ()), start.prerequisites, strict=True))}
-    arguments |= {"function": "", "arguments": "", "group": (INPUT - left, index), "given_by": list(given)}
+    number = INPUT - handover[0]
+    given = {number: handover, **dict(zip(before.get("given_by", ()), start.prerequisites, strict=True))}
+    arguments |= {"function": "", "arguments": "", "group": (number, index), "given_by": list(given)}
     args = msgspec.json.encode(arguments)
     return replace(start, args=args, prerequisites=list(given.values()), keys=["left"], cause=-1)
 
 
-def restart_task(start: StartTask, rounds: list[tuple[int, list[int]]]) -> StartTask:
+def restart_task(start: StartTask, rounds: list[tuple[Handover, list[int]]]) -> StartTask:
     """Return the task that restarts an outer call, with the outcomes of its nested calls as additional inputs."""
     arguments: dict[str, Any] = msgspec.json.decode(start.args)
-    given = [(left, "inner") for left, _ in rounds] + [(task, "value") for _, groups in rounds for task in groups]
+    given = [handover for handover, _ in rounds] + [(task, "value") for _, groups in rounds for task in groups]
     arguments["given_by"] = [*arguments.get("given_by", ()), *(INPUT - task for task, _ in given)]
-    arguments["rounds"] = [(INPUT - left, [INPUT - task for task in groups]) for left, groups in rounds]
+    arguments["rounds"] = [(INPUT - source, [INPUT - task for task in groups]) for (source, _), groups in rounds]
     return replace(start, args=msgspec.json.encode(arguments), prerequisites=[*start.prerequisites, *given])

@@ -71,7 +71,7 @@ def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str
     else:
         keys = ["raised" if request.stays else "value"]
         if spreads:
-            keys.append("left")
+            keys += ["left", "inner"]
         if not request.identity:  # The cluster caches only results that have all of the requested pieces.
             keys.append("reported")
     if request.short_s or request.journal:

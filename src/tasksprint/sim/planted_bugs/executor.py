@@ -14,6 +14,7 @@ from tasksprint.sim.planted_bugs.registry import EXECUTOR, plant
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.submitter.caller_job import CallerJob
 from tasksprint.submitter.errors import ClusterError
+from tasksprint.wire import node_protocol
 
 
 @plant("range-seeds-shifted", "an item of a map gets another seed in a range than alone", EXECUTOR, "maps")
@@ -75,6 +76,13 @@ def nested_groups_dropped(patch: Patch) -> None:
 )
 def resent_argument_overlooked(patch: Patch) -> None:
     patch.set(ExecutorSession, "_has_obsolete_task", lambda self, call: call.is_suspended)
+
+
+@plant(
+    "rerun-hands-over", "a recomputed call chooses anew where its nested calls run", EXECUTOR, "nested", "client crash"
+)
+def rerun_hands_over(patch: Patch) -> None:
+    patch.wrap(node_protocol, "run", lambda run: lambda *fields, **named: run(*fields, **named | {"is_rerun": False}))
 
 
 @plant("fetch-not-repeated", "a large result is not fetched again after its client has died", EXECUTOR, "calls")

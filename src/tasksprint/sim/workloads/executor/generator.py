@@ -13,7 +13,7 @@ KINDS = {
     "crashes": 0.2,
     "cancellations": 0.2,
     "maps": 0.35,
-    "nested": 0.0,
+    "nested": 0.3,
     "graphs": 0.2,
     "options": 0.3,
     "actors": 0.5,

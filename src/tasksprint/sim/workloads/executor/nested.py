@@ -8,7 +8,7 @@ from functools import partial
 
 from tasksprint.executor.executor import Executor
 from tasksprint.executor.outcomes import CallFailed
-from tasksprint.sim.workloads.executor.functions import crash, mix, refuse
+from tasksprint.sim.workloads.executor.functions import checksum, crash, inflate, mix, refuse
 from tasksprint.sim.workloads.executor.maps import expect_items
 from tasksprint.sim.workloads.executor.program import Program, outcome, step
 
@@ -44,6 +44,22 @@ def nested_calls_in_a_map(program: Program) -> None:
     branch = partial(tree, width=2, bad=-1)
     results = program.executor.map(partial(branch, pause_s=0, executor=program.executor), range(len(depths)), depths)
     expect_items(program, results, map(partial(branch, pause_s=0, executor=None), range(len(depths)), depths))
+
+
+def checksums(number: int, executor: Executor | None) -> int:
+    """Make nested calls whose arguments are too large for the log."""
+    parts = [inflate(number + index, 30_000) for index in range(3)]
+    if executor is None:
+        return mix(*map(checksum, parts))
+    return mix(*[future.result() for future in [executor.submit(checksum, part) for part in parts]])
+
+
+@step
+def large_nested_calls(program: Program) -> None:
+    argument, value = program.number()
+    future = program.executor.submit(checksums, argument, program.executor)
+    program.expect(future, checksums(value, None))
+    program.numbers.append((future, checksums(value, None)))
 
 
 def two_crashes(executor: Executor) -> int:
