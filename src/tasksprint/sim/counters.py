@@ -104,5 +104,13 @@ EXPECTED: dict[str, str] = {
     "data uploaded": "a caller uploaded data to the cluster",
     "message sent twice": "an already acknowledged message was sent to a job again",
     "calls resumed": "a restarted caller resumed the calls of its predecessor",
+    "script disconnected": "the connections of an Executor's script were reset",
+    "script killed": "the script of a named Executor was killed",
+    "node restarted itself": "an Executor's node replaced its own process",
+    "call cancelled": "a call was cancelled before it started",
+    "actor's call interrupted": "a call of an actor was killed, or crashed its process",
+    "actor lost with its saved state": "every copy of an actor's saved state was lost",
+    "named actor resumed": "a later script continued the calls of a named actor",
+    "stream read": "a stream was read to its end, or closed",
     "state restored from its snapshot": "the replicated state was replaced by a copy restored from its snapshot",
 }

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import _thread
 import functools
-import itertools
 import os
 import queue
 import select
@@ -108,7 +107,7 @@ def seed(entropy: str, timing: str) -> None:
     """Seed a new guest. `Launch` describes the arguments."""
     _main_entropy.seed(entropy)
     seed_global_generators(_main_entropy.getrandbits(64))
-    for number, generator in zip(itertools.count(), (_other_entropy, _hashes, turns.random)):
+    for number, generator in enumerate((_other_entropy, _hashes, turns.random)):
         generator.seed(f"{timing} {number}")
 
 

@@ -36,6 +36,8 @@ READ_BYTES = 256 << 10  # The maximum number of bytes that an event loop reads a
 # Matches the temporary directory of a process that submits calls (a caller), where a message contains its path. The
 # path differs between runs, so it is left out of the trace hash.
 CALLERS_FOLDER = re.compile(rb"/tasksprint-sim-\w+/tasksprint-calls-\w+")
+# Matches the path of a file that is offered for hard-linking, and the encoded number of its real inode after it.
+PATH_AND_INODE = re.compile(rb"(/tasksprint-sim-[\w./-]+)(?:\xcd.{2}|\xce.{4}|\xcf.{8})", re.DOTALL)
 
 
 class Sockets:
@@ -426,7 +428,7 @@ class Transport(asyncio.Transport):
             self.into.taken(len(data))
             world = self.loop.world
             text = lambda: self._transcript.read(data)  # noqa: E731
-            same = CALLERS_FOLDER.sub(b"", data)
+            same = CALLERS_FOLDER.sub(b"", PATH_AND_INODE.sub(rb"\1", data))
             world.note(f"{self._names['peername'][0]}→{self._names['sockname'][0]}", same, text)
             if buffer is None:
                 protocol.data_received(data)

@@ -98,7 +98,7 @@ class Trial:
                     contents[f"the file {name}"] = hashlib.file_digest(file, "sha256").digest()
             else:
                 contents[f"the file {name}"] = None if path is None else content_of(plain(path.read_bytes()))
-        errors = cluster.stall or plain(script.stderr).decode(errors="replace")
+        errors = plain(cluster.stall.encode() or script.stderr).decode(errors="replace")
         return cluster, Outputs(script.exit_code, errors, contents)
 
 
