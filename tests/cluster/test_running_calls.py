@@ -83,6 +83,20 @@ def test_the_last_reports_survive_the_shutdown_even_if_nobody_has_asked():
     assert len(list(executor.as_reported([silent, *futures], timeout=1))) == 6
 
 
+def test_the_first_calls_of_an_executor_lose_no_report_and_no_output(capsys):
+    def train(count):
+        print("started")
+        for step in range(count):
+            tasksprint.report(step=step)
+
+    with Executor(1) as executor:
+        trials = [executor.options(prints=count == 2).submit(train, count) for count in (20, 2, 3 * REPORTS_KEPT)]
+        reported = list(executor.as_reported(trials, TIMEOUT_S))
+    for trial, count in zip(trials, (20, 2, 3 * REPORTS_KEPT), strict=True):
+        assert [values["step"] for future, values in reported if future is trial] == list(range(count))
+    assert f"{trials[1]}: started" in capsys.readouterr().out
+
+
 def test_a_cached_call_has_its_reports_and_is_still_cached(executor):
     def work():
         tasksprint.report(step=1)

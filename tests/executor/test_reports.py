@@ -11,7 +11,7 @@ from tasksprint.apps.calls import running
 from tasksprint.apps.calls.report_values import REPORT_BYTES
 from tasksprint.client.logs import report_buffer
 from tasksprint.client.logs.report_buffer import ReportBuffer
-from tasksprint.executor.reports import ReportHistory
+from tasksprint.executor.reports import ReportHistory, trim_histories
 from tasksprint.sdk.task_context import TaskContext
 from tasksprint.wire import call_reports, node_protocol
 from tasksprint.wire.call_reports import REPORTS_KEPT, CallReport
@@ -89,14 +89,15 @@ def test_a_flood_from_one_task_is_bounded_and_evicts_no_other_task():
     for report in [*numbered(1, 1, task=2), *numbered(1, *range(1, 50_001))]:
         buffer.add(report, now_us=5)
     recent = call_reports.decode(buffer.since(0))
-    assert recent.reports == [*numbered(1, 1, task=2), *numbered(1, *range(50_001 - REPORTS_KEPT, 50_001))]
+    assert recent.reports == [*numbered(1, 1, task=2), *numbered(1, *range(recent.reports[1].number, 50_001))]
+    assert 0.9 < sum(report.memory_bytes for report in recent.reports) / report_buffer.BUFFER_BYTES <= 1
     assert call_reports.decode(buffer.since(recent.next_offset)).reports == []
     buffer.add(*numbered(1, 2, task=2), now_us=5)
     assert call_reports.decode(buffer.since(recent.next_offset)).reports == numbered(1, 2, task=2)
 
 
 def test_a_full_buffer_drops_the_tasks_that_have_been_silent_for_longest(monkeypatch):
-    monkeypatch.setattr(report_buffer, "BUFFER_BYTES", 3.5 * report_buffer.ENTRY_BYTES)
+    monkeypatch.setattr(report_buffer, "BUFFER_BYTES", 3.5 * call_reports.ENTRY_BYTES)
     buffer = ReportBuffer()
     for task in range(1, 10):
         buffer.add(*numbered(1, 1, task=task), now_us=0)
@@ -130,5 +131,6 @@ def test_the_history_ends_with_the_attempt_that_produced_the_result():
 
 def test_a_long_history_keeps_its_latest_reports():
     history = history_of(numbered(1, *range(1, 5 * REPORTS_KEPT + 1)))
+    trim_histories([history], limit_bytes=0)
     assert positions(history) == [(1, number) for number in range(4 * REPORTS_KEPT + 1, 5 * REPORTS_KEPT + 1)]
-    assert len(history._reports) <= 2 * REPORTS_KEPT
+    assert history.memory_bytes == sum(report.memory_bytes for report in history._reports.values())

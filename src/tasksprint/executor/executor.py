@@ -451,6 +451,7 @@ class Executor(ActorMethods, futures.Executor):
         """Iterate over the values that calls pass to `tasksprint.report`, as they arrive.
 
         The reports of one call are in order, and begin with its first. A retry does not repeat earlier reports.
+        If reports are lost, because tens of thousands were unread or their machine died, a warning is logged.
 
         Parameters:
             futures: Futures that this Executor returned.

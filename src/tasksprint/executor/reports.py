@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Any
 
@@ -21,6 +22,9 @@ class ReportHistory:
 
     def __init__(self) -> None:
         self.winner: Attempt | None = None  # The attempt that produced the call's result.
+        self.may_lack_end = False  # Whether the call's last reports could not be fetched.
+        self.yielded = 0  # The number of the last report that `as_reported` has yielded.
+        self.memory_bytes = 0
         self._reports: dict[int, CallReport] = {}
         self._last: dict[Attempt, int] = {}  # The highest report number of each attempt.
 
@@ -29,8 +33,20 @@ class ReportHistory:
         self._last[attempt] = max(self._last.get(attempt, 0), report.number)
         if known is None or (known.task, known.attempt) < attempt:
             self._reports[report.number] = report
-        if len(self._reports) > 2 * REPORTS_KEPT:
-            self._reports = {number: self._reports[number] for number in self._numbers(0)}
+            self.memory_bytes += report.memory_bytes - (known.memory_bytes if known else 0)
+
+    @property
+    def spare_count(self) -> int:
+        """How many reports are stored in addition to the last REPORTS_KEPT."""
+        return max(len(self._reports) - REPORTS_KEPT, 0)
+
+    def drop(self, count: int, *, only_yielded: bool = False) -> None:
+        """Drop up to `count` reports, but none of the last REPORTS_KEPT. Older ones are dropped first."""
+        last = self.count
+        spare = sorted(number for number in self._reports if not last - REPORTS_KEPT < number <= last)
+        for number in spare[:count]:
+            if number <= self.yielded or not only_yielded:
+                self.memory_bytes -= self._reports.pop(number).memory_bytes
 
     @property
     def count(self) -> int:
@@ -47,4 +63,23 @@ class ReportHistory:
 
     def _numbers(self, after: int) -> list[int]:
         count = self.count
-        return [each for each in range(max(after, count - REPORTS_KEPT) + 1, count + 1) if each in self._reports]
+        if count - after > len(self._reports):
+            return sorted(each for each in self._reports if after < each <= count)
+        return [each for each in range(after + 1, count + 1) if each in self._reports]
+
+
+def trim_histories(histories: Collection[ReportHistory], limit_bytes: int) -> None:
+    """Drop old reports if the histories that have more than REPORTS_KEPT take more than `limit_bytes` together.
+
+    The reports that were yielded are dropped first, and then the oldest ones of the largest histories.
+    """
+
+    def too_large() -> list[ReportHistory]:
+        long = [history for history in histories if history.spare_count]
+        return long if sum(history.memory_bytes for history in long) > limit_bytes else []
+
+    for history in too_large():
+        history.drop(history.spare_count, only_yielded=True)
+    while long := too_large():
+        largest = max(long, key=lambda history: history.memory_bytes)
+        largest.drop(min(largest.spare_count, max(largest.spare_count // 4, REPORTS_KEPT)))

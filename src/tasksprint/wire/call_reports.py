@@ -8,7 +8,9 @@ from __future__ import annotations
 import msgspec
 from msgspec import Struct
 
-REPORTS_KEPT = 1_000  # The number of a call's latest reports that its client and its future keep.
+# The number of a call's latest reports that its future lists. Older ones are dropped first if memory is short.
+REPORTS_KEPT = 1_000
+ENTRY_BYTES = 200  # The estimated memory of one stored report, without its text.
 
 
 class CallReport(Struct, array_like=True, frozen=True, gc=False):
@@ -19,6 +21,10 @@ class CallReport(Struct, array_like=True, frozen=True, gc=False):
     # The position among the call's reports, from 1. An attempt that resumes from a checkpoint continues the count.
     number: int
     text: str  # The values as a JSON object, which may contain NaN and Infinity.
+
+    @property
+    def memory_bytes(self) -> int:
+        return ENTRY_BYTES + len(self.text)
 
 
 class RecentReports(Struct, array_like=True, gc=False):

@@ -3,23 +3,31 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from itertools import takewhile
 
 from tasksprint.limits import MIB
 from tasksprint.wire import call_reports
 from tasksprint.wire.call_reports import REPORTS_KEPT, CallReport
 
-BUFFER_BYTES = 8 * MIB  # Beyond this size, reports are dropped from the tasks that have been silent for longest.
-ENTRY_BYTES = 200  # The estimated memory of one report, without its text.
+BUFFER_BYTES = 8 * MIB
+KEPT_SHARE = 15 / 16  # A full buffer shrinks to this share of its limit, so that it need not shrink for each report.
+
+Entries = deque[tuple[int, CallReport]]  # The reports of one task with their offsets, oldest first.
 
 
 class ReportBuffer:
-    """A bounded buffer of reports. Each task has its own limit, so one that reports endlessly does not evict others."""
+    """A bounded buffer of reports.
+
+    When it is full, it first drops the reports that the caller has received. Next it drops those beyond each task's
+    last REPORTS_KEPT, so a task that reports endlessly does not evict others. Finally it drops the reports of the tasks
+    that have been silent for longest.
+    """
 
     def __init__(self) -> None:
-        # The (offset, report) pairs of each task. The task that reported last comes last.
-        self._tasks: dict[int, deque[tuple[int, CallReport]]] = {}
+        self._tasks: dict[int, Entries] = {}  # The task that reported last comes last.
         self._offset = 0
+        self._received_offset = 0  # The caller has received the reports up to this offset.
         self._bytes = 0
 
     def add(self, report: CallReport, now_us: int) -> None:
@@ -27,22 +35,26 @@ class ReportBuffer:
         self._offset = max(self._offset + 1, now_us)
         entries = self._tasks[report.task] = self._tasks.pop(report.task, deque())
         entries.append((self._offset, report))
-        self._bytes += ENTRY_BYTES + len(report.text)
-        if len(entries) > REPORTS_KEPT:
-            self._drop_oldest(report.task)
-        while self._bytes > BUFFER_BYTES:
-            self._drop_oldest(next(iter(self._tasks)))
+        self._bytes += report.memory_bytes
+        if self._bytes > BUFFER_BYTES:
+            self._shrink(lambda entries: entries[0][0] <= self._received_offset)
+            self._shrink(lambda entries: len(entries) > REPORTS_KEPT)
+            self._shrink(lambda entries: True)
 
-    def _drop_oldest(self, task: int) -> None:
-        _, dropped = self._tasks[task].popleft()
-        self._bytes -= ENTRY_BYTES + len(dropped.text)
-        if not self._tasks[task]:
-            del self._tasks[task]
+    def _shrink(self, may_drop_oldest: Callable[[Entries], bool]) -> None:
+        for task, entries in list(self._tasks.items()):
+            if self._bytes <= KEPT_SHARE * BUFFER_BYTES:
+                return
+            while entries and self._bytes > KEPT_SHARE * BUFFER_BYTES and may_drop_oldest(entries):
+                self._bytes -= entries.popleft()[1].memory_bytes
+            if not entries:
+                del self._tasks[task]
 
     def since(self, offset: int) -> bytes:
         """Return the encoded reports that were added after `offset`. Those of one task are in order."""
         if offset > self._offset:  # The client has restarted, and its clock was set back.
             offset = 0
+        self._received_offset = offset
         found: list[CallReport] = []
         for entries in takewhile(lambda entries: entries[-1][0] > offset, reversed(self._tasks.values())):
             found += (report for _, report in takewhile(lambda entry: entry[0] > offset, reversed(entries)))

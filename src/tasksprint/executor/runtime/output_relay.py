@@ -74,7 +74,8 @@ class OutputRelay:
 
     async def _poll_clients(self, ends: list[End]) -> None:
         now_s = asyncio.get_running_loop().time()
-        if now_s > self._refreshed_s + CLIENT_REFRESH_S or any(end.client not in self._clients for end in ends):
+        is_stale = not self._clients or any(end.client not in self._clients for end in ends)
+        if is_stale or now_s > self._refreshed_s + CLIENT_REFRESH_S:
             self._refreshed_s = now_s
             with contextlib.suppress(ClusterError):
                 state = await self._connection.query(queries.ClusterStatus())

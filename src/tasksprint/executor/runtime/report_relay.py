@@ -12,22 +12,25 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import threading
 import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator
-from typing import Any, Protocol
-from weakref import WeakSet, WeakValueDictionary
+from typing import Any, NamedTuple, Protocol
+from weakref import WeakKeyDictionary, WeakSet, WeakValueDictionary
 
 import msgspec
 
 from tasksprint.executor.futures import Call
-from tasksprint.executor.reports import ReportHistory
+from tasksprint.executor.reports import ReportHistory, trim_histories
+from tasksprint.limits import MIB
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import ClientLogReader
 from tasksprint.view.clients.pacing import stretch_for
 from tasksprint.wire import call_reports, queries
+from tasksprint.wire.call_reports import REPORTS_KEPT, CallReport
 
 INTERVAL_S = 0.1  # The pause between two rounds of polls.
 INTERVAL_PER_CLIENT_S = 0.002  # The pause is at least this long for each client, which bounds the rate of requests.
@@ -36,6 +39,18 @@ ROUND_S = 2.0
 REQUEST_S = 30.0  # The timeout of a request.
 CLIENT_REFRESH_S = 1.0  # How often the leader is asked for the list of clients.
 LEADER = ""  # The key of the request to the leader, among the addresses of the clients.
+LAST_REPORTS_S = 5.0  # How long an ended call waits for the answer that has its last reports.
+HISTORIES_BYTES = 128 * MIB  # The memory for the reports of all calls that have more than REPORTS_KEPT.
+_logger = logging.getLogger("tasksprint")
+
+
+class _Ending(NamedTuple):
+    """The end of a call whose last reports have not been fetched yet."""
+
+    client: str  # The client that has the result, or "" if that is not known, as after a failure.
+    round: int  # Only the requests of later rounds are certain to return the last reports.
+    deadline_s: float
+    has_reported: bool
 
 
 class RelayOwner(Protocol):
@@ -61,13 +76,20 @@ class ReportRelay:
 
     def __init__(self, session: RelayOwner) -> None:
         self._session = session
-        self._changed = threading.Condition()  # Guards the histories and the next four attributes.
+        self._changed = threading.Condition()  # Guards the histories and the next six attributes.
         self._is_following = False  # Whether the user has asked for reports, and polling has continued since then.
         self._is_current = False  # Whether a whole round has run since following began.
         self._is_closed = False
-        self._incomplete: WeakSet[Call[Any]] = WeakSet()  # The ended calls whose last reports may be missing.
+        self._incomplete: WeakKeyDictionary[Call[Any], _Ending] = WeakKeyDictionary()
+        self._has_warned_of_end = False
+        self._long: WeakSet[ReportHistory] = WeakSet()  # The histories that have had more than REPORTS_KEPT reports.
         self._ended: WeakValueDictionary[int, Call[Any]] = WeakValueDictionary()  # The calls of ended tasks.
-        self._addresses: set[str] = set()
+        self._addresses: dict[str, str] = {}  # The address of each client, by client id.
+        self._rounds = 0
+        self._answered: dict[str, int] = {}  # For each address, the round of the latest request that it has answered.
+        # Reports are added to the histories at the end of a round, so that a retry's reports cannot overtake those of
+        # the earlier attempt on another client.
+        self._arrived: list[CallReport] = []
         self._outdated: set[str] = set()  # The addresses of clients of release 0.2, which have no reports.
         self._offsets: dict[str, int] = {}
         self._refresh_due_s = 0.0
@@ -84,33 +106,57 @@ class ReportRelay:
                 self._follow()
                 self._changed.wait()
             history = call.history or ReportHistory()
-            return history.after(history.count - 1 if only_last else 0)
+            self._warn_if_end_is_missing(call)
+            return history.after(max(history.count - (1 if only_last else REPORTS_KEPT), 0))
 
     def stream(self, calls: Iterable[Call[Any]], timeout_s: float | None) -> Iterator[tuple[Call[Any], dict[str, Any]]]:
         """Yield each report of the calls once, until all of them have ended."""
         # The loop's clock is of no use in this thread, because it stands still while the loop is idle.
         counts, began_s = dict.fromkeys(calls, 0), time.monotonic()
+        has_warned = False
         while counts:
             with self._changed:
-                found = self._take_new(counts)
+                found, skipped = self._take_new(counts)
                 if counts and not found:
                     left_s = None if timeout_s is None else began_s + timeout_s - time.monotonic()
                     if left_s is not None and left_s <= 0:
                         raise TimeoutError(f"{len(counts)} of the calls are still unfinished after {timeout_s:g} s")
                     self._follow()
                     self._changed.wait(left_s)
+            if skipped and not has_warned:
+                has_warned = True
+                _logger.warning(
+                    "as_reported skips %s, and may skip more: too many were unread, or their machine died",
+                    " and ".join(skipped[:3]),
+                )
             yield from found
 
-    def _take_new(self, counts: dict[Call[Any], int]) -> list[tuple[Call[Any], dict[str, Any]]]:
-        """Return the reports beyond each call's count, update the counts, and remove the calls that are complete."""
-        found = []
+    def _take_new(self, counts: dict[Call[Any], int]) -> tuple[list[tuple[Call[Any], dict[str, Any]]], list[str]]:
+        """Return the reports beyond each call's count, and a phrase for each call of which some are missing.
+
+        Update the counts, and remove the calls that are complete.
+        """
+        found, skipped = [], []
         for call, count in list(counts.items()):
-            if call.history is not None and call.history.count > count:
-                found += [(call, values) for values in call.history.after(count)]
-                counts[call] = call.history.count
+            if (history := call.history) is not None and history.count > count:
+                new = history.after(count)
+                found += [(call, values) for values in new]
+                if missing := history.count - count - len(new):
+                    skipped.append(f"{missing:,} report{'s' * (missing > 1)} of {call}")
+                counts[call] = history.yielded = history.count
             if self._is_closed or self._is_complete(call):
+                self._warn_if_end_is_missing(call)
                 del counts[call]
-        return found
+        return found, skipped
+
+    def _warn_if_end_is_missing(self, call: Call[Any]) -> None:
+        if call.history is not None and call.history.may_lack_end and not self._has_warned_of_end:
+            self._has_warned_of_end = True
+            _logger.warning(
+                "reports of %s may be missing, because they could not be fetched from its client: the client has died "
+                "or dropped them, or this script cannot reach it",
+                call,
+            )
 
     def _is_complete(self, call: Call[Any]) -> bool:
         return call.done() and call not in self._incomplete
@@ -129,12 +175,11 @@ class ReportRelay:
             return
         self._ended[end.task] = call
         with self._changed:
-            self._incomplete.add(call)
+            deadline_s = self._session._loop.time() + LAST_REPORTS_S
+            self._incomplete[call] = _Ending(end.client, self._rounds, deadline_s, has_reported)
             if has_reported:
                 call.history = call.history or ReportHistory()
                 call.history.winner = None if "left" in end.values else (end.task, end.attempt)
-        if end.address:  # This client may have joined since the list was refreshed.
-            self._addresses.add(end.address)
         if has_reported:
             self._start()
 
@@ -172,37 +217,71 @@ class ReportRelay:
         self._session._end_if_over()
 
     async def _round(self) -> None:
-        """Poll all clients once. Afterwards, the calls that had ended before have all of their reports."""
+        """Poll all clients once, and complete the ended calls whose clients have answered."""
+        self._rounds += 1
         with self._changed:
-            ended, was_following = WeakSet(self._incomplete), self._is_following
-        if self._session._loop.time() >= self._refresh_due_s:
+            was_following = self._is_following
+            # A call may have run on a client that has joined since the list was refreshed.
+            is_stale = not self._addresses or any(
+                ending.client not in self._addresses for ending in self._incomplete.values()
+            )
+        if is_stale or self._session._loop.time() >= self._refresh_due_s:
             await self._ask([LEADER], lambda _: self._refresh_clients())
-        await self._ask(sorted(self._addresses - self._outdated), self._read_client)
+        listed_round = self._answered.get(LEADER, 0)
+        await self._ask(sorted({*self._addresses.values()} - self._outdated), self._read_client)
         with self._changed:
-            self._incomplete -= ended
+            self._add_arrived()
+            self._complete_calls(listed_round)
             self._is_current = was_following
             self._changed.notify_all()
+
+    def _add_arrived(self) -> None:
+        arrived, self._arrived = self._arrived, []
+        for report in arrived:
+            if (call := self._session._by_task.get(report.task) or self._ended.get(report.task)) is not None:
+                call.history = call.history or ReportHistory()
+                call.history.add(report)
+                if report.number > REPORTS_KEPT:
+                    self._long.add(call.history)
+        if arrived:
+            trim_histories(self._long, HISTORIES_BYTES)
+
+    def _complete_calls(self, listed_round: int) -> None:
+        """Stop waiting for the calls that will get no more reports. `listed_round` has requested the client list."""
+        now_s = self._session._loop.time()
+        for call, ending in list(self._incomplete.items()):
+            if (address := self._addresses.get(ending.client)) is None:
+                is_fetched = listed_round > ending.round
+            else:
+                is_fetched = address in self._outdated or self._answered.get(address, 0) > ending.round
+            if is_fetched or (now_s > ending.deadline_s and self._rounds > ending.round):
+                del self._incomplete[call]
+                if ending.has_reported and call.history is not None:
+                    has_died = bool(ending.client) and address is None
+                    call.history.may_lack_end = has_died or not (is_fetched and call.history.count)
 
     async def _ask(self, addresses: list[str], request: Callable[[str], Coroutine[Any, Any, None]]) -> None:
         """Send a request to each address that has none pending, and wait a limited time for the answers."""
 
-        async def send(address: str) -> None:
+        async def send(address: str, number: int) -> None:
             try:
                 with contextlib.suppress(ClusterError, TimeoutError):  # The next round tries again.
                     async with asyncio.timeout(REQUEST_S):
                         await request(address)
+                    self._answered[address] = number
             finally:
                 del self._requests[address]
 
-        new = {each: self._session._loop.create_task(send(each)) for each in addresses if each not in self._requests}
+        loop = self._session._loop
+        new = {each: loop.create_task(send(each, self._rounds)) for each in addresses if each not in self._requests}
         self._requests |= new
         if new:
             await asyncio.wait(new.values(), timeout=ROUND_S)
 
     async def _refresh_clients(self) -> None:
         clients = (await self._session.connection.query(queries.ClusterStatus()))["clients"]
-        self._addresses = {client["address"] for client in clients} - {LEADER}
-        self._outdated &= self._addresses
+        self._addresses = {client["client"]: client["address"] for client in clients if client["address"]}
+        self._outdated &= {*self._addresses.values()}
         self._refresh_due_s = self._session._loop.time() + CLIENT_REFRESH_S * stretch_for(len(clients))
 
     async def _read_client(self, address: str) -> None:
@@ -216,8 +295,4 @@ class ReportRelay:
                 self._outdated.add(address)
             return
         self._offsets[address] = recent.next_offset
-        with self._changed:
-            for report in recent.reports:
-                if (call := self._session._by_task.get(report.task) or self._ended.get(report.task)) is not None:
-                    call.history = call.history or ReportHistory()
-                    call.history.add(report)
+        self._arrived += recent.reports

@@ -1,0 +1,137 @@
+"""Tests of the relay that polls the clients for reports, with a fake leader and fake clients."""
+
+import asyncio
+import threading
+from types import SimpleNamespace
+
+import pytest
+
+from tasksprint.client.logs import report_buffer
+from tasksprint.client.logs.report_buffer import ReportBuffer
+from tasksprint.executor.futures import Call
+from tasksprint.executor.runtime import report_relay
+from tasksprint.executor.runtime.report_relay import ReportRelay
+from tasksprint.submitter.errors import ClusterError
+from tasksprint.wire.call_reports import CallReport
+from tasksprint.wire.messages import CallEnd
+
+LIMIT_S = 60
+
+
+class FakeCluster:
+    """Stands in for the session, its connection and the clients. A client's address is its id."""
+
+    unfinished = 0
+
+    def __init__(self, loop):
+        self._loop, self._by_task = loop, {}
+        self.connection, self.calls = self, SimpleNamespace(job_id="job")
+        self.clients = {"old": ReportBuffer()}
+        self.refusals = 0  # The number of requests to clients that will fail.
+        self.relay = ReportRelay(self)
+        self.relay._reader = self
+
+    async def query(self, _):
+        return {"clients": [{"client": name, "address": name} for name in self.clients]}
+
+    async def read(self, address, job_id, what, offset):
+        if self.refusals:
+            self.refusals -= 1
+            raise ClusterError("no route")
+        return self.clients[address].since(offset)
+
+    def close(self):
+        pass
+
+    def _post(self, action, argument):
+        self._loop.call_soon_threadsafe(action, argument)
+
+    def _end_if_over(self):
+        pass
+
+    def run(self, client, count, state="done"):
+        """Run a call that makes `count` reports on a client, and return its future."""
+        task = len(self._by_task) + 1
+        call = self._by_task[task] = Call(self, task, "train", None)
+
+        async def run():
+            for step in range(count):
+                report = CallReport(task, 1, step + 1, f'{{"step":{step}}}')
+                self.clients.setdefault(client, ReportBuffer()).add(report, 0)
+            values, holder = ({"reported": b"true"}, client) if state == "done" else ({}, "")
+            self.relay.on_task_end(call, CallEnd(task, state, values, "", 0, holder), may_have_reported=True)
+            call.set_result(None)
+
+        asyncio.run_coroutine_threadsafe(run(), self._loop).result()
+        return call
+
+    def steps(self, *calls):
+        return [values["step"] for _, values in self.relay.stream(calls, LIMIT_S)]
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    monkeypatch.setattr(report_relay, "INTERVAL_S", 0.001)
+    monkeypatch.setattr(report_relay, "CLIENT_REFRESH_S", 10 * LIMIT_S)
+    monkeypatch.setattr(report_relay, "LAST_REPORTS_S", LIMIT_S)
+    loop = asyncio.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    cluster = FakeCluster(loop)
+    yield cluster
+
+    async def close():
+        cluster.relay.close()
+        await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()}, return_exceptions=True)
+
+    asyncio.run_coroutine_threadsafe(close(), loop).result()
+    loop.call_soon_threadsafe(loop.stop)
+    thread.join()
+    loop.close()
+
+
+@pytest.mark.parametrize("state", ["done", "failed"])
+def test_the_reports_from_a_client_that_has_just_joined_arrive(cluster, state, caplog):
+    assert cluster.steps(cluster.run("old", 1)) == [0]
+    assert cluster.steps(cluster.run("new", 3, state)) == [0, 1, 2]
+    assert not caplog.messages
+
+
+def test_a_failed_request_for_the_last_reports_is_repeated(cluster):
+    cluster.refusals = 3
+    assert cluster.steps(cluster.run("old", 3)) == [0, 1, 2]
+
+
+def test_an_unreachable_client_causes_one_warning(cluster, monkeypatch, caplog):
+    monkeypatch.setattr(report_relay, "LAST_REPORTS_S", 0.01)
+    cluster.refusals = -1
+    assert cluster.steps(cluster.run("old", 3), cluster.run("old", 3)) == []
+    (warning,) = caplog.messages
+    assert "(train) may be missing, because they could not be fetched from its client" in warning
+
+
+def test_thousands_of_unread_reports_arrive(cluster, caplog):
+    call = cluster.run("old", 5_000)
+    assert cluster.steps(call) == list(range(5_000))
+    assert [values["step"] for values in cluster.relay.read(call, only_last=False)] == list(range(4_000, 5_000))
+    assert not caplog.messages
+
+
+@pytest.mark.parametrize(
+    "limit", [(report_buffer, "BUFFER_BYTES"), (report_relay, "HISTORIES_BYTES")], ids=["client", "script"]
+)
+def test_dropped_reports_cause_a_warning_with_their_number(cluster, monkeypatch, caplog, limit):
+    monkeypatch.setattr(*limit, 500_000)
+    steps = cluster.steps(cluster.run("old", 5_000))
+    assert 1_000 <= len(steps) < 2_500
+    assert steps == list(range(steps[0], 5_000))
+    (warning,) = caplog.messages
+    assert warning.startswith(f"as_reported skips {steps[0]:,} reports of call 1 (train)")
+
+
+def test_reports_that_were_read_make_room_for_unread_ones(cluster, monkeypatch, caplog):
+    monkeypatch.setattr(report_buffer, "BUFFER_BYTES", 1_000_000)
+    monkeypatch.setattr(report_relay, "HISTORIES_BYTES", 1_000_000)
+    for count in (900, 900, 900, 900, 2_000, 1, 3_000):
+        assert cluster.steps(cluster.run("old", count)) == list(range(count))
+    assert not caplog.messages
