@@ -9,6 +9,7 @@ import resource
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -119,7 +120,7 @@ def test_a_daemon_logs_the_traceback_and_exits_when_an_effect_fails(daemon: str,
 @pytest.mark.parametrize("asked", [False, True])
 def test_a_stalled_event_loop_dumps_its_stack(asked: bool) -> None:
     code = (
-        "import asyncio, os, sys\nfrom tasksprint.cli.process_exit import show_stalls\n"
+        "import asyncio, os, sys\nfrom tasksprint.cli.stalls import show_stalls\n"
         "def stands_still():\n    print('now', flush=True)\n    os.read(0, 1)\n    sys.exit()\n"
         "async def main():\n    loop = asyncio.get_running_loop()\n"
         f"    show_stalls(loop, {1e6 if asked else 0.05})\n    loop.call_soon(stands_still)\n"
@@ -139,6 +140,57 @@ def test_a_stalled_event_loop_dumps_its_stack(asked: bool) -> None:
         else:
             pytest.fail("no stack trace was printed")
         process.kill()
+
+
+PAUSED_DAEMON = """
+import asyncio, os, signal, time
+from tasksprint.cli.stalls import show_stalls
+
+async def main():
+    show_stalls(asyncio.get_running_loop(), 1.0)
+    await asyncio.sleep(0.05)
+    os.kill(os.getpid(), signal.SIGSTOP)
+    time.sleep(0.1)  # The watchdog wakes up before the loop does.
+
+asyncio.run(main())
+"""
+
+
+def test_a_paused_process_is_not_taken_for_a_stalled_one() -> None:
+    with subprocess.Popen([sys.executable, "-c", PAUSED_DAEMON], stderr=subprocess.PIPE) as process:
+        os.waitpid(process.pid, os.WUNTRACED)
+        time.sleep(1.2)  # The pause must be longer than the limit for a stall.
+        process.send_signal(signal.SIGCONT)
+        assert (process.communicate(timeout=LIMIT_S)[1], process.returncode) == (b"", 0)
+
+
+BUSY_DAEMON = """
+import asyncio, os, signal, threading
+from tasksprint.cli.stalls import show_stalls
+
+def descend(depth):
+    # Each call runs new code, whose frames and names are freed when it returns.
+    return depth and eval(compile("descend(depth - 1)", f"file {depth}" * 20, "eval"))
+
+async def main():
+    show_stalls(asyncio.get_running_loop(), 0.001)
+    idle = threading.Thread(target=threading.Event().wait, daemon=True)
+    idle.start()
+    for _ in range(300):
+        signal.pthread_kill(idle.ident, signal.SIGUSR1)
+        for _ in range(5):
+            descend(30)
+        await asyncio.sleep(0)
+    os._exit(0)
+
+asyncio.run(main())
+"""
+
+
+def test_dumping_the_stacks_of_running_threads_does_not_crash() -> None:
+    done = subprocess.run([sys.executable, "-c", BUSY_DAEMON], capture_output=True, timeout=LIMIT_S, check=False)
+    assert done.returncode == 0
+    assert b"in descend" in done.stderr
 
 
 SIGNALLED_COMMAND = """

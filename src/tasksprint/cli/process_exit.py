@@ -1,4 +1,4 @@
-"""Process-level behaviour of commands and daemons: signals, unexpected exceptions, stalls and resource limits.
+"""Process-level behaviour of commands and daemons: signals, unexpected exceptions and resource limits.
 
 After an unexpected exception in a callback or a task, a daemon may have skipped I/O that its state machine believes was
 performed. The daemon would keep sending heartbeats while its work hangs forever. It therefore logs the traceback and
@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
-import faulthandler
 import functools
 import logging
 import os
@@ -22,10 +21,8 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from tasksprint.cli.commands import Failure
-from tasksprint.limits import STALL_MS
 
 _logger = logging.getLogger(__name__)
-STALL_S = STALL_MS / 1_000
 THREAD_EXIT_S = 1.0
 SIGNAL_NAMES: dict[int, str] = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
 
@@ -89,17 +86,6 @@ def run_until_exit(work: Coroutine[Any, Any, None], name: str) -> None:
     thread = threading.Thread(target=run, name=name, daemon=True)
     thread.start()
     atexit.register(stop)
-
-
-def show_stalls(loop: asyncio.AbstractEventLoop, after_s: float = STALL_S) -> None:
-    """Dump the stack traces of all threads to stderr if the event loop stalls for `after_s`, and on SIGUSR1."""
-
-    def arm() -> None:
-        faulthandler.dump_traceback_later(after_s)
-        loop.call_later(after_s / 4, arm)
-
-    faulthandler.register(signal.SIGUSR1)
-    arm()
 
 
 def cancel_on_signal(

@@ -25,7 +25,7 @@ from tasksprint.cli.daemons.init_process import fork_if_first_process
 from tasksprint.cli.daemons.join_options import address_options, choose_addresses, join_option, parse_listen, read_token
 from tasksprint.cli.daemons.sandbox_options import confine, default_user, log_if_root, run_as_option, sandbox_option
 from tasksprint.cli.daemons.saved_options import keeps_options
-from tasksprint.cli.process_exit import exit_on_unexpected_errors, raise_files_limit, run_until_exit, show_stalls
+from tasksprint.cli.process_exit import exit_on_unexpected_errors, raise_files_limit, run_until_exit
 from tasksprint.cli.shared_options import (
     HOME,
     PathArgument,
@@ -35,6 +35,7 @@ from tasksprint.cli.shared_options import (
     parse_addresses,
     secret_option,
 )
+from tasksprint.cli.stalls import show_stalls
 from tasksprint.limits import GPUS_MAX, NODE_NICE
 from tasksprint.local.allocator import retain_freed_memory
 from tasksprint.submitter.login import read_login, write_private
