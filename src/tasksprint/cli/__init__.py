@@ -9,8 +9,10 @@ Exit codes: 0 for success, 1 for a failure (explained in one line), 2 for a usag
 from __future__ import annotations
 
 import gc
+import io
 import os
 import sys
+from typing import Any
 
 _DAEMONS = {
     "coordinator": ("uvloop", "tasksprint.cli.daemons.coordinator", "tasksprint.coordinator.shell.server"),
@@ -21,6 +23,7 @@ _DAEMONS = {
 def main() -> None:
     """Run the `tasksprint` program."""
     _open_standard_streams()
+    _complete_partial_writes()
     if "--owned" in sys.argv and sys.argv[1] in _DAEMONS:
         _preload(_DAEMONS[sys.argv[1]])
     from tasksprint.cli.commands import run_program
@@ -49,3 +52,25 @@ def _open_standard_streams() -> None:
         if getattr(sys, name) is None:
             os.set_inheritable(os.open(os.devnull, os.O_RDWR), True)
             setattr(sys, name, open(number, mode))
+
+
+class _CompleteWriter(io.FileIO):
+    """An unbuffered file that continues a partial write."""
+
+    def write(self, data: Any, /) -> int:
+        whole = rest = memoryview(data).cast("B")
+        while rest:
+            rest = rest[os.write(self.fileno(), rest) :]
+        return len(whole)
+
+
+def _complete_partial_writes() -> None:
+    """Keep unbuffered output (PYTHONUNBUFFERED) from losing the rest of an interrupted write to a full pipe.
+
+    A signal interrupts such a write, and so does the kernel shortly after a loop of uvloop was closed.
+    """
+    for name in ("stdout", "stderr"):
+        stream = getattr(sys, name)
+        if type(getattr(stream, "buffer", None)) is io.FileIO:
+            file = _CompleteWriter(stream.fileno(), "w", closefd=False)
+            setattr(sys, name, io.TextIOWrapper(file, stream.encoding, stream.errors, write_through=True))
