@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,6 +21,7 @@ from tasksprint.wire import queries
 from tasksprint.wire.task_log import JobLine, TaskLine, decode
 
 EXECUTOR_NODE = "tasksprint.apps.calls.node"  # The module that runs the calls of an Executor.
+TIMED_FIELDS = frozenset({"short_s", "journal", "journals"})  # The arguments that make a task measure or limit time.
 
 
 @dataclass(slots=True)
@@ -36,6 +38,21 @@ class JobHistory:
     def is_executor_job(self) -> bool:
         return EXECUTOR_NODE in self.about.node
 
+    def is_step(self, line: TaskLine) -> bool:
+        """Return whether a task is a step of an actor or a stream, whose result depends on the earlier steps."""
+        return self.is_executor_job and "step" in _arguments(line)
+
+    def timed_tasks(self) -> set[int]:
+        """Return the tasks whose results may differ between runs even if the user's function is deterministic.
+
+        The tasks of a `map` may return their duration or stop early. A call that makes calls hands them over to the
+        cluster if they take long, and its result is then the piece "inner".
+        """
+        if not self.is_executor_job:
+            return set()
+        found = {number for number, line in self.tasks.items() if not TIMED_FIELDS.isdisjoint(_arguments(line))}
+        return found | {each.task for line in self.tasks.values() for each in line.inputs if each.key == "inner"}
+
     def task(self, number: int) -> TaskLine:
         """Return the record of a task, or raise ReplayError if there is none."""
         if number not in self.tasks:
@@ -45,6 +62,10 @@ class JobHistory:
                 "ran, its client has left, or it only held data that the caller uploaded"
             )
         return self.tasks[number]
+
+
+def _arguments(line: TaskLine) -> dict[str, Any]:
+    return json.loads(bytes(line.args)) or {}
 
 
 def merge_task_logs(job_id: str, texts: Iterable[bytes], program: bytes) -> JobHistory:

@@ -85,6 +85,12 @@ class TaskReplayer:
 
         Tasks run in ascending order, which works because a prerequisite always has a lower number.
         """
+        line = self._job.task(number)
+        if self._job.is_step(line):
+            raise ReplayError(
+                f"task {number} ({line.name}) is a step of an actor or a stream, and cannot be replayed by itself: "
+                "run the class or the generator in your script to debug it"
+            )
         needed: dict[int, None] = {}
         work = [number]
         while work:
