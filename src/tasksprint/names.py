@@ -17,6 +17,8 @@ MARKER = ".tasksprint-result"
 # The names of the internal tasks that carry an Executor's code and data, each with the phrase that users see instead.
 INTERNAL_TASKS = {"$modules": "the caller's code", "$given": "the caller's data"}
 INPUT_FILES_JOB = "input files of "  # The start of the name of a job that copies another job's input files.
+# The `error` of a job that a user has cancelled, which is also how `Executor.end` ends one. It is shown as no error.
+CANCELLED_ON_REQUEST = "it was cancelled"
 
 _CONTROL = {code: "?" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
 _ID = re.compile(f"[0-9A-Za-z][0-9A-Za-z_-]{{0,{ID_CHARS - 1}}}")

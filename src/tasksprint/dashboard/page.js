@@ -69,7 +69,8 @@ function showJob(row) {
   job.tasks.replaceChildren(create('b', {}, number(row.done)), ` of ${number(row.started)}${row.failed ? `, ${number(row.failed)} failed` : ''}`)
   job.rate.textContent = isLive && row.rate ? `${number(row.rate)} per second` : ''
   job.left.textContent = isLive ? (row.left_s === null ? '' : `${duration(row.left_s)} left`) : duration((row.age_ms ?? 0) / 1000)
-  const why = row.error || row.why || ''
+  // A cancellation on request, which includes `ex.end()`, is not an error.
+  const why = row.error === 'it was cancelled' ? '' : row.error || row.why || ''
   job.stalled.hidden = !why
   job.stalled.textContent = headline(why, row.job)
   return job

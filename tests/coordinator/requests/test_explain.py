@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 
+from tests.view.actors.caller import ActorCaller, stage_with
 from tests.view.jobs.test_caller_jobs import NAMED, Caller
 from tests.view.stage import ViewHarness, task
 
+from tasksprint.cli.jobs.tables import job_row
 from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.coordinator.requests.requests import status_answer
 from tasksprint.view.operations import CancelJob, Finish, SetTimer, StartTask
@@ -60,7 +62,26 @@ def test_a_finishing_job_names_the_output_that_is_missing() -> None:
     client.done(2)
     assert why(stage) == "job job is finishing: its 2 outputs are ready to be fetched with `submit --job job`"
     stage.apply(CancelJob("job"))
-    assert why(stage) == "job job is cancelled: it was cancelled"
+    assert why(stage) == "job job is cancelled"
+
+
+def test_a_job_names_an_actor_that_cannot_be_placed_before_a_running_call() -> None:
+    stage, caller = stage_with("a")
+    caller.say(task(1))
+    ActorCaller(caller, labels=["moon"])
+    assert why(stage).endswith(
+        "an actor of class Shop cannot be placed: task 2 (work) is to run, but it cannot get a slot, because no live "
+        "client has 1 slot and the label moon"
+    )
+
+
+def test_a_cancellation_is_not_shown_as_an_error() -> None:
+    stage = ViewHarness()
+    Caller(stage, called=NAMED)
+    stage.apply(CancelJob("job"))
+    assert why(stage) == "job job is cancelled: it was ended by `ex.end()` or `tasksprint cancel`"
+    (row,) = stage.machine.status_jobs()
+    assert (row["error"], job_row(row, 0)["error"]) == ("it was cancelled", "")
 
 
 def test_a_named_job_without_open_calls_is_waiting_for_its_caller() -> None:

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from tasksprint.api.jobs.lookup import SHORT_ID_CHARS
+from tasksprint.names import CANCELLED_ON_REQUEST
 from tasksprint.units import counted, duration, moment, size
 
 UNUSABLE_OUTPUTS = {"damaged": "damaged: no intact copy", "offline": "offline: no client with a copy is connected"}
@@ -44,6 +45,7 @@ def job_row(job: dict[str, Any], now_s: float) -> dict[str, Any]:
         "took": duration(job["age_ms"] / 1000),
         "tasks": f"{job['done']}/{job['started']}",
         "outputs": outputs_text(job),
+        "error": "" if job["error"] == CANCELLED_ON_REQUEST else job["error"],
     }
 
 

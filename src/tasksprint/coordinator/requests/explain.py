@@ -6,13 +6,15 @@ from dataclasses import replace
 from itertools import islice
 
 from tasksprint.coordinator.requests.progress import Progress, progress_text
-from tasksprint.names import INTERNAL_TASKS
+from tasksprint.names import CANCELLED_ON_REQUEST, INTERNAL_TASKS
 from tasksprint.view import JobState, Machine, status
+from tasksprint.view.actors.status import ActorState, condition
 from tasksprint.view.status import Explanation
 
 # The maximum number of a job's outputs that are checked for being missing. A job may have very many.
 OUTPUTS_CHECKED = 1_000
 TASKS_CHECKED = 64  # The maximum number of unfinished tasks that are examined to find one that the user started.
+NOT_PLACED = (ActorState.WAITING, ActorState.UNPLACEABLE)
 
 
 def why_job(machine: Machine, job: JobState, progress: Progress) -> str:
@@ -25,6 +27,9 @@ def explain_job(machine: Machine, job: JobState, progress: Progress) -> Explanat
     head = f"job {job.job_id} is {job.state}"
     if job.state == "finishing":
         return _prefixed(f"{head}: ", _outputs(machine, job, progress))
+    if job.error == CANCELLED_ON_REQUEST:
+        is_named = job.spec.caller == "detached"
+        return Explanation(f"{head}: it was ended by `ex.end()` or `tasksprint cancel`" if is_named else head)
     if job.state != "running":
         return Explanation(f"{head}: {job.error}" if job.error else head)
     counts = status.task_counts(job)
@@ -59,6 +64,11 @@ def _obstacle(machine: Machine, job: JobState, progress: Progress) -> Explanatio
     report = machine.status_job(job)
     if report["unplaceable"]:
         return explain_task(machine, job, report["unplaceable_tasks"][0]["task"], progress)
+    for actor in job.actors.values():
+        if not actor.is_stopped and condition(machine.world, job, actor)[0] in NOT_PLACED:
+            step = next(number for number in actor.pending if job.tasks[number].active)
+            what = f"a stream of {actor.kind}" if actor.is_stream else f"an actor of class {actor.kind}"
+            return _prefixed(f"{what} cannot be placed: ", explain_task(machine, job, step, progress))
     if report["idle"]:
         return Explanation(report["idle"])
     if job.open and (job.spec.caller or not report["held_back"]):
