@@ -12,6 +12,7 @@ from tests.cluster.harness import TIMEOUT_S, running_cluster, shared_cluster
 from tests.cluster.remote_functions import span
 
 from tasksprint import Executor
+from tasksprint.replay import task_history
 
 pytestmark = pytest.mark.cluster
 
@@ -134,6 +135,17 @@ def test_a_local_cluster_resumes_from_its_data_directory(tmp_path):
     replayed = replay()
     assert (replayed.stdout, replayed.stderr.splitlines()[-1]) == ("32\n", "the same result as in the original run")
     assert "(Pdb) 47\n" in replay("--pdb", stdin="p by + 42\nc\n").stdout, "the debugger did not stop in the function"
+
+
+def test_a_replayed_item_of_a_map_is_not_called_nondeterministic(tmp_path):
+    with Executor(1, folder=tmp_path) as executor:
+        assert sum(executor.map(abs, range(100))) == 4950
+    job = task_history.from_folder(tmp_path, task_history.job_in_folder(tmp_path, "last"))
+    task = str(max(job.timed_tasks()))
+    command = [sys.executable, "-m", "tasksprint", "replay", "last", task, "--data-dir", tmp_path]
+    replayed = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=True)
+    assert replayed.stdout
+    assert "not deterministic" not in replayed.stderr
 
 
 def test_a_missing_secret_file_is_reported_immediately(tmp_path):

@@ -146,6 +146,9 @@ def _print_result(result: Result, job: JobHistory, task: int, output: Path | Non
 
     files = {key: piece.path for key, piece in result.pieces.items() if piece.is_file and piece.path}
     values = {key: json.loads(piece.read()) for key, piece in result.pieces.items() if not piece.is_file}
+    if job.is_executor_job and "value" not in result.pieces:
+        click.echo("the call stopped here to hand its nested calls over to the cluster", err=True)
+        return
     if job.is_executor_job:
         _print_call_result(result.pieces["value"])
     else:
@@ -157,14 +160,12 @@ def _print_result(result: Result, job: JobHistory, task: int, output: Path | Non
     original = job.task(task)
     if original.error:
         click.echo("the task succeeded this time, but originally failed: " + original.error.split("\n")[0], err=True)
+    elif original.digest == result.digest.hex():
+        click.echo("the same result as in the original run", err=True)
+    elif original.digest and task in job.timed_tasks():
+        click.echo("not compared with the original run, because this task's record depends on timing", err=True)
     elif original.digest:
-        same = original.digest == result.digest.hex()
-        click.echo(
-            "the same result as in the original run"
-            if same
-            else "a different result from the original run: the task is not deterministic",
-            err=True,
-        )
+        click.echo("a different result from the original run: the task is not deterministic", err=True)
 
 
 @click.command()
