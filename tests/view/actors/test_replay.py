@@ -43,12 +43,13 @@ def test_a_stale_step_starts_one_replay_from_the_last_saved_state():
     actor.done(*actor.send())
     first, second = actor.send(2)
     host = actor.host
-    late = host.done_report(second, values=STALE)  # The client has run it on the result of the first.
-    host.done(first, values=STALE)
+    stale_digest = digest_of("stale")
+    late = host.done_report(second, values=STALE, inputs=[(first, 1, stale_digest)])
+    host.done(first, values=STALE, digest=stale_digest)
     assert host.numbers() == [4, first, second]
-    actor.done(4)
-    host.report(late)
-    assert host.numbers() == [first, second] and not actor.failures()
+    actor.done(4, first)
+    host.report(late)  # The client has run the second step on the stale result of the first.
+    assert host.numbers() == [second] and not actor.failures()
 
 
 @pytest.mark.parametrize(
@@ -85,18 +86,13 @@ def test_a_timeout_fails_the_step_at_once_but_not_the_actor():
 
 
 def test_two_steps_that_have_crashed_on_different_clients_do_not_move_the_actor_back_and_forth():
-    stage, actor = started("a", "b")
+    _, actor = started("a", "b")
     (step,) = actor.send()
     actor.host.failed(step, kind="crash")
     actor.host.done(step, values=STALE)
     actor.host.failed(1, kind="crash")
-    for _ in range(3):
-        actor.done(1, 2)
-        if actor.row["client"] == "b":
-            break
-        stage.tick("a", "b")
-    actor.done(step)
-    assert actor.row["state"] == "idle" and actor.row["moves"] <= 3
+    actor.done(1, 2, step)
+    assert (actor.row["state"], actor.row["client"], actor.row["moves"]) == ("idle", "b", 1)
 
 
 def test_a_small_state_is_restored_from_the_log_alone():
