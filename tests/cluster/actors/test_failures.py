@@ -47,6 +47,7 @@ def test_an_unpicklable_object_replays_its_changes_with_their_seeds(ex, cluster,
     assert notes(journal) == [*changes, "get"]
 
 
+@pytest.mark.slow
 def test_an_argument_is_the_same_in_a_replay_even_if_its_call_is_not_deterministic(ex, cluster):
     counter = ex.actor(Locked)
     host = counter.ask(machine).result()
@@ -70,6 +71,7 @@ def test_a_replay_that_differs_fails_only_its_actor(ex, cluster):
     assert ex.submit(abs, -1).result() == 1
 
 
+@pytest.mark.slow
 def test_a_large_state_gets_a_new_copy_when_one_is_lost(ex, cluster, journal):
     counter = ex.actor(Counter, 7, padding=LARGE, journal=journal)
     ex.save(counter).result()

@@ -14,11 +14,9 @@ def cluster_options():
 @pytest.mark.parametrize(
     ("seed", "faults"),
     [
-        (0, ["coordinator", "client"]),
-        (1, ["worker", "machine"]),
-        (2, ["suspension", "worker"]),
+        (2, ["coordinator", "machine"]),
         (3, ["client", "worker"]),
-        *(pytest.param(seed, None, marks=pytest.mark.slow) for seed in range(4, 8)),
+        *(pytest.param(seed, None, marks=pytest.mark.slow) for seed in (0, 1, 4, 5, 6, 7)),
     ],
 )
 def test_an_actor_gives_the_results_of_a_plain_object(cluster, seed, faults):

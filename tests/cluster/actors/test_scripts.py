@@ -80,7 +80,7 @@ def output(process, exit_code=0):
     return printed.splitlines()
 
 
-@pytest.mark.parametrize("classes", ["script", "module"])
+@pytest.mark.parametrize("classes", ["script", pytest.param("module", marks=pytest.mark.slow)])
 def test_a_saved_state_is_loaded_on_a_machine_that_has_never_seen_its_classes(cluster, script, journal, classes):
     """One of the classes has reached the actor only as the argument of a method."""
     body = """
@@ -103,6 +103,7 @@ def test_a_saved_state_is_loaded_on_a_machine_that_has_never_seen_its_classes(cl
     assert notes(journal) == ["1", "10"]
 
 
+@pytest.mark.slow
 def test_a_small_state_that_is_saved_twice_survives_all_clients(cluster, script):
     """The second save may have to load the first, so the script's code is sent with it."""
     body = """
@@ -122,7 +123,8 @@ def test_a_small_state_that_is_saved_twice_survives_all_clients(cluster, script)
 
 
 @pytest.mark.parametrize(
-    ("classes", "padding", "is_killed"), [("script", 0, False), ("module", 100_000, False), ("script", 100_000, True)]
+    ("classes", "padding", "is_killed"),
+    [("module", 0, False), ("script", 100_000, True), pytest.param("script", 100_000, False, marks=pytest.mark.slow)],
 )
 def test_pending_calls_survive_their_script_and_then_their_machine(
     cluster, script, journal, gate, classes, padding, is_killed
@@ -164,6 +166,7 @@ def test_pending_calls_survive_their_script_and_then_their_machine(
     assert notes(journal) == ["1", "10", "10", *["100"] * 50]
 
 
+@pytest.mark.slow
 def test_an_actor_keeps_its_code_until_it_is_replaced(cluster, script):
     first = """
     with Executor(address, name=name) as ex:

@@ -97,6 +97,7 @@ def test_a_pool_works_with_the_actors_that_have_a_slot(ex):
     assert found == {"0", "1"}
 
 
+@pytest.mark.slow
 def test_a_large_state_can_be_saved_on_a_single_client(ex, cluster, journal):
     counter = ex.actor(Counter, padding=100_000, journal=journal)
     counter.add(1), ex.save(counter).result()

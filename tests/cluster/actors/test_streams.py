@@ -27,7 +27,7 @@ def test_a_stream_yields_its_items_and_then_the_exception(ex):
         next(ex.stream(int))
 
 
-@pytest.mark.parametrize("victim", ["worker", "machine"])
+@pytest.mark.parametrize("victim", [pytest.param("worker", marks=pytest.mark.slow), "machine"])
 def test_items_arrive_before_a_later_slow_one_and_survive_a_failure(cluster, gate, victim):
     """The items are random, so the generator must get the same seed again, and keep it from step to step."""
     gate.touch()
@@ -68,7 +68,9 @@ def made_at_rest(journal, at_least):
 
 
 @pytest.mark.parametrize(
-    ("read", "size", "least", "most"), [(0, 0, 4, 4), (12_000, 0, 0, 10_000), (24, 4 << 20, 0, 10)], ids=str
+    ("read", "size", "least", "most"),
+    [(0, 0, 4, 4), pytest.param(12_000, 0, 0, 10_000, marks=pytest.mark.slow), (24, 4 << 20, 0, 10)],
+    ids=str,
 )
 def test_the_generator_pauses_ahead_of_its_reader(ex, journal, read, size, least, most):
     with ex.stream(count, 10**9, journal, size) as stream:

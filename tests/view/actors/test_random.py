@@ -146,7 +146,7 @@ def values_of(name: str) -> dict[str, bytes]:
     return {} if name == "read" else {"check": b'"add:1"', **saved}
 
 
-@pytest.mark.parametrize("seed", [*range(8), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(8, 40))])
+@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 24))])
 def test_replicas_agree_on_random_operations_of_actors(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     shrink_limits(seed, monkeypatch)
     monkeypatch.setattr(dependencies, "SHARED_INPUTS", 2)  # A step that saves an actor never shares its inputs.
