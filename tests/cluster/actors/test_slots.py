@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 
 import pytest
 from tests.cluster.actors.classes import Counter, count, machine, note, notes, wait_for
@@ -76,6 +77,9 @@ def test_an_actor_gets_its_gpus_before_the_calls_that_are_queued_for_them(ex, cl
         note(journal, "call")
         wait_for(gate)
 
+    # After short tasks, a client queues calls on its busy workers, and cannot take those back. So run a long one first.
+    ex.submit(note, os.devnull, "").result()
+    ex.submit(time.sleep, 1).result()
     calls = [ex.options(gpus=1).submit(use_gpu) for _ in range(6)]
     wait_until(lambda: len(notes(journal)) == 2, "the calls did not start")
     model = ex.options(gpus=2).actor(Counter, journal=journal)
