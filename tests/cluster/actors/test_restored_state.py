@@ -12,7 +12,7 @@ SCRIPT = """
 import os, pickle, queue, threading
 import numpy, tasksprint
 
-EMPTY, RATE = object(), 1
+EMPTY, FIRST, SECOND, RATE = object(), object(), object(), 1
 
 def metric():
     return RATE
@@ -92,6 +92,13 @@ class Trainer(Base):
     def look(self):
         return self.weight
 
+class Holder(Base):
+    def hold(self, value):
+        self.value = value
+
+    def holds(self, value):
+        return self.value is value
+
 def is_saved(actor):
     return not isinstance(ex.save(actor).exception(), pickle.PicklingError)
 
@@ -116,6 +123,13 @@ with tasksprint.Executor(2) as ex:
     print(actor.look().result(), end=" ")
     os.kill(actor.pid().result(), 9)
     print(actor.look().result())
+
+    actor = ex.actor(Holder)
+    actor.hold(FIRST)
+    actor.hold(SECOND)
+    ex.save(actor).result()
+    os.kill(actor.pid().result(), 9)
+    print(actor.holds(SECOND).result())
 """
 EXPECTED = """\
 Views True True
@@ -126,6 +140,7 @@ Reader False True
 Threaded False True
 Loader False True
 10 100 2 2
+True
 """
 
 

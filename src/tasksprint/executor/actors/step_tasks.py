@@ -61,7 +61,7 @@ class Setups:
 
     def add(self, request: CallRequest) -> bool:
         """Add the code of a call. Return whether it was new."""
-        key = (request.context.blob, frozenset(request.table.classes))
+        key = (request.context.blob, request.table.digest)
         if key in self.pairs:
             return False
         self.pairs[key] = request.context.blob, request.table.blob
