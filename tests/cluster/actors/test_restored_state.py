@@ -9,8 +9,8 @@ from tests.cluster.harness import TIMEOUT_S
 pytestmark = pytest.mark.cluster
 
 SCRIPT = """
-import os, pickle, queue, threading
-import numpy, tasksprint
+import collections, os, pickle, queue, threading
+import numpy, pandas, tasksprint
 
 EMPTY, FIRST, SECOND, RATE = object(), object(), object(), 1
 
@@ -35,6 +35,64 @@ class Views(Base):
 
     def look(self):
         return [float(layer.sum()) for layer in self.layers]
+
+class Attributes(dict):
+    def __init__(self):
+        super().__init__(count=0)
+        self.__dict__ = self
+
+class Aliases(Base):
+    def __init__(self):
+        self.count, self.own, self.both, self.table = 0, vars(self), Attributes(), collections.OrderedDict()
+        self.views = [self.table.keys(), self.both.values()]
+
+    def change(self):
+        self.count += 1
+        self.both.count += 1
+        self.table[self.count] = None
+
+    def look(self):
+        return self.own["count"], self.both["count"], [list(view) for view in self.views]
+
+class Frames(Base):
+    def __init__(self):
+        self.frame = pandas.DataFrame({"a": [0.0, 0.0]})
+        self.column = self.frame["a"].to_numpy()
+        self.source = pandas.DataFrame({"a": [0.0, 0.0]})
+        self.lazy_copy = self.source.reset_index(drop=True)
+
+    def change(self):
+        self.frame.loc[0, "a"] += 1
+        if self.frame.loc[0, "a"] > 1:
+            self.source.loc[0, "a"] += 1
+
+    def look(self):
+        return self.column.tolist(), self.column.flags.writeable, self.lazy_copy["a"].tolist()
+
+class Buffer(Base):
+    def __init__(self, is_masked):
+        self.owner = numpy.ma.array([0, 0]) if is_masked else bytearray(2)
+        self.view = self.owner.data if is_masked else numpy.frombuffer(self.owner, "u1")
+
+    def change(self):
+        self.view += 1
+
+    def look(self):
+        return int(self.owner[0])
+
+class Closures(Base):
+    def __init__(self, is_shared):
+        count, step = 0, 1
+
+        def change():
+            nonlocal count
+            count += step
+            return count
+
+        self.change, self.look = change, (lambda: count * step) if is_shared else (lambda: step)
+
+    def look(self):
+        pass
 
 class Sentinel(Base):
     def __init__(self):
@@ -103,7 +161,9 @@ def is_saved(actor):
     return not isinstance(ex.save(actor).exception(), pickle.PicklingError)
 
 with tasksprint.Executor(2) as ex:
-    for kind, *arguments in [(Views, 5), (Views, 50_000), (Sentinel,), (Mapped,), (Reader,), (Threaded,), (Loader,)]:
+    sharing = [(Views, 5), (Views, 50_000), (Aliases,), (Frames,)]
+    sharing += [(Buffer, False), (Buffer, True), (Closures, False), (Closures, True)]
+    for kind, *arguments in [*sharing, (Sentinel,), (Mapped,), (Reader,), (Threaded,), (Loader,)]:
         plain = kind(*arguments)
         plain.change()
         plain.change()
@@ -130,10 +190,21 @@ with tasksprint.Executor(2) as ex:
     ex.save(actor).result()
     os.kill(actor.pid().result(), 9)
     print(actor.holds(SECOND).result())
+
+    Row = collections.namedtuple("Row", "latitude longitude")
+    actor.hold(Row(1, 2)).result()
+    Row = collections.namedtuple("Row", "longitude latitude")
+    print(actor.hold(Row(2, 1)).exception())
 """
 EXPECTED = """\
 Views True True
 Views True True
+Aliases True True
+Frames True True
+Buffer False True
+Buffer False True
+Closures True True
+Closures False True
 Sentinel True True
 Mapped False True
 Reader False True
@@ -141,6 +212,7 @@ Threaded False True
 Loader False True
 10 100 2 2
 True
+the class Row has been redefined, but the actor has the old one: create a new actor, or rename the class
 """
 
 

@@ -13,7 +13,7 @@ from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.held_outcome import decoded
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.stream import StreamFeed
-from tasksprint.executor.caller_code.script_globals import GlobalsTable
+from tasksprint.executor.caller_code.script_globals import GlobalsTable, redefined_classes
 from tasksprint.executor.futures import Call
 from tasksprint.executor.pickling import FunctionCopyingPickler, plain
 from tasksprint.executor.requests import Function, Requests
@@ -103,6 +103,12 @@ def _call(actor: Actor, method: str, args: tuple[Any, ...], kwargs: dict[str, An
     function.name = f"{definition.kind}.{method}"
     try:
         request = actor._ts_requests.request(function, args, kwargs, definition.options, None, FunctionCopyingPickler)
+        if names := redefined_classes(request.arguments.names, definition.globals):
+            # The argument would become an instance of the old class, whose fields may mean something else.
+            raise PicklingError(
+                f"the class {names[0]} has been redefined, but the actor has the old one: "
+                "create a new actor, or rename the class"
+            )
     except PicklingError as error:
         return session.failed(function.name, error)
     return session.submit_method(

@@ -48,6 +48,7 @@ class _Global:
     # A counter that is incremented when the name is bound to another object. The workers then reload the global, even
     # if the new value equals the old one.
     binding: int = 0
+    class_ref: weakref.ref[type] | None = None  # The value, if it is a class.
 
 
 @dataclass(slots=True)
@@ -203,7 +204,8 @@ class ScriptGlobals:
         if stamp is None:
             made = self._with_aliases(name, value, (*containers, name), aliases) or made
         made = travelling(made, self._owner)
-        return self._replace(name, _Global(digest, made, isinstance(value, type), id(value), stamp, aliases, binding))
+        ref = weakref.ref(value) if isinstance(value, type) else None
+        return self._replace(name, _Global(digest, made, ref is not None, id(value), stamp, aliases, binding, ref))
 
     def _replace(self, name: str, found: _Global) -> _Global:
         if self._globals.get(name) is not found:
@@ -327,6 +329,12 @@ class _AliasPickler(_DefinitionPickler):
         """
         pickler = partial(_DefinitionPickler, root=("", None), version=0, alias=None)
         return pickled(attribute, self._owner, str, pickler=pickler).digest()
+
+
+def redefined_classes(names: Iterable[str], checked: Checked) -> list[str]:
+    """Return those of the globals that were a class when they were checked, and are another object now."""
+    refs = {name: checked[name].class_ref for name in names if name in checked}
+    return sorted(name for name, ref in refs.items() if ref is not None and ref() is not _namespace().get(name))
 
 
 def _namespace() -> dict[str, Any]:
