@@ -112,3 +112,29 @@ def test_a_link_in_the_copy_does_not_lead_back_to_the_original(tmp_path):
     (copy.path / "link").write_text("newer")
     assert (original / "data").read_text() == "old"
     assert list(copy.changes()) == ["data"]
+
+
+TRAINING = """
+import time, tasksprint
+def train(epochs):
+    first, total = tasksprint.restored((0, 0))
+    for epoch in range(first, epochs):
+        time.sleep(1)
+        total += epoch
+        tasksprint.checkpoint((NEXT, total))
+    return total
+with tasksprint.Executor() as executor:
+    print([future.result() for future in [executor.submit(train, 20) for _ in range(2)]])
+"""
+
+
+def test_a_correct_script_with_long_calls_gives_no_alarm(tmp_path):
+    (tmp_path / "script.py").write_text(TRAINING.replace("NEXT", "epoch + 1"))
+    found = sim(tmp_path / "script.py", "--from-seed", 6)
+    assert found.returncode == 0, found.stdout + found.stderr
+
+
+def test_crashes_hit_a_long_call_late_enough_to_reveal_a_wrong_checkpoint(tmp_path):
+    (tmp_path / "script.py").write_text(TRAINING.replace("NEXT", "epoch"))
+    found = sim(tmp_path / "script.py", "--from-seed", 3, "--seeds", 4)
+    assert "line 1 was '[190, 190]'" in found.stdout

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -28,6 +28,7 @@ STALLED_US = 300 * SECOND_US  # A script is assumed to hang if it prints nothing
 FAULTS_MAX_US = 60 * SECOND_US
 TASK_MAX_US = 50 * MS_US  # The upper limit of the mean time that the simulator adds to a call.
 CRASHES_AT_WORK = 2  # How many clients are crashed during a call in an average run with faults.
+CRASH_CHANCE_MAX = 0.7  # Even in a script with very few calls, a call has a chance to finish without a crash.
 
 
 @dataclass(frozen=True)
@@ -48,6 +49,7 @@ class Extent:
 
     tasks: int
     virtual_us: int
+    longest_us: Mapping[str, int]  # The duration of the longest task of each name.
 
 
 class UserScriptCluster(ScriptCluster):
@@ -64,8 +66,13 @@ class UserScriptCluster(ScriptCluster):
         self.preloaded, self.node_environment = script.preloaded, os.environ
         self.needs_all_clients = True
         self.shadow_snapshots = 0
+        # A call rightly fails if one machine after another cannot start Python or store its result. No script can
+        # prevent that, so these faults would only cause false alarms.
+        del self.client_faults.kinds["client sick"], self.client_faults.aimed["client sick"]
         self.runs: Counter[tuple[str, int]] = Counter()  # How often each (job id, task) has started on a node.
         self.names: dict[tuple[str, int], str] = {}
+        self.longest_us: Counter[str] = Counter()  # See `Extent`.
+        self._started_us: dict[tuple[str, int], int] = {}
         self.stall = ""  # Why the script has not ended, if it has not.
         self.began_us = 0
         self._user_script, self._extent = script, extent
@@ -100,7 +107,7 @@ class UserScriptCluster(ScriptCluster):
         script = self.script = ScriptHost(self, self._user_script.folder, self._user_script.command, os.environ)
         # The script's own random numbers are the same in every run, because they do not depend on faults.
         script.entropy, script.clock_jump_us = "script", self._clock_jump_us
-        self.behaviour.task_started = self._task_started
+        self.behaviour.task_started, self.behaviour.task_stopped = self._task_started, self._task_stopped
         for host in self.coordinators.values():
             host.start()
         if self._has_faults:
@@ -114,7 +121,6 @@ class UserScriptCluster(ScriptCluster):
         self._await_ends()
 
     def _run_with_faults(self, script: ScriptHost) -> None:
-        self.behaviour.has_spare = self.can_spare
         self._start_under_faults(script)
         self.faults.begin()
         self.client_faults.begin(self.faults_us)
@@ -123,14 +129,28 @@ class UserScriptCluster(ScriptCluster):
 
     def _task_started(self, task: tuple[str, int], node: Any) -> None:
         self.runs[task] += 1
+        self._started_us[task] = self.world.now_us
         job = self.shadow.job(self.shadow.job_number(task[0]) or 0)
         if job is not None and (known := job.tasks.get(task[1])) is not None:
             self.names[task] = known.spec.name
-        # Faults at random times would rarely hit the few calls of a short script.
-        if self._has_faults and self._extent and self.world.random.random() * self._extent.tasks < CRASHES_AT_WORK:
-            client = next(client for client in self.clients if client.name == node.machine)
-            delay_us = self.world.between(0, client.mean_us)
-            self.world.after(delay_us, self.world.injector.inject, "crash at work", self.client_faults.crash, client)
+        if self._has_faults and self._extent:
+            self._plan_crash(task, node.machine, self._extent)
+
+    def _plan_crash(self, task: tuple[str, int], machine: str, extent: Extent) -> None:
+        """Sometimes crash the machine at a random point of the task that it has just started.
+
+        Faults at random times would rarely hit the few calls of a short script.
+        """
+        world = self.world
+        if world.random.random() < min(CRASHES_AT_WORK / max(extent.tasks, 1), CRASH_CHANCE_MAX):
+            client = next(client for client in self.clients if client.name == machine)
+            own_us = min(extent.longest_us.get(self.names.get(task, ""), 0), max(self.faults_us - world.now_us, 0))
+            delay_us = world.between(0, own_us + client.mean_us)
+            world.after(delay_us, world.injector.inject, "crash at work", self.client_faults.crash, client)
+
+    def _task_stopped(self, task: tuple[str, int], node: Any) -> None:
+        name = self.names.get(task, "")
+        self.longest_us[name] = max(self.longest_us[name], self.world.now_us - self._started_us[task])
 
     def _await_ends(self) -> None:
         while not self._ended():

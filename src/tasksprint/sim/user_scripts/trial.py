@@ -61,7 +61,7 @@ class Trial:
             raise CannotTest(f"even without faults, the script {end}:\n{outputs.errors.rstrip()}".rstrip(":\n"))
         if not cluster.script.executors:
             raise CannotTest("the script has not created an Executor, so there is nothing to test")
-        self.extent = Extent(len(cluster.runs), cluster.world.now_us - cluster.began_us)
+        self.extent = Extent(len(cluster.runs), cluster.world.now_us - cluster.began_us, cluster.longest_us)
         others = (self._run(World(0), None, has_faults=False, clock_jump_us=jump)[1] for jump in CLOCK_JUMPS_US)
         self.reference = Reference(outputs, next((other for other in others if other.exit_code == 0), outputs))
 
