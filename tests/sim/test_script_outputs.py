@@ -1,8 +1,13 @@
 """The comparison of a script's outputs ignores only what depends on the script's own clock."""
 
+import gzip
+import sqlite3
+from contextlib import closing
+
 import pytest
 
-from tasksprint.sim.user_scripts.outputs import STDOUT, Kind, Outputs, Reference, content_of
+from tasksprint.sim.user_scripts.file_contents import read_changes
+from tasksprint.sim.user_scripts.outputs import STDOUT, Ignored, Kind, Outputs, Reference, content_of
 
 
 def printed(text, exit_code=0, **files):
@@ -20,7 +25,7 @@ REFERENCE = Reference(printed("a\nb\nsum 5 in 0.1 s\n"), printed("a\nb\nsum 5 in
         (printed("sum 5 in 3 s\nb\na\n"), [Kind.ORDER]),
         (printed("a\na\nb\nsum 5 in 3 s\n"), [Kind.REPEATED]),
         (printed("a\nb\n"), [Kind.CONTENT]),
-        (printed("a\nb\nsum 5 in 3 s\n", extra=b"digest"), [Kind.CONTENT]),
+        (printed("a\nb\nsum 5 in 3 s\n", extra=b"digest"), [Kind.EXTRA_FILE]),
         (printed("a\n", 1), [Kind.EXIT]),
         (printed("a\n", None), [Kind.HANGS]),
     ],
@@ -29,8 +34,44 @@ def test_a_difference_is_classified(found, kinds):
     assert [difference.kind for difference in REFERENCE.differences(found)] == kinds
 
 
-def test_a_file_whose_name_or_bytes_depend_on_the_clock_is_ignored_and_others_are_not():
-    reference = Reference(printed("", at_1=b"1", zip=b"1", fixed=b"1"), printed("", at_2=b"1", zip=b"2", fixed=b"1"))
-    assert reference.ignored == ["at_1", "zip"]
-    found = reference.differences(printed("", at_3=b"1", zip=b"3", fixed=b"3"))
+def test_a_file_whose_bytes_depend_on_the_clock_is_ignored_and_others_are_not():
+    reference = Reference(printed("", zip=b"1", fixed=b"1"), printed("", zip=b"2", fixed=b"1"))
+    assert reference.ignored == ["zip"]
+    found = reference.differences(printed("", zip=b"3", fixed=b"3"))
     assert [difference.summary for difference in found] == ["fixed is different"]
+
+
+def test_files_with_a_time_in_their_names_are_compared_by_content():
+    reference = Reference(printed("", Jan_1=b"a", Jan_2=b"b"), printed("", Feb_9=b"a", Feb_10=b"b"))
+    assert reference.ignored == []
+    assert reference.differences(printed("", Jan_2=b"b", Jan_3=b"a")) == []
+    found = reference.differences(printed("", Jan_2=b"a", Jan_3=b"c"))
+    assert [difference.summary for difference in found] == ["Jan_2 is different"]
+
+
+def test_a_reference_knows_whether_it_compares_anything():
+    assert REFERENCE.compares_output
+    assert not Reference(printed("", zip=b"1"), printed("", zip=b"2")).compares_output
+    assert not Reference(printed("0.1"), printed("61.8")).compares_output
+
+
+def contents(folder):
+    return read_changes(folder, {path.name: path for path in folder.iterdir()}, lambda data: data)
+
+
+def test_a_gzip_file_is_unpacked_unless_it_is_damaged(tmp_path):
+    (tmp_path / "whole").write_bytes(gzip.compress(b"a\nb\n"))
+    (tmp_path / "cut").write_bytes(cut := gzip.compress(b"a\nb\n")[:-5])
+    assert contents(tmp_path) == {"whole": ("a", "b"), "cut": content_of(cut)}
+
+
+def test_a_database_is_read_as_sorted_rows_including_those_in_its_journal(tmp_path):
+    with closing(sqlite3.connect(tmp_path / "db")) as database:
+        database.executescript("PRAGMA journal_mode=WAL; CREATE TABLE t(x); INSERT INTO t VALUES (2), (1), (2)")
+        assert contents(tmp_path) == {"db": ("CREATE TABLE t(x)", "t: (1,)", "t: (2,)", "t: (2,)")}
+
+
+def test_a_pattern_ignores_a_path_a_name_or_a_directory():
+    ignored = Ignored(files=("out/tmp*", "*.log", "./cache/", "lock"))
+    assert all(map(ignored.has_file, ["out/tmp1", "a/b.log", "cache/a/b", "a/lock"]))
+    assert not any(map(ignored.has_file, ["out/1", "tmp1", "cached"]))

@@ -1,12 +1,15 @@
 """`tasksprint sim script.py` finds the mistakes in the examples, and none in a correct script."""
 
+import os
 import shlex
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
 import pytest
 
+from tasksprint.cli.debug import simulate_script
 from tasksprint.sim.user_scripts import folder_copy
 from tasksprint.sim.user_scripts.source import is_executor_script
 
@@ -59,6 +62,8 @@ def test_each_example_of_a_mistake_is_found_and_its_seed_repeats_it(name, expect
     found = sim(MISTAKES / f"{name}.py", "--seeds", 30)
     assert (found.returncode, "will run many times" in found.stderr) == (1, True), found.stderr
     assert expected in found.stdout
+    assert "(save)" not in found.stdout
+    assert ("an actor is restored" in found.stdout) == (name == "actor_reads_clock")
     command = found.stdout.rpartition("To repeat this run: ")[2]
     assert sim(*shlex.split(command)[2:]).stdout == found.stdout
     assert set(MISTAKES.iterdir()) == before
@@ -70,7 +75,7 @@ def test_a_correct_script_gives_no_alarm_and_leaves_its_directory_alone(tmp_path
         (tmp_path / name).write_text(text)
     found = sim(tmp_path / "script.py", "--from-seed", 2, "--seeds", 4, "--", "--own-option")
     assert found.returncode == 0, found.stdout + found.stderr
-    assert "3 lines printed, 5 files written" in found.stdout
+    assert "3 lines printed, 4 files written, 1 deleted" in found.stdout
     assert "the same in 4 runs" in found.stdout
     assert "worker machine crash" in found.stdout
     assert {path.name: path.read_text() for path in tmp_path.iterdir()} == files
@@ -138,3 +143,73 @@ def test_crashes_hit_a_long_call_late_enough_to_reveal_a_wrong_checkpoint(tmp_pa
     (tmp_path / "script.py").write_text(TRAINING.replace("NEXT", "epoch"))
     found = sim(tmp_path / "script.py", "--from-seed", 3, "--seeds", 4)
     assert "line 1 was '[190, 190]'" in found.stdout
+    assert "resumed from its checkpoint" in found.stdout
+
+
+def test_similar_differences_share_a_paragraph_and_can_be_ignored(tmp_path):
+    (tmp_path / "script.py").write_text("""
+import concurrent.futures, tasksprint
+with tasksprint.Executor() as executor:
+    futures = [executor.submit(abs, number) for number in range(10)]
+    order = [future.result() for future in concurrent.futures.as_completed(futures)]
+print("order", order, "\\nsum", sum(order))
+for number in range(4):
+    with open(f"{number}.log", "w") as file:
+        print(order, file=file)
+""")
+    found = sim(tmp_path / "script.py", "--from-seed", 0, "--ignore-line", "^order")
+    assert found.stdout.count("To repeat this run") == 1
+    for text in ("the file 0.log is different", "1 more difference", "use --ignore-file", "--ignore-line '^order'"):
+        assert text in found.stdout
+    assert (
+        sim(tmp_path / "script.py", "--from-seed", 0, "--ignore-line", "^order", "--ignore-file", "*.log").returncode
+        == 0
+    )
+
+
+def test_a_script_without_any_output_does_not_pass(tmp_path):
+    (tmp_path / "script.py").write_text("import tasksprint\ntasksprint.Executor().submit(abs, 1).result()")
+    found = sim(tmp_path / "script.py", "--from-seed", 0)
+    assert (found.returncode, "no output that can be compared" in found.stderr) == (2, True)
+
+
+def test_a_stream_is_reported_as_a_stream(tmp_path):
+    (tmp_path / "script.py").write_text("""
+import time, uuid, tasksprint
+def items():
+    for number in range(30):
+        time.sleep(0.1)
+        yield uuid.uuid4().hex, number
+with tasksprint.Executor() as executor:
+    print(sum(number for _, number in executor.stream(items)))
+""")
+    report = sim(tmp_path / "script.py", "--from-seed", 3, "--seeds", 20).stdout.replace(str(tmp_path), "")
+    assert "a stream's generator runs again" in report
+    assert "actor " not in report
+
+
+def test_a_script_that_reads_its_input_is_told_that_there_is_none(tmp_path):
+    (tmp_path / "script.py").write_text("from tasksprint import Executor\ninput()")
+    assert "standard input is empty" in sim(tmp_path / "script.py").stderr
+
+
+def test_sigterm_removes_the_copy(tmp_path):
+    for name in ("script", "temporary"):
+        (tmp_path / name).mkdir()
+    script = tmp_path / "script" / "script.py"
+    os.mkfifo(started := tmp_path / "started")
+    script.write_text(f"from tasksprint import Executor\nopen({str(started)!r}, 'w').close()\nwhile True: pass")
+    command = [sys.executable, "-m", "tasksprint", "sim", str(script)]
+    with subprocess.Popen(command, env={**os.environ, "TMPDIR": str(tmp_path / "temporary")}) as process:
+        started.read_bytes()
+        process.terminate()
+    assert (process.returncode, list((tmp_path / "temporary").iterdir())) == (143, [])
+
+
+def test_a_long_run_is_reported(monkeypatch):
+    lines, reported = [], threading.Event()
+    monkeypatch.setattr(simulate_script, "NOTICE_S", 0.01)
+    monkeypatch.setattr(simulate_script.click, "echo", lambda line, err: (lines.append(line), reported.set()))
+    with simulate_script.notices_if_slow("seed 3"):
+        assert reported.wait(60)
+    assert lines[0].startswith("still running seed 3")

@@ -32,7 +32,11 @@ from tasksprint.sim.user_scripts.source import is_executor_script
     help="The first seed. Without --seeds, run only this seed and print its trace hash.",
 )
 @click.option("--minutes", type=click.FloatRange(0, min_open=True), help="Run seeds for this much CPU time.")
-@click.option("--shrink", is_flag=True, help="Find a short list of faults with which the seed still fails.")
+@click.option(
+    "--shrink",
+    is_flag=True,
+    help="Find a short list of faults with which the seed still fails. Not for a job or a script.",
+)
 @click.option("--faults", metavar="LABEL,...", help="Inject only these faults of the seed, as --shrink prints them.")
 @click.option("--plant", metavar="NAME", help="Plant this bug in TaskSprint, and fail if no checker finds it.")
 @click.option("--list-plants", is_flag=True, help="List the bugs that can be planted.")
@@ -60,6 +64,18 @@ from tasksprint.sim.user_scripts.source import is_executor_script
     help="Slots per client for the job.  [default: 1 to 3, depending on the seed]",
 )
 @click.option("--labels", metavar="A,B", help="Labels that all clients of the job have.")
+@click.option(
+    "--ignore-file",
+    metavar="PATTERN",
+    multiple=True,
+    help="Do not compare these files of a script, such as 'out/tmp*'.",
+)
+@click.option(
+    "--ignore-line",
+    metavar="REGEX",
+    multiple=True,
+    help="Do not compare the lines of a script's output and files that match.",
+)
 def sim(
     what: str | None,
     words: tuple[str, ...],
@@ -93,6 +109,9 @@ def sim(
         raise click.UsageError("--autoscaling cannot be combined with a job, --apart, --upgrade or --plant")
     if executor and (what is not None or upgrade or autoscaling):
         raise click.UsageError("--executor cannot be combined with a job, a script, --upgrade or --autoscaling")
+    is_script = what is not None and is_executor_script(Path(what))
+    if (options["ignore_file"] or options["ignore_line"]) and not is_script:
+        raise click.UsageError("--ignore-file and --ignore-line are only for a script that uses an Executor")
     if what is not None:
         if apart_ms or upgrade:
             raise click.UsageError(
@@ -102,7 +121,7 @@ def sim(
             raise click.UsageError(
                 "--plant and --list-plants apply only to simulations of TaskSprint itself: leave the job out"
             )
-        if is_executor_script(Path(what)):
+        if is_script:
             if shrink or faults is not None:
                 raise click.UsageError("--shrink and --faults do not work with a script: leave the script out")
             simulate_script(JobOptions(what, words, **options), seeds, from_seed, minutes, trace=trace)

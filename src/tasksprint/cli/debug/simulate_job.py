@@ -41,6 +41,8 @@ class JobOptions:
     clients: int | None
     slots: int | None
     labels: str | None
+    ignore_file: tuple[str, ...] = ()  # This option and the next are only for an Executor script.
+    ignore_line: tuple[str, ...] = ()
 
     @property
     def label_list(self) -> tuple[str, ...]:
@@ -52,6 +54,8 @@ class JobOptions:
         for name in ("args", "clients", "slots", "labels"):
             value = getattr(self, name)
             command += [] if value is None else [f"--{name}", str(value)]
+        for option, patterns in (("--ignore-file", self.ignore_file), ("--ignore-line", self.ignore_line)):
+            command += [word for pattern in patterns for word in (option, pattern)]
         command += ["--job-seed", str(self.job_seed)] if self.job_seed else []
         return shlex.join([*command, "--from-seed", str(seed)])
 

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import math
+import re
 import shlex
+import signal
+import threading
 import time
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NoReturn
 
 import click
 
@@ -28,16 +33,8 @@ FAULTS = {  # The counters of the simulator that a report mentions.
     "script disconnected": "broken connection",
     "result lost": "lost result",
 }
-ADVICE = {  # The likely cause of each kind of difference.
-    "REPEATED": "A call runs again when its machine fails, so whatever it does besides returning a value happens "
-    "again. Return the data and write it in the script, or let each call replace a file of its own.",
-    "ORDER": "Calls finish in any order. If the order matters, use `map`, or sort the results.",
-    "timing": "The result depends on timing. Look for a result that depends on the order of `as_completed`, `wait` or "
-    "callbacks, and for a call or an actor that reads the clock, or keeps state in a global.",
-    "faults": "A call may run late, on another machine or more than once, and an actor repeats its latest calls after "
-    "a crash. Look for a short timeout, for a call that depends on files which it changes, and for an actor that "
-    "reads the clock.",
-}
+NOTICE_S = 20.0  # A run that takes this long, in real time, is reported. The interval then doubles.
+SHOWN_DIFFERENCES = 3  # How many differences of the same kind a paragraph names.
 
 
 def simulate_script(
@@ -45,19 +42,34 @@ def simulate_script(
 ) -> None:
     """Run the script under seeds, and raise Failure if its output differs from that of a run without faults."""
     from tasksprint.sim.user_scripts.folder_copy import TooLarge
+    from tasksprint.sim.user_scripts.outputs import Ignored
     from tasksprint.sim.user_scripts.trial import CannotTest, trial_of
 
     if options.args is not None or options.job_seed:
         raise click.UsageError("--args and --job-seed are for a job: give a script's own arguments after `--`")
+    for pattern in options.ignore_line:
+        try:
+            re.compile(pattern)
+        except re.error as error:
+            raise click.UsageError(f"--ignore-line {pattern!r} is not a regular expression: {error}") from None
+    ignored = Ignored(options.ignore_file, options.ignore_line)
     if seeds is None and minutes is None:
         count, limit_s = (SEEDS, LIMIT_S) if from_seed is None else (1, math.inf)
     else:
         count, limit_s = seeds or 1 << 60, 60 * (minutes or math.inf)
     deadline_s, path = time.monotonic() + limit_s, Path(options.what)
     try:
-        with trial_of(
-            path, options.words, clients=options.clients, slots=options.slots, labels=options.label_list
-        ) as trial:
+        with (
+            cleanup_on_sigterm(),
+            trial_of(
+                path,
+                options.words,
+                clients=options.clients,
+                slots=options.slots,
+                labels=options.label_list,
+                ignored=ignored,
+            ) as trial,
+        ):
             click.echo(
                 f"warning: {path.name} will run many times, each time in a fresh copy of its directory. Its effects "
                 "outside that directory, such as on other files, databases or services, are real and will be repeated.",
@@ -71,16 +83,59 @@ def simulate_script(
         raise Failure(f"cannot run {path.name} in a copy of its directory: {error}", 2) from None
 
 
+@contextmanager
+def cleanup_on_sigterm() -> Iterator[None]:
+    """Let SIGTERM unwind the stack as Ctrl-C does, so that the temporary directories are removed."""
+
+    class Terminated(KeyboardInterrupt):
+        pass
+
+    def terminate(*_: object) -> NoReturn:
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # A second signal must not interrupt the cleanup.
+        raise Terminated
+
+    before = signal.signal(signal.SIGTERM, terminate)
+    try:
+        yield
+    except Terminated:
+        raise Failure("ended by SIGTERM", 128 + signal.SIGTERM) from None
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
+@contextmanager
+def notices_if_slow(what: str) -> Iterator[None]:
+    """Report from time to time that a run has not ended. An endless loop cannot be told from a long computation."""
+    ended = threading.Event()
+
+    def report() -> None:
+        waited_s = 0.0
+        while not ended.wait(interval_s := max(waited_s, NOTICE_S)):
+            waited_s += interval_s
+            advice = "The script and its calls must end by themselves, and should have a small input."
+            click.echo(f"still running {what} after {waited_s:.0f} s. {advice}", err=True)
+
+    thread = threading.Thread(target=report, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
+
+
 def run_undisturbed(trial: Trial) -> None:
     from tasksprint.sim.user_scripts.outputs import STDOUT
 
-    trial.run_undisturbed()
+    with notices_if_slow("without faults"):
+        trial.run_undisturbed()
     contents = trial.reference.outputs.contents
     printed = contents[STDOUT]
     output = counted(len(printed), "line") if isinstance(printed, tuple) else "binary data"
+    deleted = sum(content is None for content in contents.values())
     click.echo(
         f"without faults: {counted(trial.extent.tasks, 'task')}, {output} printed, "
-        f"{counted(len(contents) - 1, 'file')} written"
+        f"{counted(len(contents) - 1 - deleted, 'file')} written{f', {deleted} deleted' if deleted else ''}"
     )
     for name in trial.reference.ignored:
         click.echo(f"not compared: {name}, because of the script's own clock or process ids")
@@ -94,38 +149,53 @@ def run_seeds(trial: Trial, options: JobOptions, seeds: range, deadline_s: float
     counters: Counter[str] = Counter()
     count = repeated = 0
     for seed in seeds:
-        run = trial.run(seed, trace=trace)
+        with notices_if_slow(f"seed {seed}"):
+            run = trial.run(seed, trace=trace)
         for line in run.trace:
             click.echo(line)
         counters.update(run.counters)
-        count, repeated = count + 1, repeated + run.repeated.total()
-        for difference in run.differences:
-            if difference.summary not in reported:
-                reported.add(difference.summary)
-                print_difference(run, difference, options)
+        count, repeated = count + 1, repeated + run.activity.repeated.total()
+        new = [difference for difference in run.differences if difference.summary not in reported]
+        reported.update(difference.summary for difference in new)
+        for kind in dict.fromkeys(difference.kind for difference in new):
+            print_differences(run, [difference for difference in new if difference.kind is kind], options)
         is_late = count >= SEEDS_MIN and time.monotonic() > deadline_s
         if is_late or any(difference.kind is not Kind.ORDER for difference in run.differences):
             break
     if reported:
         raise Failure(f"the output of {Path(options.what).name} depends on faults or on timing")
+    if not trial.reference.compares_output:
+        raise Failure(
+            f"the script exited with status 0 in {counted(count, 'run')}, but it has no output that can be compared: "
+            "print its result, or write it to a file in its directory",
+            2,
+        )
     click.echo(
         f"the output was the same in {counted(count, 'run')}, with {describe_faults(counters)}; "
         f"{counted(repeated, 'task')} ran more than once"
     )
 
 
-def print_difference(run: Run, difference: Difference, options: JobOptions) -> None:
-    click.echo(f"\nseed {run.seed}: {difference.summary}")
-    for line in difference.details:
+def print_differences(run: Run, similar: list[Difference], options: JobOptions) -> None:
+    """Print one paragraph for the differences of one kind."""
+    from tasksprint.sim.user_scripts.advice import how_to_ignore, likely_causes
+
+    first = similar[0]
+    click.echo(f"\nseed {run.seed}: {first.summary}")
+    for line in first.details:
         click.echo(f"    {line}")
+    for other in similar[1:SHOWN_DIFFERENCES]:
+        click.echo(f"  Also, {other.summary}.")
+    if rest := similar[SHOWN_DIFFERENCES:]:
+        click.echo(f"  Not shown: {counted(len(rest), 'more difference')} of this kind.")
     if run.has_faults:
         click.echo(f"  This run had {describe_faults(run.counters)}.")
     else:
         click.echo("  This run had no faults. Only the duration of the calls was different.")
-    if run.repeated:
-        click.echo(f"  These functions ran more than once for the same call: {', '.join(sorted(run.repeated))}.")
-    advice = ADVICE.get(difference.kind.name) or ADVICE["faults" if run.has_faults else "timing"]
-    click.echo(click.wrap_text(advice, 100, "  ", "  "))
+    if run.activity.repeated:
+        click.echo(f"  These ran more than once for the same call: {', '.join(sorted(run.activity.repeated))}.")
+    for advice in (*likely_causes(first, run.activity, has_faults=run.has_faults), *how_to_ignore(first)):
+        click.echo(click.wrap_text(advice, 100, "  ", "  "))
     click.echo(f"  To repeat this run: {replay_command(options, run.seed)}\n")
 
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from tasksprint.executor.actors.step_tasks import PREFIX
 from tasksprint.sim.checkers.base import Checker
 from tasksprint.sim.executors.script_host import ScriptHost
 from tasksprint.sim.observers.failure_report import waits
@@ -52,6 +53,17 @@ class Extent:
     longest_us: Mapping[str, int]  # The duration of the longest task of each name.
 
 
+@dataclass(frozen=True)
+class Activity:
+    """What the tasks of one run have done, in the user's terms."""
+
+    repeated: Counter[str]  # For each function, actor and stream, how many of its tasks ran more than once.
+    has_rerun_calls: bool  # Whether a plain call ran more than once.
+    has_resumed: bool  # Whether a call resumed from a checkpoint.
+    has_actors: bool
+    has_streams: bool
+
+
 class UserScriptCluster(ScriptCluster):
     """One run of a user's script."""
 
@@ -72,12 +84,34 @@ class UserScriptCluster(ScriptCluster):
         self.runs: Counter[tuple[str, int]] = Counter()  # How often each (job id, task) has started on a node.
         self.names: dict[tuple[str, int], str] = {}
         self.longest_us: Counter[str] = Counter()  # See `Extent`.
+        self._has_resumed = False
         self._started_us: dict[tuple[str, int], int] = {}
         self.stall = ""  # Why the script has not ended, if it has not.
         self.began_us = 0
         self._user_script, self._extent = script, extent
         if extent is not None:
             self.faults_us = min(self.faults_us + 2 * extent.virtual_us, FAULTS_MAX_US)
+
+    def activity(self) -> Activity:
+        # Only an actor has a constructor. The other steps with this prefix belong to streams.
+        steps = {name for name in self.names.values() if name.startswith(PREFIX)}
+        actors = {name.removesuffix(".__init__") for name in steps if name.endswith(".__init__")}
+
+        def owner(name: str) -> str:
+            if name not in steps:
+                return name
+            actor = name if name in actors else name.rpartition(".")[0]
+            return actor if actor in actors else f"stream {name.removeprefix(PREFIX)}"
+
+        names = (self.names.get(task, "") for task, count in self.runs.items() if count > 1)
+        repeated = [name for name in names if name and not name.startswith("$")]
+        return Activity(
+            Counter(map(owner, repeated)),
+            has_rerun_calls=not steps.issuperset(repeated),
+            has_resumed=self._has_resumed,
+            has_actors=bool(actors),
+            has_streams=not actors.issuperset(map(owner, steps)),
+        )
 
     def _count_coordinators(self) -> int:
         return super()._count_coordinators() if self._has_faults else 1
@@ -133,6 +167,7 @@ class UserScriptCluster(ScriptCluster):
         job = self.shadow.job(self.shadow.job_number(task[0]) or 0)
         if job is not None and (known := job.tasks.get(task[1])) is not None:
             self.names[task] = known.spec.name
+            self._has_resumed |= task[1] in job.checkpoints
         if self._has_faults and self._extent:
             self._plan_crash(task, node.machine, self._extent)
 
@@ -157,7 +192,9 @@ class UserScriptCluster(ScriptCluster):
             before = self._progress()
             if not self._wait(lambda: self._ended() or self._progress() != before, STALLED_US):  # noqa: B023
                 reasons = [waits(job, self.shadow) for job in self.shadow.running_jobs()]
-                self.stall = "\n".join(filter(None, [*reasons, self.script.stacks()]))
+                rule = f"No call has ended and nothing was printed for {STALLED_US // SECOND_US // 60} virtual minutes."
+                rule += " If a call or a sleep is meant to take that long, shorten it for this test."
+                self.stall = "\n".join(filter(None, [rule, *reasons, self.script.stacks()]))
                 return
 
     def _progress(self) -> tuple[object, ...]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import tempfile
 from collections import Counter
@@ -11,17 +10,17 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from tasksprint.limits import MIB
 from tasksprint.sim.runtime.world import Violation, World
-from tasksprint.sim.scenarios.user_script import Extent, Script, UserScriptCluster
+from tasksprint.sim.scenarios.user_script import Activity, Extent, Script, UserScriptCluster
+from tasksprint.sim.user_scripts.advice import simulator_limits
+from tasksprint.sim.user_scripts.file_contents import read_changes
 from tasksprint.sim.user_scripts.folder_copy import FolderCopy
-from tasksprint.sim.user_scripts.outputs import STDOUT, Content, Difference, Outputs, Reference, content_of
+from tasksprint.sim.user_scripts.outputs import STDOUT, Difference, Ignored, Outputs, Reference, content_of, last_error
 from tasksprint.sim.user_scripts.source import slow_imports
 
 # How far the script's clock jumps at each reading in the run that reveals which outputs depend on it. A script with a
 # deadline may fail with a large jump, so smaller ones are tried next.
 CLOCK_JUMPS_US = (61_712_345, 1_312_345, 12_345)
-TEXT_BYTES = 16 * MIB  # Of a larger file, only a digest is compared.
 
 
 class CannotTest(Exception):
@@ -36,7 +35,7 @@ class Run:
     has_faults: bool
     differences: list[Difference]
     counters: Counter[str]
-    repeated: Counter[str]  # For each function, how many of its calls ran more than once.
+    activity: Activity
     trace: list[str]
 
 
@@ -48,8 +47,8 @@ def has_faults(seed: int) -> bool:
 class Trial:
     """The runs of one script. Call `run_undisturbed` first."""
 
-    def __init__(self, copy: FolderCopy, script: Script) -> None:
-        self._copy, self._script = copy, script
+    def __init__(self, copy: FolderCopy, script: Script, ignored: Ignored) -> None:
+        self._copy, self._script, self._ignored = copy, script, ignored
         self.reference: Reference
         self.extent: Extent
 
@@ -58,7 +57,8 @@ class Trial:
         cluster, outputs = self._run(World(0), None, has_faults=False)
         if outputs.exit_code != 0:
             end = "does not end" if outputs.exit_code is None else f"exits with status {outputs.exit_code}"
-            raise CannotTest(f"even without faults, the script {end}:\n{outputs.errors.rstrip()}".rstrip(":\n"))
+            report = f"even without faults, the script {end}:\n{outputs.errors.rstrip()}".rstrip(":\n")
+            raise CannotTest("\n".join([report, *simulator_limits(last_error(outputs.errors))]))
         if not cluster.script.executors:
             raise CannotTest("the script has not created an Executor, so there is nothing to test")
         self.extent = Extent(len(cluster.runs), cluster.world.now_us - cluster.began_us, cluster.longest_us)
@@ -68,10 +68,8 @@ class Trial:
     def run(self, seed: int, *, trace: bool = False) -> Run:
         world = World(seed, trace=trace)
         cluster, outputs = self._run(world, self.extent, has_faults=has_faults(seed))
-        names = (cluster.names.get(task, "") for task, count in cluster.runs.items() if count > 1)
-        repeated = Counter(name for name in names if name and not name.startswith("$"))
         differences = self.reference.differences(outputs)
-        return Run(seed, has_faults(seed), differences, world.counters, repeated, world.lines or [])
+        return Run(seed, has_faults(seed), differences, world.counters, cluster.activity(), world.lines or [])
 
     def _run(
         self, world: World, extent: Extent | None, *, has_faults: bool, clock_jump_us: int = 0
@@ -91,23 +89,28 @@ class Trial:
             data = data.replace(os.fsencode(self._copy.path), os.fsencode(self._copy.original))
             return data.replace(os.fsencode(cluster.folder), os.fsencode(tempfile.gettempdir()))
 
-        contents: dict[str, Content] = {STDOUT: content_of(plain(script.stdout))}
-        for name, path in self._copy.changes().items():
-            if path is not None and path.stat().st_size > TEXT_BYTES:
-                with path.open("rb") as file:
-                    contents[f"the file {name}"] = hashlib.file_digest(file, "sha256").digest()
-            else:
-                contents[f"the file {name}"] = None if path is None else content_of(plain(path.read_bytes()))
+        changes = {name: path for name, path in self._copy.changes().items() if not self._ignored.has_file(name)}
+        files = read_changes(self._copy.path, changes, plain)
+        contents = {STDOUT: content_of(plain(script.stdout))} | {f"the file {name}": files[name] for name in files}
+        contents = {name: self._ignored.without_lines(content) for name, content in contents.items()}
         errors = plain(cluster.stall.encode() or script.stderr).decode(errors="replace")
         return cluster, Outputs(script.exit_code, errors, contents)
 
 
 @contextmanager
 def trial_of(
-    path: Path, arguments: Sequence[str], *, clients: int | None, slots: int | None, labels: Sequence[str]
+    path: Path,
+    arguments: Sequence[str],
+    *,
+    clients: int | None,
+    slots: int | None,
+    labels: Sequence[str],
+    ignored: Ignored,
 ) -> Iterator[Trial]:
     """Yield the trial of a script, and remove the copy of its directory afterwards. Raises TooLarge or OSError."""
     path = path.resolve()
     with tempfile.TemporaryDirectory(prefix="tasksprint-sim-") as parent:
         copy = FolderCopy(path.parent, Path(parent).resolve() / (path.parent.name or "root"))
-        yield Trial(copy, Script(copy.path, [path.name, *arguments], slow_imports(path), clients, slots, labels))
+        yield Trial(
+            copy, Script(copy.path, [path.name, *arguments], slow_imports(path), clients, slots, labels), ignored
+        )
