@@ -156,6 +156,8 @@ class UserScriptCluster(ScriptCluster):
 
     def _run_with_faults(self, script: ScriptHost) -> None:
         self._start_under_faults(script)
+        if self.world.seed % 4 == 0:  # By chance alone, few of the default seeds would have this fault.
+            self.world.injector.repeat("script disconnected", self._disconnect_script, SECOND_US)
         self.faults.begin()
         self.client_faults.begin(self.faults_us)
         self._run_fault_phase()
