@@ -163,6 +163,7 @@ CHILD_BUFFER_BYTES: Final = 64 * MIB
 RESULT_MEMORY_BYTES: Final = 256 * MIB
 INLINE_HASH_BYTES: Final = 256 * KIB  # Files above this size are hashed in a thread.
 JOURNAL_SEGMENT_BYTES: Final = 8 * MIB
+RAM_DISK: Final = "/dev/shm"  # Temporary local clusters keep their journals in this file system, if it has room.
 SNAPSHOT_EVERY_BYTES: Final = 4 * MIB  # A snapshot is taken after the log has grown by this much.
 # A snapshot is also taken after this many state changes: about 10,000 small tasks, or 0.25 s of replay.
 SNAPSHOT_EVERY_OUTCOMES: Final = 30_000

@@ -22,7 +22,7 @@ WAIT_MS = 10_000
 class JournalHarness:
     """An open journal, and a minimal event loop that drives it."""
 
-    def __init__(self, folder: Path, cluster: str = "c", replica: int = 1) -> None:
+    def __init__(self, folder: Path, cluster: str = "c", replica: int = 1, disk: Disk | None = None) -> None:
         self.calls: Queue[Callable[[], None]] = Queue()
         self.wakeup_reader, self.wakeup_writer = os.pipe()  # A pipe that becomes readable when a callback is queued.
         self.time = time.monotonic
@@ -32,7 +32,7 @@ class JournalHarness:
         self.durable: list[int] = []
         self.failures: list[Exception] = []
         self.write = 0
-        self.journal = Journal.open(folder, cluster=cluster, replica=replica)
+        self.journal = Journal.open(folder, cluster=cluster, replica=replica, disk=disk)
         self.journal.start(cast(Any, self), self.durable.append, self.failures.append)
 
     def __del__(self) -> None:

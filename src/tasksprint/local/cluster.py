@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint import exit_codes
+from tasksprint.limits import RAM_DISK
 from tasksprint.local.errors import LocalError
 from tasksprint.local.log import ClusterLog, exit_reason
 from tasksprint.local.settings import load_settings
@@ -34,7 +35,6 @@ RESTARTS_MAX = 20
 LISTENING_MS = 2_000
 RESTART_MS = 200
 STOP_MS = 700
-RAM_DISK = "/dev/shm"
 RAM_DISK_FREE_MIN_BYTES = 1 << 30
 KILLED_MS = 300  # How long to wait for killed processes. They exit immediately unless the machine itself stalls.
 
