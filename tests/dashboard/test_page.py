@@ -49,7 +49,8 @@ class FakeConnection:
         what = make(1).what
         responses: dict[str, Any] = {"cluster": {"clients": [self.client(number) for number in range(MACHINES)]}}
         actor = {"job": JOB, "name": NAME, "class": NAME, "stream": False, "client": f"{3:016x}", "state": "idle"}
-        responses["cluster"]["actors"] = [actor | {"reason": ""}, actor | {"name": "", "stream": True, "reason": NAME}]
+        stream = actor | {"actor": 7, "name": "", "stream": True, "reason": NAME}
+        responses["cluster"]["actors"] = [actor | {"actor": 2, "reason": ""}, stream]
         responses["jobs"] = [self.job("6" * 32, "quiet", 5), self.job(JOB, NAME, round(time.monotonic() * 1_000))]
         why = "task 7 waits for a machine with the label gpu"
         return json.dumps(responses.get(what, why if what.startswith("explain") else responses["jobs"][1])).encode()
@@ -155,7 +156,7 @@ def test_actors_are_listed_with_their_texts_unchanged(page: Browser) -> None:
     assert texts[1].startswith(f"{NAME}: idle on ") and not page.value(
         "document.querySelector('#actors-section').hidden"
     )
-    assert [texts[0], *texts[2:]] == [f"{NAME} · {NAME}", f"{NAME} (stream)", f"{NAME}: {NAME}"]
+    assert [texts[0], *texts[2:]] == [f"{NAME} · {NAME}", f"7 · {NAME} (stream)", f"{NAME}: {NAME}"]
 
 
 def test_a_stalled_job_shows_the_reason(page: Browser) -> None:

@@ -69,5 +69,6 @@ def test_commands_that_are_shown_exist(page):
             words = shlex.split(line, comments=True)
             # The later options of these commands belong to a nested command.
             if words[0] not in ("map", "service", "up"):
-                unknown = {word.partition("=")[0] for word in words if word.startswith("--")} - options_of(words)
+                unknown = {word.partition("=")[0] for word in words if word.startswith("--") and word != "--"}
+                unknown -= options_of(words)
                 assert not unknown, f"line {block.line}: tasksprint {line}"
