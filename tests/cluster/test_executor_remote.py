@@ -126,11 +126,21 @@ def test_a_local_cluster_resumes_from_its_data_directory(tmp_path):
             "a retried call must have exactly one future"
         )
 
+
+def test_a_call_is_replayed_from_the_data_directory_with_its_modules(tmp_path):
+    # The script has a process of its own, because this one has imported more code than a replay can recover.
+    padding = "\n".join(f"VALUE_{number} = {number**5}" for number in range(200))  # Too much to send inside the call.
+    (tmp_path / "powers.py").write_text(f"def power(by):\n    return 2**by\n{padding}")
+    script = "import powers, tasksprint\nwith tasksprint.Executor(1, folder='kept') as ex: ex.submit(powers.power, 5)"
+    subprocess.run([sys.executable, "-c", script], cwd=tmp_path, timeout=TIMEOUT_S, check=True)
+
     def replay(*args, stdin=""):
-        """Replay the first call. It is task 2, because task 1 uploads this module."""
+        """Replay the call. It is task 2, because task 1 uploads the module."""
         command = [sys.executable, "-m", "tasksprint", "replay", "last", "2", *args, "--data-dir", "kept"]
         options = {"cwd": tmp_path, "input": stdin, "capture_output": True, "text": True}
-        return subprocess.run(command, **options, timeout=TIMEOUT_S, check=True)
+        done = subprocess.run(command, **options, timeout=TIMEOUT_S, check=False)
+        assert done.returncode == 0, done.stderr
+        return done
 
     replayed = replay()
     assert (replayed.stdout, replayed.stderr.splitlines()[-1]) == ("32\n", "the same result as in the original run")
