@@ -43,6 +43,7 @@ from tasksprint.submitter.errors import ClusterError
 from tasksprint.transport.secret import SecretError
 from tasksprint.view.clients.pacing import stretch_for
 from tasksprint.view.operations import GIVEN, WITHDRAWN, JobSpec, StartTask
+from tasksprint.view.tasks.tasks import split_failure
 from tasksprint.wire import queries
 from tasksprint.wire.messages import CancelRequest
 
@@ -596,7 +597,7 @@ class ExecutorSession:
             self._receive(call, end)
         elif end.state == "killed":
             self._finish(call, call.set_exception, outcomes.CallKilled(f"{call} was killed"))
-        elif (source := self._restarted_argument(call)) is not None:
+        elif (source := self._restarted_argument(call, end)) is not None:
             self._to_resend.add(call)
             source.add_done_callback(lambda _: self._post(self._start, call))
         elif request is not None and self._may_try_newer_node(request, end.error):
@@ -605,12 +606,17 @@ class ExecutorSession:
         else:
             self._finish(call, call.set_exception, outcomes.failure(call, end.error))
 
-    def _restarted_argument(self, call: Call[Any]) -> Call[Any] | None:
+    def _restarted_argument(self, call: Call[Any], end: End) -> Call[Any] | None:
         """Return a future among the call's arguments whose own call restarts as a new task, or None.
 
         If there is such a future, `call` depends on the old task and must be resubmitted.
         """
-        return next((it for it in _argument_calls(call) if self._has_obsolete_task(it) or it.task > call.task), None)
+        # A client can find that an argument's task has returned no value before the end of that task is reported.
+        lacks_value = split_failure(end.error)[0] == "missing_key"
+        for source in _argument_calls(call):
+            if self._has_obsolete_task(source) or source.task > call.task or (lacks_value and not source.done()):
+                return source
+        return None
 
     def _has_obsolete_task(self, call: Call[Any]) -> bool:
         """Return whether the call's task has ended without the call's result, and no new task has replaced it."""
