@@ -138,7 +138,7 @@ def stopped_or_pooled(program: Program) -> None:
         _call(program, twins, "read")
         return
     if "pool" not in program.state:
-        program.state["pool"] = with_cores(program, "actor's slot").actor_pool(rng.randint(2, 3), Ledger, 5)
+        program.state["pool"] = program.executor.options(cores=0).actor_pool(rng.randint(2, 3), Ledger, 5)
     for _ in range(rng.randint(1, 12)):
         argument, value = program.number()
         program.expect(program.state["pool"].read(argument, program.pause_s()), Ledger(5).read(value))
