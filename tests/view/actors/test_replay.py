@@ -7,7 +7,7 @@ from tests.view.stage import digest_of, task
 from tasksprint.limits import RETURN_MS, TICK_STEP_MAX_MS
 from tasksprint.names import ONLY
 from tasksprint.view.actors import saved_states
-from tasksprint.view.operations import Held, Release
+from tasksprint.view.operations import Drain, Held, Release
 
 STALE = {"stale": b"true"}
 
@@ -140,6 +140,23 @@ def test_a_large_state_without_a_client_for_its_copy_becomes_safe_later(other):
     assert not actor.row["safe"]
     wait(stage, 1_000, "a", "b")
     assert actor.row["safe"] == saved
+
+
+def test_a_draining_client_gets_no_copy_and_the_next_client_that_joins_gets_one():
+    """The draining client is about to leave, so the cluster is as safe as one that has a single client."""
+    stage, actor = started("a", "b")
+    stage.apply(Drain("b", True))
+    saved = actor.save(LARGE)
+    wait(stage, saved_states.ALONE_MS + 500, "a", "b")
+    assert actor.row["safe"] == saved
+
+    other = stage.join("c")
+    stage.tick("a", "b", "c")
+    copy(other)
+    stage.tick("a", "b", "c")
+    leave(stage.actors["a"])
+    (after,) = actor.send()
+    assert other.numbers() == [after]
 
 
 @pytest.mark.parametrize("returns", [True, False])

@@ -33,7 +33,10 @@ class SavedActorChecker(Checker):
         for task, save in actor.saves.items():
             if save.is_safe and not save.is_logged and (job.job_id, task) not in self._safe:
                 self._safe.add((job.job_id, task))
-                if len(job.tasks[task].holders) < min(2, len(machine.world.live_clients)):
+                # A draining client is about to leave, so it takes no copies.
+                holders, world = job.tasks[task].holders, machine.world
+                possible = [name for name in world.live_clients if name in holders or name not in world.draining]
+                if len(holders) < min(2, len(possible)):
                     self.fail(f"the state that task {task} has saved counts as safe, but has no second copy")
 
     def _check_loss(self, job: JobState, actor: Actor) -> None:
