@@ -2,11 +2,13 @@
 
 import os
 import time
+from functools import partial
 
 import pytest
 from tests.cluster.harness import TIMEOUT_S
 
 from tasksprint import CallFailed, Executor
+from tasksprint.executor.runtime import task_builder
 
 pytestmark = pytest.mark.cluster
 
@@ -61,3 +63,24 @@ def test_a_call_is_sent_again_if_it_fails_before_the_end_of_its_argument_is_know
     monkeypatch.setattr(session, "_on_task_end", dependent_first)
     assert executor.submit(abs, executor.submit(twice, executor, slow_one)).result(TIMEOUT_S) == 2
     assert reordered
+
+
+def nests_once(executor, number):
+    return twice(executor, slow_one) if number == 2_000 else 0
+
+
+def test_an_item_of_a_map_resumes_although_the_cluster_has_shrunk_to_one_worker(executor, monkeypatch):
+    order, moved = task_builder.order, []
+
+    def with_one_worker(call, task, **settings):
+        if call.request.moved is not None:
+            moved.append(task)
+            settings["workers"] = 1
+        return order(call, task, **settings)
+
+    monkeypatch.setattr(task_builder, "order", with_one_worker)
+    for _ in range(30):  # Whether the item shares its task with others depends on timing.
+        assert sum(executor.map(partial(nests_once, executor), range(3_000), timeout=TIMEOUT_S)) == 2
+        if moved:
+            break
+    assert moved

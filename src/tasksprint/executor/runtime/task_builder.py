@@ -70,7 +70,7 @@ def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str
         keys = []
     else:
         keys = ["raised" if request.stays else "value"]
-        if spreads:
+        if spreads or moved:  # A moved call has handed over its nested calls, even if only one worker is left now.
             keys += ["left", "inner"]
         if not request.identity:  # The cluster caches only results that have all of the requested pieces.
             keys.append("reported")
