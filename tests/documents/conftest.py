@@ -7,6 +7,8 @@ import sys
 import pytest
 from tests.documents.user import TIMEOUT_S, WRAPPER_SCRIPT, user_environment
 
+from tasksprint.local.cluster import free_ports
+
 
 @pytest.fixture(scope="package")
 def home(tmp_path_factory):
@@ -17,7 +19,8 @@ def home(tmp_path_factory):
     (home / "bin" / "tasksprint").chmod(0o755)
     daemons = []
     try:
-        for words in (["coordinator", "--listen", "127.0.0.1:0"], ["client"]):
+        # With port 0, the coordinators of several test processes could all choose the default port at the same time.
+        for words in (["coordinator", "--listen", f"127.0.0.1:{free_ports(1)[0]}"], ["client"]):
             words = [sys.executable, "-m", "tasksprint", *words]
             daemon = subprocess.Popen(words, env=user_environment(home), stdout=subprocess.PIPE, text=True)
             daemons.append(daemon)
