@@ -38,7 +38,6 @@ class _Global:
 
     digest: bytes  # The digest of the pickled value.
     pickled: Pickled
-    is_class: bool
     identity: int  # The `id()` of the global's value.
     # The objects from which the pickle was made. The pickle can be reused as long as the value still consists of these
     # same objects. If this is None, the value must be pickled again to detect changes.
@@ -64,7 +63,7 @@ class GlobalsTable:
 # Globals, by name, whose pickled definitions have already been checked against the script's current values.
 Checked = dict[str, _Global]
 _EMPTY = GlobalsTable()
-_DELETED = _Global(b"", Pickled(b"", []), False, 0, None, {})
+_DELETED = _Global(b"", Pickled(b"", []), 0, None, {})
 
 
 class ScriptGlobals:
@@ -124,7 +123,7 @@ class ScriptGlobals:
             made.modules |= found.pickled.modules
             made.maps_files |= found.pickled.maps_files
             digest.update(name.encode() + found.digest)
-        classes = {name for name, found in needed.items() if found.is_class}
+        classes = {name for name, found in needed.items() if found.class_ref is not None}
         table = GlobalsTable(made, digest.hexdigest(), classes, travelling(made, self._owner).blob)
         if is_current:
             if len(self._tables) >= TABLES_KEPT:
@@ -205,7 +204,7 @@ class ScriptGlobals:
             made = self._with_aliases(name, value, (*containers, name), aliases) or made
         made = travelling(made, self._owner)
         ref = weakref.ref(value) if isinstance(value, type) else None
-        return self._replace(name, _Global(digest, made, ref is not None, id(value), stamp, aliases, binding, ref))
+        return self._replace(name, _Global(digest, made, id(value), stamp, aliases, binding, ref))
 
     def _replace(self, name: str, found: _Global) -> _Global:
         if self._globals.get(name) is not found:
