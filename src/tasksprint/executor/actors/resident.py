@@ -183,4 +183,4 @@ class Resident:
             self.abandon(self.flight.pop())
 
     def on_stopped(self, error: BaseException) -> None:
-        """Pass the error on to whoever waits for this actor."""
+        """Fail the unfinished calls or reads with `error`."""

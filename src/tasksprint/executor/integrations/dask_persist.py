@@ -29,7 +29,7 @@ def persist(get: Callable[..., Any], collections: Any, **options: Any) -> Any:
 
 
 class PersistedChunk(Task):
-    """The task that stands for a chunk in the graph of a persisted collection."""
+    """The task that returns one chunk of a persisted collection."""
 
     __slots__ = ()
 

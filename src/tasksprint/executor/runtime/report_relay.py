@@ -111,7 +111,7 @@ class ReportRelay:
 
     def stream(self, calls: Iterable[Call[Any]], timeout_s: float | None) -> Iterator[tuple[Call[Any], dict[str, Any]]]:
         """Yield each report of the calls once, until all of them have ended."""
-        # The loop's clock is of no use in this thread, because it stands still while the loop is idle.
+        # This thread cannot use the event loop's clock, which is not updated while the loop is idle.
         counts, began_s = dict.fromkeys(calls, 0), time.monotonic()
         has_warned = False
         while counts:

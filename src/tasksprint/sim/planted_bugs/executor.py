@@ -79,7 +79,7 @@ def resent_argument_overlooked(patch: Patch) -> None:
 
 
 @plant(
-    "rerun-hands-over", "a recomputed call chooses anew where its nested calls run", EXECUTOR, "nested", "client crash"
+    "rerun-hands-over", "a recomputed call may send its nested calls to the cluster", EXECUTOR, "nested", "client crash"
 )
 def rerun_hands_over(patch: Patch) -> None:
     patch.wrap(node_protocol, "run", lambda run: lambda *fields, **named: run(*fields, **named | {"is_rerun": False}))
