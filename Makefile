@@ -50,5 +50,5 @@ build:              ## Build a source distribution and a wheel in dist/.
 	$(PYTHON) -m build
 
 clean:
-	rm -rf build dist .venv-test src/*.egg-info
+	rm -rf build dist .venv-test .venv-all src/*.egg-info
 	rm -f src/_native/genome.c src/_native/nonce.c src/_native/pieces.c src/_native/syncer.c src/_native/nonce_generated_*.h src/_native/*.html src/tasksprint/native/*.so

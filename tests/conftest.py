@@ -9,6 +9,7 @@ import pytest
 from hypothesis import settings
 from tests.loops import play
 from tests.peers.fetching import SWITCH
+from tests.remaining import Remaining
 
 from tasksprint.programs import gpus, slurm_allocation
 from tasksprint.programs.sandbox import NONE, NoSandbox, Sandbox
@@ -52,8 +53,13 @@ def pytest_xdist_auto_num_workers(config):
     return max(4, len(os.sched_getaffinity(0)))
 
 
+def pytest_addoption(parser):
+    parser.addoption("--remaining", action="store_true", help="leave out the tests that passed in the previous run")
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_configure(config):
-    """Use work stealing, so that the tests of a module mostly run in one worker and share its cluster."""
+    config.pluginmanager.register(Remaining(config))
+    # With work stealing, the tests of a module mostly run in one worker and share its cluster.
     if getattr(config.option, "dist", "no") == "load":
         config.option.dist = "worksteal"

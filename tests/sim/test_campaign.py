@@ -16,6 +16,7 @@ from tasksprint.sim.runtime.hosts import folder_of
 SEEDS = 30 if os.environ.get(SWITCH) == "1" else 12  # The number of seeds, across all scenarios.
 
 
+@pytest.mark.expands
 def test_the_first_seeds_pass_all_checks() -> None:
     totals = run_seeds(0, SEEDS)
     assert [f"seed {failed.seed}: {failed.failure}" for failed in totals.failures] == []

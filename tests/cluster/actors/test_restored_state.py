@@ -10,7 +10,7 @@ pytestmark = pytest.mark.cluster
 
 SCRIPT = """
 import collections, os, pickle, queue, threading
-import numpy, pandas, tasksprint
+import numpy, tasksprint
 
 EMPTY, FIRST, SECOND, RATE = object(), object(), object(), 1
 
@@ -53,21 +53,6 @@ class Aliases(Base):
 
     def look(self):
         return self.own["count"], self.both["count"], [list(view) for view in self.views]
-
-class Frames(Base):
-    def __init__(self):
-        self.frame = pandas.DataFrame({"a": [0.0, 0.0]})
-        self.column = self.frame["a"].to_numpy()
-        self.source = pandas.DataFrame({"a": [0.0, 0.0]})
-        self.lazy_copy = self.source.reset_index(drop=True)
-
-    def change(self):
-        self.frame.loc[0, "a"] += 1
-        if self.frame.loc[0, "a"] > 1:
-            self.source.loc[0, "a"] += 1
-
-    def look(self):
-        return self.column.tolist(), self.column.flags.writeable, self.lazy_copy["a"].tolist()
 
 class Buffer(Base):
     def __init__(self, is_masked):
@@ -161,7 +146,7 @@ def is_saved(actor):
     return not isinstance(ex.save(actor).exception(), pickle.PicklingError)
 
 with tasksprint.Executor(2) as ex:
-    sharing = [(Views, 5), (Views, 50_000), (Aliases,), (Frames,)]
+    sharing = [(Views, 5), (Views, 50_000), (Aliases,)]
     sharing += [(Buffer, False), (Buffer, True), (Closures, False), (Closures, True)]
     for kind, *arguments in [*sharing, (Sentinel,), (Mapped,), (Reader,), (Threaded,), (Loader,)]:
         plain = kind(*arguments)
@@ -200,7 +185,6 @@ EXPECTED = """\
 Views True True
 Views True True
 Aliases True True
-Frames True True
 Buffer False True
 Buffer False True
 Closures True True
@@ -214,11 +198,54 @@ Loader False True
 True
 the class Row has been redefined, but the actor has the old one: create a new actor, or rename the class
 """
+FRAMES = """
+import os
+import pandas, tasksprint
+
+class Frames:
+    def __init__(self):
+        self.frame = pandas.DataFrame({"a": [0.0, 0.0]})
+        self.column = self.frame["a"].to_numpy()
+        self.source = pandas.DataFrame({"a": [0.0, 0.0]})
+        self.lazy_copy = self.source.reset_index(drop=True)
+
+    def change(self):
+        self.frame.loc[0, "a"] += 1
+        if self.frame.loc[0, "a"] > 1:
+            self.source.loc[0, "a"] += 1
+
+    def look(self):
+        return self.column.tolist(), self.column.flags.writeable, self.lazy_copy["a"].tolist()
+
+    @tasksprint.read_only
+    def pid(self):
+        return os.getpid()
+
+plain = Frames()
+plain.change()
+plain.change()
+with tasksprint.Executor(2) as ex:
+    actor = ex.actor(Frames)
+    actor.change()
+    ex.save(actor).result()
+    os.kill(actor.pid().result(), 9)
+    actor.change()
+    print(actor.look().result() == plain.look())
+"""
+
+
+def check_output(folder, script, expected):
+    (folder / "script.py").write_text(script)
+    done = subprocess.run(
+        [sys.executable, "script.py"], cwd=folder, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
+    )
+    assert done.stdout == expected, done.stderr
 
 
 def test_an_actor_is_saved_only_if_its_copy_behaves_like_it(tmp_path):
-    (tmp_path / "script.py").write_text(SCRIPT)
-    done = subprocess.run(
-        [sys.executable, "script.py"], cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
-    )
-    assert done.stdout == EXPECTED, done.stderr
+    check_output(tmp_path, SCRIPT, EXPECTED)
+
+
+def test_restored_data_frames_share_what_they_shared_before(tmp_path):
+    pytest.importorskip("pandas")
+    check_output(tmp_path, FRAMES, "True\n")
