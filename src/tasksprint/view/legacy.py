@@ -1,7 +1,7 @@
 """The behaviour of `apply` under earlier versions of the rules. Only old logs and clusters in mid-upgrade use it.
 
 This behaviour must never change. This module holds the algorithms that were replaced. Where an old version merely
-lacked a step, the main code takes that step only under `rules.since_5` or `rules.since_6`. (Release 0.1 had no versions
+lacked a step, the main code takes that step only under a rule such as `rules.since_6`. (Release 0.1 had no versions
 of the rules; the package `release_0_1` reads its logs.)
 
 Version 1 is in force for the first entries of every log. Compared with version 5:
@@ -27,6 +27,11 @@ Version 5 is that of release 0.2. Compared with version 6:
   a tick. A forgotten client's copies stay on record until their next check.
 - If one of two attempts of an upload ends, the caller is not asked to upload to the other.
 - The `limit` of a task is ignored. Leaders and callers therefore do not log such a task.
+
+Version 6 is that of release 0.3. Compared with version 7:
+
+- A client on which a task met a machine fault stays ruled out for that task, even after a restart.
+- A fault of the disk counts as a try of a task with side effects.
 """
 
 from __future__ import annotations

@@ -14,10 +14,10 @@ version.
 **To change what `apply` does**, use the version of the next release; the first change after a release adds it. Give a
 number a new value from that version on:
 
-    "window_per_slot": {1: 2, 7: 3},
+    "window_per_slot": {1: 2, 8: 3},
 
-or add a rule such as `"since_7": {1: False, 7: True}`, move the old behaviour to `legacy`, and call it under `if not
-state.rules.since_7:`. Never remove old values, because every log begins with version 1.
+or add a rule such as `"since_8": {1: False, 8: True}`, move the old behaviour to `legacy`, and call it under `if not
+state.rules.since_8:`. Never remove old values, because every log begins with version 1.
 
 **To change what is logged, stored or sent**:
 
@@ -44,8 +44,9 @@ class Rules:
     # The number of runnable tasks per slot that a client may always have assigned at once. A client with short tasks
     # may get more.
     window_per_slot: int
-    since_5: bool = False  # The docstring of `legacy` lists what `since_5` and `since_6` change.
+    since_5: bool = False  # The docstring of `legacy` lists what each of these changes.
     since_6: bool = False
+    since_7: bool = False
 
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED under rules before version 5."""
@@ -92,4 +93,5 @@ RULES = Rulebook({
     "window_per_slot": {1: 2},
     "since_5": {1: False, 5: True},
     "since_6": {1: False, 6: True},
+    "since_7": {1: False, 7: True},
 })  # fmt: skip

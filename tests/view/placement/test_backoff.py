@@ -151,8 +151,10 @@ def test_under_version_5_a_task_tries_few_clients() -> None:
     assert stage.ends() == [("task_failed", 1)]
 
 
-def test_a_task_with_side_effects_is_not_repeated_after_a_disk_failure() -> None:
-    stage, _, _ = two()
+def test_under_rules_6_a_task_with_side_effects_is_not_repeated_after_a_disk_failure() -> None:
+    stage = ViewHarness(rules=6)
+    stage.join("a")
+    stage.join("b")
     job = stage.submit()
     stage.start(job, task(1, retries=0, side_effects=True), task(2, retries=0, side_effects=True))
     stage.actors[where(stage, 1)[0]].failed(1, kind="start")

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from tests.view.stage import ViewHarness, task
 
-from tasksprint.limits import PAUSE_MS
+from tasksprint.limits import PAUSE_MS, SHUNNED_MS
 from tasksprint.view import Machine
 from tasksprint.view.tasks.failover import LONG_SHOTS_MAX, SETBACKS_MAX, UNFIT_MAX
 
@@ -123,6 +123,50 @@ def test_a_task_that_fills_every_disk_eventually_fails():
 def test_a_task_with_side_effects_is_not_repeated():
     stage = cluster(2, 1, side_effects=True)
     assert run(stage, lambda client, number: "unfit") == {1: 1}
+
+
+def test_a_full_disk_does_not_fail_a_task_with_side_effects():
+    stage = cluster(2, 1, side_effects=True)
+    assert run(stage, lambda client, number: "disk" if client == "c0" else "") == {1: 2}
+    assert failures(stage) == []
+
+
+def queued_after(kind):
+    """Return a cluster in which task 2 has failed on the idle client c1, and waits on c0 behind the endless task 1."""
+    stage = cluster(2, 2)
+    stage.actors["c1"].failed(2, kind=kind)
+    assert stage.actors["c0"].numbers() == [1, 2]
+    return stage
+
+
+def wait_for_move(stage, limit_ms):
+    """Let c0 give back task 2 when it is asked to. Return whether the task reaches c1 within `limit_ms`."""
+    busy, until_ms = stage.actors["c0"], stage.machine.time_ms + limit_ms
+    while stage.machine.time_ms < until_ms and not stage.actors["c1"].numbers():
+        stage.tick("c0", "c1")
+        busy.numbers()
+        busy.asked = {one for one in busy.asked if one[1] == 2}
+        busy.give_back()
+    return stage.actors["c1"].numbers() == [2]
+
+
+@pytest.mark.parametrize("kind", ["start", "unfit", "disk"])
+def test_a_waiting_task_tries_a_faulty_client_once_a_minute_without_using_a_retry(kind):
+    stage = queued_after(kind)
+    stage.checked = False
+    for _ in range(SETBACKS_MAX + 1):
+        assert not wait_for_move(stage, SHUNNED_MS - 2_000)
+        assert wait_for_move(stage, 4_000)
+        stage.actors["c1"].failed(2, kind=kind)
+    assert stage.ends() == []
+    assert stage.job().tasks[2].attempts[0].number == 2 * (SETBACKS_MAX + 2)  # It has never bounced on c0.
+
+
+@pytest.mark.parametrize("kind", ["start", "unfit", "disk"])
+def test_a_waiting_task_returns_to_a_faulty_client_that_has_restarted(kind):
+    stage = queued_after(kind)
+    stage.join("c1", slots=1)
+    assert wait_for_move(stage, 2_000)
 
 
 def test_a_restored_replica_decides_the_same():

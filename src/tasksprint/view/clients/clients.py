@@ -294,6 +294,8 @@ def reclaim_from(state: ClusterState, client: Client, newcomer: Client, most: in
         task = job.tasks[task_number]
         if attempt.kind != READY or attempt.asked_back or not capacity.eligible(newcomer, need_of(task)):
             continue
+        if state.rules.since_7 and not placement.may_move_to(state, job, task, newcomer):
+            continue
         if newcomer.id in placement.shunned_by(state, job, task) or backoff.is_paused(state, newcomer, job_number):
             continue
         if not placement.is_cheap_to_move(job, task):

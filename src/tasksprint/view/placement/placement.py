@@ -368,6 +368,10 @@ def anywhere(state: ClusterState, job: JobState, task: Task, kind: int) -> Clien
     need, shunned = need_of(task), shunned_by(state, job, task)
     taken = [attempt.client for attempt in task.attempts]
     if task.unfit and not taken:
+        if state.rules.since_7:
+            found = least_loaded(state, unpaused(job, kind, need, within_limits=False), ruled_out(state, job, task))
+            if found is not None and may_move_to(state, job, task, found):
+                return found
         prospect, client = failover.best(state, job, task, kind)
         if client is not None:
             return None if prospect is failover.Prospect.RECOVERING else client
@@ -405,15 +409,42 @@ def shunned_by(state: ClusterState, job: JobState, task: Task) -> tuple[str, ...
 
     Avoidance expires, so that a task does not stay queued forever while one of these clients is idle. Its duration
     grows tenfold with each try, so that an idle but faulty client does not use up the task's tries before the others
-    get to it. A client that was paused is avoided until it has completed another task of the job.
+    get to it. A client that was paused for failed tasks is avoided until it has completed another task of the job. That
+    does not hold after a machine fault, because another such fault uses up no retry.
     """
     if not task.shunned:
         return ()
-    length_ms = min(SHUNNED_MS * 10 ** min(max(task.tries - 1, 0), 9), SHUNNED_MAX_MS)
-    if state.time_ms < task.shunned_ms + length_ms:
-        return task.shunned
+    if _is_avoiding(state, task):
+        return tuple(name for name in task.shunned if not failover.has_restarted(state, job, task, name))
     known = [state.clients[client_id] for client_id in task.shunned if client_id in state.clients]
+    if state.rules.since_7:
+        known = [client for client in known if not _had_machine_fault(job, task, client)]
     return tuple(client.id for client in known if backoff.is_suspect(client, job.number))
+
+
+def _is_avoiding(state: ClusterState, task: Task) -> bool:
+    length_ms: int = min(SHUNNED_MS * 10 ** min(max(task.tries - 1, 0), 9), SHUNNED_MAX_MS)
+    return state.time_ms < task.shunned_ms + length_ms
+
+
+def _had_machine_fault(job: JobState, task: Task, client: Client) -> bool:
+    return client.id in task.unfit or all(pause.blocks for pause in backoff.of_job(client, job.number))
+
+
+def ruled_out(state: ClusterState, job: JobState, task: Task) -> tuple[str, ...]:
+    """Return the clients that the task avoids, and those that could not run it and are not due for another try."""
+    unfit = task.unfit if _is_avoiding(state, task) or not state.rules.since_7 else ()
+    return (*shunned_by(state, job, task), *(one for one in unfit if not failover.has_restarted(state, job, task, one)))
+
+
+def may_move_to(state: ClusterState, job: JobState, task: Task, client: Client) -> bool:
+    """Return whether the task's past failures allow it to go to this client while other clients can run it.
+
+    A task must be taken out of a queue only for such a client. Otherwise it would return to the same queue.
+    """
+    avoided = ruled_out(state, job, task)
+    has_long_shots = len(set(avoided)) < failover.LONG_SHOTS_MAX or not state.rules.since_7
+    return client.id not in avoided and (has_long_shots or client.id in job.proven)
 
 
 def may_go_elsewhere(state: ClusterState, job: JobState, task: Task) -> bool:

@@ -88,7 +88,7 @@ def can_take(state: ClusterState, client: Client, job: JobState, task: Task) -> 
     if not capacity.eligible(client, need_of(task)) or backoff.is_paused(state, client, job.number):
         return False
     has_it = any(attempt.client == client.id for attempt in task.attempts)
-    return not has_it and client.id not in task.unfit and client.id not in placement.shunned_by(state, job, task)
+    return not has_it and placement.may_move_to(state, job, task, client)
 
 
 def ready_tasks(state: ClusterState, client: Client) -> list[tuple[JobState, Task]]:

@@ -3,7 +3,8 @@
 A machine fault does not use up a try as long as some client may still be able to run the task. There are two kinds:
 
 - A *lasting* fault rules the client out for the task (`Task.unfit`). The node reported that its machine lacks
-  something, or the job's program has never started there.
+  something, or the job's program has never started there. The task tries that client again if it restarts, or
+  if the other clients keep the task waiting for as long as it avoids the client (`placement.shunned_by`).
 - A *transient* fault is expected to pass: a full disk, or a failed start on a client that has already completed tasks
   of the job. The job waits for that client's pause to end, unless the pause has grown beyond RECOVERY_MS.
 
@@ -17,6 +18,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final
 
+from tasksprint.limits import CLIENTS_SHUNNED
 from tasksprint.view.placement import backoff, capacity
 from tasksprint.view.placement.task_queues import need_of
 from tasksprint.view.state.cluster_state import ClusterState
@@ -46,15 +48,32 @@ class Prospect(IntEnum):
 
 def record(state: ClusterState, job: JobState, task: Task, client: Client, kind: str, error: str) -> None:
     """Record that the client could not run the task. Unless `kind` is "unfit", also pause the client."""
+    task.unfit = tuple(name for name in task.unfit if not has_restarted(state, job, task, name))
     transient = kind == "disk" or (kind == "start" and client.id in job.proven)
     # A client that lacks something that the task needs ("unfit") is put in backoff only later, and only if the task can
     # move to another client. If no machine has what the task needs, the task is at fault.
     if kind != "unfit":
         backoff.begin(state, job, client, kind, error, transient=transient)
     if transient:
-        task.setbacks += 1
+        task.setbacks += not _was_second_chance(state, job, task, client)
     elif client.id not in task.unfit and len(task.unfit) < UNFIT_MAX:
         task.unfit = (*task.unfit, client.id)
+
+
+def _was_second_chance(state: ClusterState, job: JobState, task: Task, client: Client) -> bool:
+    """Return whether the task came back to this client only because a client that has never failed it was busy."""
+    if not state.rules.since_7 or client.id not in task.shunned or len(task.shunned) >= CLIENTS_SHUNNED:
+        return False
+    pool = capacity.unpaused(job, READY, need_of(task), within_limits=False)
+    return capacity.least_loaded(state, pool, task.unfit + task.shunned) is not None
+
+
+def has_restarted(state: ClusterState, job: JobState, task: Task, client_id: str) -> bool:
+    """Return whether a client that could not run the task has begun a new session since, which clears its pauses."""
+    client = state.clients.get(client_id)
+    if not state.rules.since_7 or client is None or not (client_id in task.unfit or (task.setbacks and not task.tries)):
+        return False
+    return client.alive and not backoff.of_job(client, job.number)
 
 
 def can_move(state: ClusterState, job: JobState, task: Task) -> bool:

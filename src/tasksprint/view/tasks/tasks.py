@@ -312,8 +312,10 @@ def fail_over(
     """Move a task away from a faulty machine. Return False if that is impossible and the failure uses up a retry."""
     failover.record(state, job, task, client, kind, error)
     can_move = len(task.attempts) > 1 or failover.can_move(state, job, task)
-    may_have_run = kind != "start" and task.spec.side_effects
-    if may_have_run or not (can_move or backoff.may_return(state, job)):
+    # A task with side effects is repeated after a fault of the disk, as after the death of its machine. But it does not
+    # tour the cluster for an "unfit" failure, of which its own code may be the cause.
+    is_repeatable = kind == "start" or (kind == "disk" and state.rules.since_7) or not task.spec.side_effects
+    if not is_repeatable or not (can_move or backoff.may_return(state, job)):
         return False
     if kind == "unfit":
         backoff.begin(state, job, client, kind, error)
