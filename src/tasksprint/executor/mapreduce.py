@@ -12,6 +12,7 @@ from typing import Any
 
 from tasksprint.api.jobs.control import cancel_job
 from tasksprint.api.jobs.mapreduce import mapreduce_job
+from tasksprint.api.jobs.outages import through_outages
 from tasksprint.api.jobs.results import download, result_of, save_outputs
 from tasksprint.api.jobs.submission import submitted
 from tasksprint.apps.inputs.options import check_choice
@@ -82,7 +83,7 @@ class MapReduceJob:
         job_id = new_job_id()
         try:
             async with submitted(opened.connection, self._job, job_id=job_id, send_files=not opened.is_local):
-                return await download(opened.connection, job_id, folder)
+                return await through_outages(opened.connection, lambda waiting: download(waiting, job_id, folder))
         except asyncio.CancelledError:  # The caller has stopped waiting, possibly before the job was submitted.
             with contextlib.suppress(ClusterError):
                 await cancel_job(opened.connection, job_id)

@@ -73,7 +73,7 @@ class ClusterMapBackend:
         await self._connection.close()
 
     async def cores(self) -> int:
-        status = await self._connection.query(queries.ClusterStatus())
+        status = await self._caller_job.query(queries.ClusterStatus())
         return sum(client["slots"] for client in status["clients"]) or 1
 
     async def prepare(self, slot: int) -> None:

@@ -25,13 +25,13 @@ from tasksprint import limits
 from tasksprint.storage.result_store import digest_file
 from tasksprint.submitter.batches import Batches
 from tasksprint.submitter.connection import NO_ROUTE, ClusterConnection
-from tasksprint.submitter.errors import ClusterError, NotHeld, NotReached
+from tasksprint.submitter.errors import ClusterError, ClusterUnavailable, NotHeld, NotReached
 from tasksprint.submitter.job_follower import new_job_id, put_program, with_owner
 from tasksprint.submitter.outputs import Destination, fetch_from, fetch_piece
 from tasksprint.submitter.refusal_tally import RefusalTally
 from tasksprint.submitter.uploads import Uploads
 from tasksprint.transfer.fetch import Fetcher
-from tasksprint.transport import Handlers, Link, LinkAbsent, LinkError, LinkRefused, connect_once
+from tasksprint.transport import Handlers, Link, LinkError, connect_once
 from tasksprint.transport.addresses import is_network_down
 from tasksprint.view.jobs.caller_jobs import GONE
 from tasksprint.view.operations import (
@@ -213,7 +213,7 @@ class CallerJob:
 
         The actor with the number `described` is described in full. Raises ClusterError.
         """
-        found: list[dict[str, Any]] | None = await self._connection.query(queries.ListActors(self.job_id, described))
+        found: list[dict[str, Any]] | None = await self.query(queries.ListActors(self.job_id, described))
         return found
 
     async def withdraw(self, tasks: Sequence[int]) -> set[int]:
@@ -245,7 +245,7 @@ class CallerJob:
         """
         if not self.has_new_rules:
             return set()
-        spans = await self._connection.query(queries.AssignedTasks(self.job_id))
+        spans = await self.query(queries.AssignedTasks(self.job_id))
         return {task for first, last in spans for task in range(first, last + 1)}
 
     def release(self, tasks: Sequence[int]) -> None:
@@ -269,6 +269,15 @@ class CallerJob:
         await self._until(lambda: bool(self._ends) or (or_history and self.has_history))
         ends, self._ends = self._ends, []
         return ends
+
+    async def query(self, query: queries.Query) -> Any:
+        """Return the leader's answer to a query, waiting for as long as the job does. Raises ClusterError."""
+        while True:
+            try:
+                return await self._connection.query(query)
+            except ClusterUnavailable:
+                if self._over:
+                    raise
 
     async def _until(self, is_met: Callable[[], bool]) -> None:
         while not is_met():
@@ -301,8 +310,8 @@ class CallerJob:
     async def piece(self, task: int, key: str) -> Path | bytes:
         """Fetch one piece of a result from a client, as a file or as JSON text. Raises ClusterError.
 
-        If the result was lost with its client, wait until it has been recomputed. If its holders are alive but
-        unreachable from here, give up after the connection's timeout.
+        If the result was lost with its client, wait until it has been recomputed, and likewise wait through an outage
+        of the coordinators. If its holders are alive but unreachable from here, give up after the connection's timeout.
         """
         piece = await self._fetch(self._fetcher, task, key, Destination(self._new_file))
         return piece.path if piece.value is None else piece.value  # type: ignore[return-value]
@@ -329,7 +338,7 @@ class CallerJob:
         while True:
             try:
                 return await fetch_piece(self._connection, fetcher, self.job_id, task, key, to, tries)
-            except NotHeld as error:
+            except (NotHeld, ClusterUnavailable) as error:
                 if self._over:
                     raise
                 if not isinstance(error, NotReached):
@@ -372,11 +381,11 @@ class CallerJob:
     async def _stay_connected(self) -> None:
         """Keep the job open at the current leader until the job is over.
 
-        Give up once the coordinators are known to have been down for the connection's timeout. Mere silence may be a
-        local network fault, so it is tolerated for the whole grace time. A final refusal ends the job at once.
+        The job must open within the connection's timeout. After that, an outage of the network or of the coordinators
+        is tolerated for the whole grace time. A final refusal ends the job at once.
         """
         addresses, index, pause_ms = self._connection.coordinators, 0, 0
-        down_s = waited_s = 0.0
+        waited_s = 0.0
         last_error, question, refusals = "", "is a majority running?", RefusalTally()
         while not self._over:
             if self._target not in addresses:
@@ -385,10 +394,10 @@ class CallerJob:
             self._target = ""
             began_s = self._loop.time()
             try:
-                is_down = await self._open_at(address)
+                await self._open_at(address)
                 refusals.record(address, None)
             except LinkError as error:
-                last_error, is_down = str(error), isinstance(error, LinkAbsent | LinkRefused)
+                last_error = str(error)
                 question = NO_ROUTE if is_network_down(error) else "is a majority running?"
                 refusals.record(address, error)
                 if reason := refusals.final_reason(addresses):
@@ -398,22 +407,18 @@ class CallerJob:
                 if not (self._link.up or self._was_redirected):
                     # If the network reset the connection, this coordinator still leads, and will soon end the job.
                     self._target = address
-                self._link, pause_ms, down_s, waited_s = None, 0, 0.0, 0.0
+                self._link, pause_ms, waited_s = None, 0, 0.0
             else:
                 await asyncio.sleep(pause_ms / 1000)
-                round_s = min(self._loop.time() - began_s, ROUND_MAX_S)
-                down_s, waited_s = down_s + round_s * is_down, waited_s + round_s
+                waited_s += min(self._loop.time() - began_s, ROUND_MAX_S)
             timeout_s = self._connection.patience_ms / 1000
-            limit_s = max(timeout_s, self._spec.grace_ms / 1000) if self._job and down_s <= timeout_s else timeout_s
+            limit_s = max(timeout_s, self._spec.grace_ms / 1000) if self._job else timeout_s
             if waited_s > limit_s:
                 self._end("lost", f"no coordinator answered within {limit_s:g} s ({last_error}): {question}")
             pause_ms = min(pause_ms + limits.RECONNECT_MIN_MS, limits.RECONNECT_MAX_MS // 2)
 
-    async def _open_at(self, address: str) -> bool:
-        """Open the job at the coordinator at `address`, and wait until that connection fails.
-
-        Return whether the coordinator replied that it is not the leader.
-        """
+    async def _open_at(self, address: str) -> None:
+        """Open the job at the coordinator at `address`, and wait until that connection fails."""
         handlers = Handlers(on_messages=self._messages, on_closed=self._closed)
         link = self._newest_link = await connect_once(address, "submit", self._connection.identity, handlers)
         self._was_redirected = False
@@ -429,7 +434,6 @@ class CallerJob:
         if key in self._silent_links:
             self._silent_links.pop(key).close("a newer link replaces it")
         self._silent_links[key] = link
-        return self._was_redirected
 
     async def _wait_for_link_failure(self, link: Link) -> None:
         """Send heartbeats until the connection breaks, is redirected to another leader, or is silent for too long."""
