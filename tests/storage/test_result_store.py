@@ -11,7 +11,8 @@ import pytest
 from tasksprint import limits
 from tasksprint.codec import DIGEST_BYTES
 from tasksprint.limits import LEAF_BYTES
-from tasksprint.storage import disk, errors, result_log
+from tasksprint.sdk.machine_faults import is_disk_error
+from tasksprint.storage import disk, result_log
 from tasksprint.storage import result_store as result_store
 from tasksprint.storage.result_store import ResultFileError, ResultStore, digest_file, file_in
 from tasksprint.wire.results import (
@@ -425,7 +426,7 @@ def test_a_nearly_full_disk_is_reported_before_a_task_starts(tmp_path: Path, mon
     for free_mib, size_mib in ((63, 100_000), (1, 40)):
         with pytest.raises(OSError, match=f"only {free_mib} of {size_mib} MiB are free") as caught:
             with_free(free_mib, size_mib)
-        assert errors.is_disk_error(caught.value), "the error must be blamed on the client's disk, not on the task"
+        assert is_disk_error(caught.value), "the error must be blamed on the client's disk, not on the task"
 
 
 def test_a_checkpoint_is_logged_immediately(tmp_path: Path) -> None:

@@ -44,7 +44,7 @@ from tasksprint.programs import gpus
 from tasksprint.programs.node_process import NodeProcess, Run, threads
 from tasksprint.programs.processes import Processes, SystemProcesses
 from tasksprint.programs.user_process import WANTED
-from tasksprint.sdk import inheritance
+from tasksprint.sdk import inheritance, machine_faults
 from tasksprint.storage import disk
 from tasksprint.storage.result_store import ResultStore
 from tasksprint.transfer.fetch import Fetcher
@@ -125,7 +125,7 @@ class Agent:
         self._node_jobs: dict[int, int] = {}
         self._task_folders: dict[int, str] = {}  # Maps a job number to the parent directory of its task directories.
         self._tasks: set[asyncio.Task[None]] = set()
-        on_error = lambda *what: contain(self.core, *what)  # noqa: E731
+        on_error = lambda effect, error: contain(self.core, effect, error, self._with_advice)  # noqa: E731
         self.turns = EffectLoop(self._performers(), self._send_heartbeat, contain=on_error, clock=clock)
         old.count()
         self.turns.every(limits.ENDED_EXPIRY_INTERVAL_S, old.expire)
@@ -307,7 +307,8 @@ class Agent:
             try:
                 folder.mkdir(parents=True, exist_ok=True)
             except OSError as error:
-                self._start_node(effect, folder, f"cannot create the directory {folder}: {error.strerror}")
+                reason = machine_faults.describe(error, self.config.folder)
+                self._start_node(effect, folder, f"cannot create the directory {folder}: {reason}")
             else:
                 self._start_node(effect, folder, "")
 
@@ -430,12 +431,18 @@ class Agent:
         self.turns.now()
 
     def result_failed(self, attempt_id: AttemptId, error: str, kind: str = "disk") -> None:
-        self.core.result_failed(attempt_id, kind, error, self.now_ms())
+        self.core.result_failed(attempt_id, kind, self._with_advice(kind, error), self.now_ms())
         self.soon()
 
+    def _with_advice(self, kind: str, error: str) -> str:
+        """Add what to do to the error of a failure, if the disk has caused it."""
+        advice = machine_faults.advice(self.config.folder, machine_faults.CLIENT_SETTING)
+        return f"{error.rstrip()}; {advice}" if kind == "disk" else error
+
     def node_failed(self, node: NodeProcess, run: Run, kind: str, error: str) -> None:
-        if kind in ("error", "crash") and disk.is_full(self.config.folder / "jobs"):
-            kind, error = "disk", f"the disk that holds {self.config.folder} is full; {error}"
+        if (verdict := machine_faults.of_failed_run(kind, self.config.folder / "jobs")) != kind:
+            kind, error = verdict, f"the disk that holds {self.config.folder} is full; {error}"
+        self._remove_folder(run)
         attempt_id = self._attempt(node, run)
         self._trace.add(self.loop.time(), "failed", *attempt_id, kind=kind)
         # Measure memory only after an exception: after other kinds of failure, the node may have exited.
@@ -447,9 +454,15 @@ class Agent:
         self.integrity.ended(node.number, attempt_id, fail_later, failed=True)
 
     def node_cancelled(self, node: NodeProcess, run: Run) -> None:
+        self._remove_folder(run)
         self.logs.stopped(self._attempt(node, run))
         self.core.node_stopped(node.number, self._attempt(node, run), self.now_ms())
         self.soon()
+
+    def _remove_folder(self, run: Run) -> None:
+        """Remove the directory of an attempt that has no result, so that its partial files take no space."""
+        if os.path.isdir(run.folder):
+            self.result_store.remover.remove([Path(run.folder)])
 
     def node_progress(self, node: NodeProcess, run: Run, progress: node_protocol.Progress) -> None:
         if progress.fraction is not None:
@@ -480,6 +493,8 @@ class Agent:
     def node_ended(self, node: NodeProcess, kind: str, error: str, unstarted: list[Run]) -> None:
         if self._nodes.pop(node.number, None) is not None:
             self._log_node_exit(self._node_jobs.get(node.number, 0), kind, error)
+            if node.was_killed_at_start:
+                self.core.slots.node_killed_at_start(node.number)
             self.core.node_gone(node.number, error, self.now_ms())
             self._node_jobs.pop(node.number, None)
             self.soon()
@@ -501,7 +516,7 @@ class Agent:
         self.soon()
 
     def fetch_failed(self, piece_id: PieceId, kind: str, reason: str) -> None:
-        self.core.fetch_failed(piece_id, kind, reason, self.now_ms())
+        self.core.fetch_failed(piece_id, kind, self._with_advice(kind, reason), self.now_ms())
         self.soon()
 
     def copied(self, attempt_id: AttemptId, result: Result | str) -> None:

@@ -8,17 +8,22 @@ failure methods.
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 
 from tasksprint.client.core import effects
 from tasksprint.client.core.client import ClientCore
 from tasksprint.defects import describe_defect
-from tasksprint.storage.errors import is_disk_error
+from tasksprint.sdk import machine_faults
 
 _logger = logging.getLogger(__name__)
 
 
-def contain(core: ClientCore, effect: object, error: Exception) -> bool:
+def contain(
+    core: ClientCore, effect: object, error: Exception, explain: Callable[[str, str], str] = lambda kind, text: text
+) -> bool:
     """Notify the client's state machine that an effect (an I/O action) raised an exception.
+
+    `explain` completes the error message of a failed attempt, given the kind of failure.
 
     Return False if the client cannot recover from this failure and must exit.
     """
@@ -30,7 +35,7 @@ def contain(core: ClientCore, effect: object, error: Exception) -> bool:
         case effects.Run():
             assign = effect.assign
             kind = _kind(error)
-            text = text if kind == "client" else str(error)
+            text = text if kind == "client" else explain(kind, str(error))
             core.node_failed(effect.node, (assign.job, assign.task, assign.attempt), kind, text, now_ms)
             if kind != "client":
                 # The error is due to the task or the machine, not to a bug in the client, so log no traceback.
@@ -49,5 +54,5 @@ def contain(core: ClientCore, effect: object, error: Exception) -> bool:
 def _kind(error: Exception) -> str:
     """Return the kind of `Failed` report for a task that could not be sent to its node."""
     if isinstance(error, OSError):
-        return "disk" if is_disk_error(error) else "start"
+        return machine_faults.of_client_error(error, "start")
     return "protocol" if isinstance(error, ValueError) else "client"

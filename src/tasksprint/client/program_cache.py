@@ -7,6 +7,7 @@ import secrets
 from collections.abc import Callable
 from pathlib import Path
 
+from tasksprint.sdk import machine_faults
 from tasksprint.storage.programs import ProgramError, content_hash, unpack_program
 from tasksprint.wire.messages import ProgramPart
 
@@ -96,6 +97,6 @@ class ProgramCache:
         try:
             unpack_program(data, folder)
         except (ProgramError, OSError) as error:
-            return f"cannot unpack the job's program files: {error}"
+            return f"cannot unpack the job's program files: {machine_faults.describe(error, self._folder.parent)}"
         self._ready.add(folder)
         return ""

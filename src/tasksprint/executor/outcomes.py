@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import linecache
 import pickle
 import re
@@ -35,6 +36,13 @@ class ActorFailed(CallFailed):
 
 class CallTimeout(CallFailed, TimeoutError):
     """The call took longer than its `timeout_s`."""
+
+
+class DiskFailed(CallFailed, OSError):
+    """No client that can run the call has a working disk with enough space for it."""
+
+    def __str__(self) -> str:
+        return str(self.args[0])
 
 
 def exception(raised: tuple[bytes, str, str]) -> BaseException:
@@ -89,6 +97,10 @@ def failure(call: Any, error: str) -> Exception:
     kind, description = split_failure(error)
     if kind == "timeout":
         return CallTimeout(f"{call}: {description}")
+    if kind == "disk":
+        failed = DiskFailed(f"{call} failed: disk: {description}")
+        failed.errno = int(found[1]) if (found := re.search(r"\[Errno (\d+)\]", description)) else errno.ENOSPC
+        return failed
     # For these kinds of failure, the description is clear without the name of the kind.
     if kind in ("crash", "error", "protocol"):
         return CallFailed(f"{call} failed: {description}")

@@ -2,7 +2,8 @@
 
 The parent holds the write end of each child's standard input, and `--owned` makes the child exit when that is closed. A
 reaper process kills the children's process groups if the parent is killed. A child that dies after it was ready is
-restarted from its data directory. A child that cannot start at all fails the cluster with its error message.
+restarted from its data directory, and so is one that is killed while it starts. A child that cannot start at all fails
+the cluster with its error message.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from tasksprint.local.settings import load_settings
 from tasksprint.names import login_name
 from tasksprint.programs.child import describe_exit
 from tasksprint.programs.processes import Child, SystemProcesses
-from tasksprint.sdk import inheritance
+from tasksprint.sdk import inheritance, machine_faults
 from tasksprint.transport import Identity
 
 RESTARTS_MAX = 20
@@ -224,7 +225,8 @@ class LocalCluster:
         assert member.child is not None
         reason = exit_reason(member.child.tail) or describe_exit(code)
         self.logger.warning("%(member)s has ended: %(reason)s", {"member": member.name, "reason": reason})
-        if member.ready is None or member.restarts >= RESTARTS_MAX:
+        cannot_start = member.ready is None and not (self.supervise and machine_faults.is_killed(code))
+        if cannot_start or member.restarts >= RESTARTS_MAX:
             self.failed.set_result(f"{member.name} cannot run: {reason}")
             return
         if not self.supervise or (code == exit_codes.STOPPED and not self.restart_stopped):

@@ -15,6 +15,8 @@ program.
 from __future__ import annotations
 
 import os
+import signal
+import time
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -23,9 +25,9 @@ from typing import Protocol
 
 from tasksprint.defects import describe_defect
 from tasksprint.limits import CANCEL_GRACE_MS, NODE_NICE, NODE_REST_MS, STDERR_TAIL_BYTES
-from tasksprint.programs.processes import Child, Processes
+from tasksprint.programs.processes import Child, Processes, SystemProcesses
 from tasksprint.programs.user_process import UserProcess, with_tail
-from tasksprint.sdk import inheritance
+from tasksprint.sdk import inheritance, machine_faults
 from tasksprint.wire import node_protocol
 from tasksprint.wire.lines import LineTooLong
 from tasksprint.wire.node_protocol import Checkpoint, Done, Failed, Log, NodeError, NodeProtocol, Progress, Ready
@@ -82,8 +84,8 @@ class NodeOwner(Protocol):
     def node_failed(self, node: NodeProcess, run: Run, kind: str, error: str) -> None:
         """Handle a failed run.
 
-        `kind` is "error" (the task failed), "unfit" (the task blames the machine), "timeout", "crash", "protocol", or
-        "client" (an internal error in handling the outcome).
+        `kind` is "error" (the task failed), "unfit" or "disk" (the task blames the machine), "timeout", "crash",
+        "protocol", or "client" (an internal error in handling the outcome).
         """
 
     def node_cancelled(self, node: NodeProcess, run: Run) -> None:
@@ -130,6 +132,9 @@ class NodeProcess(UserProcess):
         self.runs: deque[Run] = deque()
         self._job, self._owner = job, owner
         self._ends_s: float | None = None
+        self._missed_deadline = False  # Whether a deadline was changed too late to be sure that the node survives it.
+        self._is_discarded = False
+        self.was_killed_at_start = False  # Whether a signal from outside ended the node before it was ready.
         self._head_since = 0.0
         # The average duration of the tasks whose results arrived in the latest read from the node.
         self._task_duration_s = 0.0
@@ -185,8 +190,22 @@ class NodeProcess(UserProcess):
         `at_s` is a time on the monotonic clock, or None to remove the deadline.
         """
         if self._child is not None:
-            self._ends_s = at_s
             self._child.end_by(at_s)
+            # Read the clock after sending: the guard reads its input before each kill, so an earlier change is in time.
+            self._missed_deadline |= self._is_overdue()
+            self._ends_s = at_s
+
+    def _is_overdue(self) -> bool:
+        return self._ends_s is not None and self._processes_time() >= self._ends_s
+
+    def _processes_time(self) -> float:
+        """Return the time on the guard's clock. The event loop reads that clock only once in each iteration."""
+        return time.monotonic() if isinstance(self._processes, SystemProcesses) else self._loop.time()
+
+    def discard(self, reason: str) -> None:
+        """Kill a node that cannot be trusted, and ignore its further output. Its runs count as not started."""
+        self._is_discarded = True
+        self._end("killed", reason)
 
     # --- Protocol messages ---
 
@@ -213,6 +232,8 @@ class NodeProcess(UserProcess):
         try:
             self._share_time(sum(isinstance(message, OUTCOMES) for message in messages))
             for message in messages:
+                if self._is_discarded:
+                    return
                 self._on_message(message)
             if protocol_error is not None:
                 raise protocol_error
@@ -267,7 +288,8 @@ class NodeProcess(UserProcess):
         elif isinstance(message, Done):
             self._owner.node_done(self, run, message, run_us)
         else:
-            self._owner.node_failed(self, run, "unfit" if message.unfit else "error", node_protocol.shortened(message))
+            kind = "disk" if message.disk else "unfit" if message.unfit else "error"
+            self._owner.node_failed(self, run, kind, node_protocol.shortened(message))
 
     def _on_stderr(self, data: bytes) -> None:
         self._head_stderr = (self._head_stderr + data)[-STDERR_TAIL_BYTES:]
@@ -324,8 +346,9 @@ class NodeProcess(UserProcess):
         self._owner.node_ended(self, kind, error, [run for run in runs if not run.cancelled])
 
     def _reason_from_exit(self, child: Child, code: int) -> tuple[str, str]:
-        if self._ends_s is not None and self._loop.time() >= self._ends_s:
+        if self._is_overdue() or (self._missed_deadline and code == -signal.SIGKILL):
             return "killed", "its deadline passed while its client was suspended"
+        self.was_killed_at_start = self.protocol.ready is None and not child.trouble and machine_faults.is_killed(code)
         return super()._reason_from_exit(child, code)
 
     def _crash_context(self) -> str:

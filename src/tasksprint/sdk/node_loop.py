@@ -14,7 +14,7 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.limits import LINE_BYTES, MIB, NODE_PROTOCOL_VERSION
-from tasksprint.sdk import restarting, streams
+from tasksprint.sdk import machine_faults, restarting, streams
 from tasksprint.sdk.files import File
 from tasksprint.sdk.inbox import Inbox
 from tasksprint.sdk.node import Node
@@ -131,6 +131,8 @@ def run_task(tasks: dict[str, Any], run: dict[str, Any], context: TaskContext) -
             )
         inputs = [each["value"] if "value" in each else File(each["$file"]) for each in run.get("inputs", ())]
         pieces = context.pieces(call(*inputs, **args))
+        if context.disk_fault:
+            return _failed_line(number, context.disk_fault, "", disk=True)
         more = f',"read":{context.read}' if context.read else ""
         if context.unfit or not context.cacheable:
             more += f',"unfit":{json.dumps(escape_surrogates(context.unfit))},"cache":{json.dumps(context.cacheable)}'
@@ -145,9 +147,13 @@ def run_task(tasks: dict[str, Any], run: dict[str, Any], context: TaskContext) -
     except Exception as error:
         from tasksprint.sdk.faults import describe_error
 
-        return _failed_line(number, *describe_error(error), context.unfit)
+        if context.disk_fault:
+            return _failed_line(number, context.disk_fault, "", disk=True)
+        is_disk = machine_faults.of_task_error(error, context.job_folder) == "disk"
+        return _failed_line(number, *describe_error(error), context.unfit, disk=is_disk)
 
 
-def _failed_line(number: int, error: str, trace: str, unfit: str = "") -> str:
+def _failed_line(number: int, error: str, trace: str, unfit: str = "", *, disk: bool = False) -> str:
     message = {"type": "failed", "task": number, "error": escape_surrogates(error), "trace": escape_surrogates(trace)}
-    return json.dumps({**message, "unfit": escape_surrogates(unfit)} if unfit else message) + "\n"
+    blame = {"unfit": escape_surrogates(unfit), "disk": disk}
+    return json.dumps(message | {key: value for key, value in blame.items() if value}) + "\n"

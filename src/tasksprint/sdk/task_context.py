@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.limits import LINE_BYTES, MIB
-from tasksprint.sdk import restarting, seeding, streams
+from tasksprint.sdk import machine_faults, restarting, seeding, streams
 from tasksprint.sdk.files import File
 from tasksprint.sdk.plain import NotPlain, dumps
 
@@ -40,6 +40,7 @@ class TaskContext:
         self.is_rerun = False  # Whether the task recomputes a lost result.
         self.read = 0
         self.unfit = ""
+        self.disk_fault = ""  # The error with which the client's disk has failed this task, or "".
         # The text of an exception that the task caught and returns as part of its result, or "". The client writes this
         # text to the task log.
         self.raised = ""
@@ -57,7 +58,7 @@ class TaskContext:
 
     def begin(self, run: dict[str, Any]) -> None:
         """Reset the state and seed the random generators for the task in a `run` message."""
-        self.unfit, self.raised, self.cacheable = "", "", True
+        self.unfit, self.disk_fault, self.raised, self.cacheable = "", "", "", True
         if "seed" not in run or "folder" not in run:
             raise ValueError(f"the `run` message has no {'folder' if 'seed' in run else 'seed'}")
         self._run, self._path = run, run["folder"]
@@ -127,6 +128,21 @@ class TaskContext:
             os.makedirs(self._path, exist_ok=True)
             self._folder_made = True
         return Path(self._path)
+
+    @property
+    def job_folder(self) -> str:
+        """The directory on the client's disk that holds the job's task directories and its working directory."""
+        return os.path.dirname(os.path.dirname(self._path))
+
+    @contextmanager
+    def using_disk(self, action: str) -> Iterator[None]:
+        """Blame the client's disk for the task if the block raises a disk error, even if that error is caught."""
+        try:
+            yield
+        except OSError as error:
+            if machine_faults.is_disk_error(error):
+                self.disk_fault = f"cannot {action}: {error}"
+            raise
 
     def is_cancelled(self) -> bool:
         self._inbox.poll()

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol, cast
 
-from tasksprint.limits import DISK_FULL_BYTES, DISK_SHORT_BYTES, DISK_SHORT_PART, JOURNAL_SEGMENT_BYTES, MIB
+from tasksprint.limits import DISK_SHORT_BYTES, DISK_SHORT_PART, JOURNAL_SEGMENT_BYTES, MIB
 from tasksprint.native.syncer import Syncer, synced, write_synced
 from tasksprint.storage.errors import InUse, StorageError
 from tasksprint.wire.frames import allocate_uninitialized
@@ -305,15 +305,6 @@ def read_cached(file: int, size: int, at: int) -> bytes | None:
         return os.pread(file, size, at)
     # Return the buffer without copying it to `bytes`, because any buffer type can be sent.
     return cast(bytes, data) if count == size else None
-
-
-def is_full(folder: Path) -> bool:
-    """Return whether the directory's disk has no space or no inode left for another file."""
-    try:
-        disk = os.statvfs(folder)
-    except OSError:
-        return False
-    return disk.f_bavail * disk.f_frsize < DISK_FULL_BYTES or (disk.f_files > 0 and disk.f_favail == 0)
 
 
 class NearlyFull(OSError):

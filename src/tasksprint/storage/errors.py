@@ -2,24 +2,9 @@
 
 from __future__ import annotations
 
-import errno
 from pathlib import Path
 
-# The error numbers that indicate a problem with the disk itself rather than with a program.
-_DISK_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS})
-
-
-def is_disk_error(error: Exception) -> bool:
-    """Return whether `error` means that the disk is full, broken or read-only.
-
-    A missing file or a denied permission does not count, because a user's program may have caused it for its own job.
-    """
-    return isinstance(error, OSError) and error.errno in _DISK_ERRNOS
-
-
-def is_out_of_space(error: BaseException | None) -> bool:
-    """Return whether `error` means that the disk is full or a quota is exceeded."""
-    return isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT)
+from tasksprint.sdk.machine_faults import is_out_of_space as is_out_of_space
 
 
 class StorageError(Exception):

@@ -22,7 +22,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from tasksprint import limits
-from tasksprint.storage.errors import is_disk_error
+from tasksprint.sdk.machine_faults import is_disk_error
 from tasksprint.transfer import files
 from tasksprint.transfer.large import ChunkWriter, FileBlock, FileChanged, LargeFile, PendingWrite
 from tasksprint.transfer.pace import ReceivePacer

@@ -188,6 +188,7 @@ class Failed(Struct, tag_field="type", tag="failed"):
     error: str
     trace: str = ""
     unfit: str = ""  # What the node's machine lacks (such as a package), if that is why the task failed.
+    disk: bool = False  # Whether the task failed because the client's disk is full, read-only or broken.
 
 
 class FilePiece(Struct, frozen=True, gc=False):

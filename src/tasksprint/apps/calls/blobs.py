@@ -92,6 +92,17 @@ def text(kind: str, pickled: bytes) -> str:
     return kind + b2a_base64(pickled, newline=False).decode()
 
 
+def write_file(path: str | os.PathLike[str], kind: str, pickled: bytes, buffers: Buffers) -> None:
+    """Write a large blob to a file of its own. If that fails, no file is left."""
+    try:
+        with open(path, "wb", buffering=0) as stream:
+            write(stream, kind, pickled, buffers)
+    except BaseException:
+        with suppress(OSError):
+            os.unlink(path)
+        raise
+
+
 def write(stream: io.FileIO, kind: str, pickled: bytes, buffers: Buffers) -> int:
     """Write a large blob to `stream` in the file format described above, and return its size."""
     sizes = [len(pickled), *(buffer.nbytes for buffer in buffers)]

@@ -17,6 +17,7 @@ from tasksprint.apps.calls.script import ResultPickler, dumps_error
 from tasksprint.apps.calls.worker import InitializerFailed, Worker
 from tasksprint.sdk import File, Node, task
 from tasksprint.sdk.faults import RECURSION_FRAMES, TaskFailed, describe_error, truncate_recursion
+from tasksprint.sdk.machine_faults import Unfit, is_unfit
 
 if TYPE_CHECKING:
     from tasksprint.apps.calls.actors import ActorNode
@@ -24,10 +25,6 @@ if TYPE_CHECKING:
 
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 NO_CHECKPOINTS = "the call has a quorum, and one wrong checkpoint would corrupt the votes of all its replicas"
-
-
-class Unfit(Exception):
-    """This node cannot run the caller's calls, because it has a different Python version."""
 
 
 def _check_python(python: str) -> None:
@@ -48,13 +45,6 @@ def _explained(error: BaseException) -> BaseException:
             "out of memory: raise the call's limit with options(memory=...), or use a machine with more memory",
         )
     return error
-
-
-def _blames_machine(error: BaseException) -> bool:
-    """Return whether the call might succeed on a machine with different software."""
-    from tasksprint.apps.calls.requirements import NotInstalled
-
-    return any(isinstance(each, Unfit | ImportError | NotInstalled) for each in (error, error.__cause__))
 
 
 def _reported(call: running.RunningCall | None, voted: bool) -> dict[str, Any]:
@@ -239,8 +229,11 @@ class Calls(Node):
             return self._pickled_error(_explained(error), durable)
 
         return steps.NodeServices(
-            self._sprint, self._worker, self._piece, self._pickled_result, pickled_error, _blames_machine
+            self._sprint, self._worker, self._piece, self._pickled_result, pickled_error, self._blames_machine
         )
+
+    def _blames_machine(self, error: BaseException) -> bool:
+        return is_unfit(error, self._sprint.job_folder)
 
     def debug(self, debugged: Callable[..., Any]) -> None:
         """Make this node run each call through a wrapper, as `debugged(function, *args, **kwargs)`."""
@@ -275,7 +268,7 @@ class Calls(Node):
         if isinstance(error, InitializerFailed) and error.__cause__ is not None:
             kind, error = blobs.BROKEN, error.__cause__
         error = _explained(error)
-        if _blames_machine(error):
+        if self._blames_machine(error):
             self.mark_unfit(f"{type(error).__name__}: {error}")
         if kind == blobs.ERROR and self._sprint.tries < retries:
             raise TaskFailed(describe_error(error)[0]) from None
@@ -333,7 +326,7 @@ class Calls(Node):
             if given.handover is not None:
                 return ranges.MOVED, given.handover[2], []
             explained = _explained(error)
-            kind = ranges.UNFIT if _blames_machine(explained) else blobs.ERROR
+            kind = ranges.UNFIT if self._blames_machine(explained) else blobs.ERROR
             return kind, self._pickled_error(explained, False), []
         finally:
             if self._worker.local is not None:
@@ -362,6 +355,6 @@ class Calls(Node):
         return self._file(kind, pickled, buffers, name)
 
     def _file(self, kind: str, pickled: bytes, buffers: blobs.Buffers, name: str = "value") -> File:
-        with open(self.folder / name, "wb", buffering=0) as stream:
-            blobs.write(stream, kind, pickled, buffers)
+        with self._sprint.using_disk("write the result"):
+            blobs.write_file(self.folder / name, kind, pickled, buffers)
         return File(name)

@@ -15,12 +15,13 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from tasksprint.sdk.inheritance import OWNER
+from tasksprint.sdk.machine_faults import Unfit
 
 # The maximum number of characters from the end of the installer's output that an error message includes.
 TAIL_CHARS = 1_000
 
 
-class NotInstalled(Exception):
+class NotInstalled(Unfit):
     """The packages could not be installed on this machine."""
 
 

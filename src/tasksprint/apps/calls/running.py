@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from tasksprint.apps.calls import blobs, by_value, given, report_values
 from tasksprint.apps.calls.script import ResultPickler
+from tasksprint.sdk import machine_faults
 from tasksprint.sdk.files import File
 
 if TYPE_CHECKING:
@@ -56,7 +57,8 @@ def checkpoint(state: Any) -> None:
     """Save the state of a running call. If the call runs again after a failure, `restored` returns that state.
 
     The state is pickled at once and stored in the background, so a call whose machine dies may resume from an earlier
-    checkpoint. Outside a call, this function does nothing.
+    checkpoint. If the disk is full, the state is not saved, and the job's log says so. Outside a call, this function
+    does nothing.
 
     Parameters:
         state: Any picklable value.
@@ -133,9 +135,14 @@ class RunningCall:
         if blobs.is_small(pickled, buffers):
             self._work.checkpoint(blobs.text(blobs.VALUE, pickled))
             return
-        with open(self._work.folder() / FILE, "wb", buffering=0) as stream:
-            blobs.write(stream, blobs.VALUE, pickled, buffers)
-        self._work.checkpoint(File(FILE))
+        try:
+            blobs.write_file(self._work.folder() / FILE, blobs.VALUE, pickled, buffers)
+            self._work.checkpoint(File(FILE))
+        except OSError as error:
+            if not machine_faults.is_disk_error(error):
+                raise
+            reason = machine_faults.describe(error, self._work.job_folder)
+            self._work.log(f"the checkpoint could not be saved: {reason}")
 
     def restored(self, default: Any) -> Any:
         if self.refusal:

@@ -182,7 +182,8 @@ class Worker:
             needs_restart = setup.caller != self._caller or self._code.is_outdated(new.modules)
         if needs_restart and self._may_restart:
             self._restart(setup.environment)
-        tree, folders = self._code.unpack(new.archives, lambda number: pickle.loads(given.raw(number)[0]))
+        with self._work.using_disk("unpack the script's modules and files"):
+            tree, folders = self._code.unpack(new.archives, lambda number: pickle.loads(given.raw(number)[0]))
         self._code.pin(new.modules)
         _set_authkey(new.authkey)
         if is_first:

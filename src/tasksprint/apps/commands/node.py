@@ -15,8 +15,7 @@ from tasksprint.apps.commands import folders
 from tasksprint.apps.commands.quoting import split
 from tasksprint.apps.commands.request import Request, decode_name, encode_name
 from tasksprint.apps.commands.spawn import Spawner, Streams
-from tasksprint.limits import DISK_FULL_BYTES
-from tasksprint.sdk import File, Node, task
+from tasksprint.sdk import File, Node, machine_faults, task
 
 PRINTED_BYTES = 36 << 10  # A task's output stays in memory up to this size, and then moves to a file.
 
@@ -129,7 +128,7 @@ def _check_disk(folder: str) -> None:
 
     The task is then retried on another client.
     """
-    if shutil.disk_usage(os.path.dirname(folder)).free < DISK_FULL_BYTES:
+    if machine_faults.is_full(os.path.dirname(folder)):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 

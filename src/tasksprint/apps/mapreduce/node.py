@@ -8,7 +8,6 @@ an empty file is replaced by None. A *share* is the portion of the input that on
 
 from __future__ import annotations
 
-import errno
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from itertools import groupby
@@ -33,11 +32,10 @@ from tasksprint.apps.mapreduce.sampling import KeySampler, sample_blocks
 from tasksprint.apps.mapreduce.writing import Output, Unwritable, WriteOptions, opened_output
 from tasksprint.native.extensions import unpacker
 from tasksprint.native.records import Merger, pack
-from tasksprint.sdk import File, Node, TaskFailed, task
+from tasksprint.sdk import File, Node, TaskFailed, machine_faults, task
 
 CANCEL_CHECK_KEYS = 1 << 12  # A reduce task checks for cancellation once per this many keys.
 SHOWN_CHARS = 200
-MACHINE_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS, errno.ENOMEM, errno.EMFILE, errno.ENFILE)
 
 Share = Iterable[tuple[Source, Block]]
 PairSink = MapBuffer | DirectWriter | KeySampler
@@ -70,9 +68,7 @@ def may_be_skipped(error: Exception) -> bool:
     The item must not be skipped if its output is partly written. Nor must it be skipped if the machine is at fault (a
     full disk, for example), because a retry may then succeed.
     """
-    if isinstance(error, OSError):
-        return error.errno not in MACHINE_ERRNOS
-    return not isinstance(error, Unwritable | MemoryError)
+    return not (isinstance(error, Unwritable) or machine_faults.may_pass(error))
 
 
 class MapReduceNode(Node):

@@ -21,6 +21,9 @@ from tasksprint.client.core.records import AttemptId, AttemptRecord, AttemptStat
 from tasksprint.client.core.side_effects import SideEffects
 from tasksprint.view.client_changes import JobInfo
 
+# Of this many nodes that are killed as they start, one counts as a failed start, in case the program exhausts memory.
+KILLED_STARTS = 4
+
 
 @dataclass(slots=True, eq=False)
 class _JobQueue:
@@ -33,6 +36,7 @@ class _JobQueue:
     run_us: int = 0  # The moving average of the run time of a task, or 0 if unknown.
     # The number of short tasks to queue on a node in advance, so that the node never waits for the client.
     sent_ahead: int = 0
+    killed_starts: int = 0  # The number of nodes that were killed from outside before they were ready.
 
 
 class Slots:
@@ -160,6 +164,14 @@ class Slots:
         attempt = node.sent.pop(attempt_id, None)
         if attempt is not None:
             self._requeue(attempt)
+
+    def node_killed_at_start(self, number: int) -> None:
+        """Record that a node was killed from outside before it was ready, which normally fails no attempt."""
+        node = self._nodes.get(number)
+        if node is not None:
+            job = self._jobs[node.job]
+            job.killed_starts += 1
+            node.began = job.killed_starts % KILLED_STARTS != 0
 
     def node_gone(self, number: int) -> AttemptRecord | None:
         """Remove a node that has exited, and requeue the attempts that were sent to it.

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from tasksprint.client.core.records import AttemptId
 from tasksprint.limits import CHECKPOINT_BYTES, INLINE_HASH_BYTES
 from tasksprint.programs.node_process import Run
-from tasksprint.storage.errors import is_disk_error
+from tasksprint.sdk import machine_faults
 from tasksprint.storage.result_store import ResultFileError, ResultStore, digest_file
 from tasksprint.wire import node_protocol
 from tasksprint.wire.results import Piece, piece_digest
@@ -77,7 +77,7 @@ class ResultBuilder:
             self._listener.made(attempt_id, pieces, done.read, run_us)
 
     def _not_found(self, attempt_id: AttemptId, error: Exception, about: str = "") -> None:
-        self._listener.result_failed(attempt_id, f"{about}{error}", "disk" if is_disk_error(error) else "protocol")
+        self._listener.result_failed(attempt_id, f"{about}{error}", machine_faults.of_client_error(error, "protocol"))
 
     async def _hash_many(self, attempt_id: AttemptId, run: Run, done: node_protocol.Done, run_us: int) -> None:
         """Hash a result that has many files, in a thread."""

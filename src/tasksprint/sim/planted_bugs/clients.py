@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tasksprint.client import effect_errors
-from tasksprint.client.data import result_builder
+from tasksprint.sdk import machine_faults
 from tasksprint.sim.planted_bugs.registry import CLUSTER, plant
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.view.jobs import retained_outputs
@@ -18,7 +18,7 @@ from tasksprint.view.jobs import retained_outputs
 )
 def full_disk_costs_a_try(patch: Patch) -> None:
     patch.set(effect_errors, "_kind", lambda error: "protocol")
-    patch.set(result_builder, "is_disk_error", lambda error: False)
+    patch.set(machine_faults, "of_client_error", lambda error, otherwise: otherwise)
 
 
 @plant(

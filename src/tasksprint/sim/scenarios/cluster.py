@@ -30,6 +30,7 @@ from tasksprint.client.logs import recent_activity
 from tasksprint.client.logs.recent_activity import Load
 from tasksprint.members import founders
 from tasksprint.programs.processes import Processes
+from tasksprint.sdk import machine_faults
 from tasksprint.sim.checkers.all_of_clusters import cluster_checkers
 from tasksprint.sim.checkers.base import Checker, CheckerSet
 from tasksprint.sim.checkers.digests import DigestChecker
@@ -280,7 +281,7 @@ class SimulatedCluster:
         colocate(self.world, patch)
         patch.set(MachineLoad, "now", lambda load: Load())
         patch.set(recent_activity, "PYTHON", "")
-        patch.set(disk, "is_full", lambda folder: self.behaviour.had_no_space(folder.parent.name))
+        patch.set(machine_faults, "is_full", lambda folder: self.behaviour.had_no_space(Path(folder).parent.name))
         patch.set(disk, "check_room", lambda folder: self.behaviour.check_room(folder.name))
 
     def close(self) -> None:
