@@ -6,8 +6,9 @@ VENV ?= .venv
 INPUTS ?= 100000
 SEEDS ?= 300
 MINUTES ?= 10
+OPTIONS ?=
 
-.PHONY: develop check test quick fuzz differential actors models reached soak docs build clean
+.PHONY: develop check test quick fuzz differential actors models reached soak memory docs build clean
 
 develop:            ## Create a virtual environment with an editable install and all development tools.
 	$(PYTHON) -m venv $(VENV)
@@ -37,8 +38,11 @@ reached:            ## Report the line coverage of SEEDS seeds of the simulator.
 	coverage run -m tasksprint sim --seeds $(SEEDS)
 	coverage report --sort=cover
 
-soak:               ## Run a real cluster under load and faults for MINUTES minutes. This needs root.
-	python -m tests.soak --minutes $(MINUTES)
+soak:               ## Run a real cluster under load and faults for MINUTES minutes, with OPTIONS. This needs root.
+	python -m tests.soak --minutes $(MINUTES) $(OPTIONS)
+
+memory:             ## Check that the daemons' memory levels off over 10,000 small maps.
+	python bench/many_maps.py
 
 test:               ## Run the README's test command, in a new virtual environment.
 	python3 -m venv --clear .venv-test && .venv-test/bin/pip install '.[test]' && .venv-test/bin/pytest -n auto
