@@ -84,7 +84,8 @@ class Run:
                 say(f"{fault.__name__}: {applied.description}")
             time.sleep(hold_s * self.site.slow)
             if len(chosen) == 1 and applied.work_continues and hold_s >= PROGRESS_FROM_S:
-                self._expect_progress(DURING_S, f"during {fault.__name__}")
+                kinds = [kind for kind in EXECUTOR_KINDS if kind not in applied.may_wait]
+                self._expect_progress(DURING_S, f"during {fault.__name__}", kinds)
         say("  healed")
 
     def _recovers(self):

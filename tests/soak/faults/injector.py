@@ -13,6 +13,7 @@ class Applied:
 
     description: str
     work_continues: bool = True  # Whether it leaves a majority of the coordinators and a client.
+    may_wait: tuple[str, ...] = ()  # The workloads that need not continue even so.
 
 
 class Injector:

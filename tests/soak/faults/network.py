@@ -55,6 +55,10 @@ def partition(injector):
         "no majority": both_ways(coordinators, coordinators),
     }
     shape = random.choice(list(shapes))
+    # A large actor's state has two copies, and the actor waits while both are out of reach (docs/actors.md).
+    loses_two_clients = shape in ("bridge with clients", "leader cut from clients") or (
+        shape == "leader and client split off" and leader in [each.host for each in site.clients]
+    )
     with dropped(shapes[shape]):
         roles = f"leader {leader.name}, follower {follower.name}, client {client.name}"
-        yield Applied(f"{shape} ({roles})", work_continues=shape != "no majority")
+        yield Applied(f"{shape} ({roles})", shape != "no majority", ("large",) if loses_two_clients else ())
