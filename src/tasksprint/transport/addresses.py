@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import errno
 import socket
+import sys
+from functools import cache
 
 ANYWHERE = "192.0.2.1"  # A reserved documentation address (RFC 5737), used to look up the default route.
 LOOPBACK = "127.0.0.1"
@@ -58,13 +60,28 @@ def is_network_down(error: Exception | None) -> bool:
 
 
 def free_port(host: str, port: int) -> int:
-    """Return `port` if it is free, and any free port otherwise."""
-    for wanted in (port, 0):
+    """Return `port` if it is free, and any free port otherwise. No other caller on this machine gets the same one."""
+    for wanted in (port, 0, 0, 0):
         try:
             with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as trial:
                 trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 trial.bind((host, wanted))
-                return int(trial.getsockname()[1])
+                found = int(trial.getsockname()[1])
+            _claim(host, found)
+            return found
         except OSError:
             continue
     return port
+
+
+@cache
+def _claim(host: str, port: int) -> None:
+    """Reserve a port against other callers of `free_port` until this process exits. Raises OSError if one has it.
+
+    A coordinator listens only some time after it has chosen its port. The reservation is a name in Linux's abstract
+    socket namespace, which belongs to the network namespace, as ports do.
+    """
+    if sys.platform == "linux":
+        with socket.socket(socket.AF_UNIX) as claim:
+            claim.bind(f"\0tasksprint-claim-{host[-64:]}-{port}")
+            claim.detach()

@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 import click
 
 from tasksprint.cli.commands import Failure
+from tasksprint.limits import COORDINATOR_PORT
 from tasksprint.names import host_of, is_loopback, is_unspecified
 
 _logger = logging.getLogger(__name__)
@@ -102,7 +103,7 @@ def choose_addresses(
         listen: The value of --listen.
         advertise: The value of --advertise.
         others: The addresses of the cluster's coordinators.
-        port: The port to use if --listen is not given or has port 0.
+        port: The port to use if --listen is not given. With port 0 in --listen, a new coordinator gets any port.
         may_move: Whether another port may be used if `port` is taken.
     """
     from tasksprint.cli.shared_options import parse_addresses
@@ -114,7 +115,8 @@ def choose_addresses(
     if listen is not None:
         host, wanted = parse_listen(listen)
         # Resolve port 0 to a free port now, because a coordinator must know its address before it listens.
-        port = wanted or (port and free_port(host, port))
+        # A coordinator that restarts keeps its port if it can, because the others and the tokens name it.
+        port = wanted or (port and free_port(host, 0 if may_move and port == COORDINATOR_PORT else port))
     elif may_move:
         port = free_port(host, port)
     advertised = join_address(own if is_unspecified(join_address(host, port)) else host, port)
