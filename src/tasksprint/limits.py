@@ -96,6 +96,7 @@ REHASHED_BYTES_PER_MS: Final = 10_000
 # When a client is asked for the result of an attempt that it does not know, it waits this long for the assignment to
 # arrive.
 FETCH_UNKNOWN_MS: Final = 2_000
+# This and the other timeouts between processes hold for the default timing options (see transport/timeouts.py).
 HANDSHAKE_MS: Final = 5_000
 CONNECT_MS: Final = 2_000
 # If a connection attempt hangs for this long, another starts in parallel, in case the network has recovered.

@@ -185,7 +185,8 @@ class Agent:
             self.end("stopped", exit_codes.STOPPED)
             return
         self.core.leave(self.now_ms())
-        self.loop.call_later(limits.LEAVE_MS / 1000, self.end, "the cluster did not answer")
+        wait_ms = self.identity.timeouts.to_coordinator(limits.LEAVE_MS)
+        self.loop.call_later(wait_ms / 1000, self.end, "the cluster did not answer")
         self.soon()
 
     def _left(self) -> None:
@@ -246,6 +247,8 @@ class Agent:
                 self.permits.store(message)
             elif isinstance(message, wire.Coordinators):
                 self.server.revoke(message.revoked)
+                self.identity.timeouts.learn(message.election_ms, message.client_timeout_ms)
+                self.dialer.adopt_timeouts()
                 if self.config.learns_coordinators:
                     save_coordinators(self.config.folder, self.core.session.learn(message.addresses))
             else:

@@ -65,7 +65,7 @@ GRACE_MAX_S = 1e12  # An infinite grace time is sent as this value.
 HEARTBEAT_MS = 1_000  # The approximate interval between the heartbeats of an idle caller.
 # The maximum time that one connection attempt counts towards the timeout. An attempt takes longer only if this process
 # was suspended.
-ROUND_MAX_S = 10.0
+ROUND_MAX_MS = 10_000
 AVOIDED_S = 60.0  # After a fetch from a client has failed, its address in task outcomes is ignored for this long.
 
 __all__ = ["GRACE_MIN_S", "GRACE_S", "CallerJob", "End"]
@@ -82,6 +82,7 @@ class CallerJob:
         self.names: list[str] = []  # The function names of the first few calls in `running`.
         self._loop = asyncio.get_running_loop()
         self._connection, self._spec = connection, spec
+        self._timeouts = connection.identity.timeouts
         self._session = secrets.randbits(52)
         self._batches = Batches()
         self._ends: list[End] = []
@@ -410,7 +411,7 @@ class CallerJob:
                 self._link, pause_ms, waited_s = None, 0, 0.0
             else:
                 await asyncio.sleep(pause_ms / 1000)
-                waited_s += min(self._loop.time() - began_s, ROUND_MAX_S)
+                waited_s += min(self._loop.time() - began_s, self._timeouts.to_coordinator(ROUND_MAX_MS) / 1000)
             timeout_s = self._connection.patience_ms / 1000
             limit_s = max(timeout_s, self._spec.grace_ms / 1000) if self._job else timeout_s
             if waited_s > limit_s:
@@ -437,9 +438,12 @@ class CallerJob:
 
     async def _wait_for_link_failure(self, link: Link) -> None:
         """Send heartbeats until the connection breaks, is redirected to another leader, or is silent for too long."""
-        self._has_new_message = True
-        while self._has_new_message and link.up and not self._over:
-            self._has_new_message = False
+        self._has_new_message, silent_checks = True, 0
+        while link.up and not self._over:
+            # The checks keep their pace when the timeout is longer, because they also send the heartbeats.
+            silent_checks, self._has_new_message = 0 if self._has_new_message else silent_checks + 1, False
+            if silent_checks * limits.CLIENT_SWITCH_MS >= self._timeouts.to_coordinator(limits.CLIENT_SWITCH_MS):
+                return
             if link is self._link and self._now_ms() - self._sent_ms >= HEARTBEAT_MS:
                 self._send(link, 0, b"")
             with contextlib.suppress(TimeoutError):
@@ -473,8 +477,9 @@ class CallerJob:
                         self._kill_lost_upload(wanted.task)
                 case wire.CallsOpened() as opened:
                     self._open(link, opened)
-                case wire.Coordinators() as coordinators_message:
-                    self._connection.update_coordinators(coordinators_message.addresses)
+                case wire.Coordinators() as announced:
+                    self._timeouts.learn(announced.election_ms, announced.client_timeout_ms)
+                    self._connection.update_coordinators(announced.addresses)
                 case wire.CallsOver() as over:
                     self._end(over.state, over.error or f"job {self.job_id} is {over.state}")
                 case wire.NotLeader() as other:

@@ -31,9 +31,8 @@ REPLY_TIMEOUT_MS = (
     # plus one consensus round.
     1_500
 )
-ATTEMPT_MAX_S = (
-    limits.HANDSHAKE_MS + REPLY_TIMEOUT_MS
-) / 1000  # The longest time that an attempt at one coordinator can take.
+# The longest time that an attempt at one coordinator can take. Both times scale with the election timeout.
+ATTEMPT_MAX_S = (limits.HANDSHAKE_MS + REPLY_TIMEOUT_MS) / 1000
 NO_ROUTE = "this machine has no route to them, so is its network connection up?"
 
 
@@ -120,10 +119,9 @@ class ClusterConnection:
         """Send a request to the coordinator at `address`, leader or not. Return its answer, or None on any failure."""
         direct = self._direct_connections.get(address)
         if direct is None:
-            direct = self._direct_connections[address] = ClusterConnection(
-                [address], self.identity, patience_ms=REPLY_TIMEOUT_MS
-            )
+            direct = self._direct_connections[address] = ClusterConnection([address], self.identity)
             direct._accepts_updates = False  # Otherwise a failover would let another coordinator answer instead.
+        direct.patience_ms = self.identity.timeouts.to_coordinator(REPLY_TIMEOUT_MS)
         try:
             return await direct.answer(make)
         except ClusterError:
@@ -146,9 +144,8 @@ class ClusterConnection:
             if isinstance(reply, wire.Answer | wire.JobUpdate):
                 self.trouble.clear()
                 return reply
-            spent += min(
-                loop.time() - began, ATTEMPT_MAX_S
-            )  # Cap the time counted for one attempt, so that suspending this machine does not use up the timeout.
+            # Cap the time counted for one attempt, so that suspending this machine does not use up the timeout.
+            spent += min(loop.time() - began, ATTEMPT_MAX_S * self.identity.timeouts.to_coordinator(1000) / 1000)
             if failovers == self._failovers:
                 self._fail_over(reply, trouble, late=spent >= timeout_s)
             if reason := self._refusals.final_reason(self.coordinators):
@@ -167,7 +164,7 @@ class ClusterConnection:
             link.send(wire.encode(message))
             while True:
                 answered = self._answered
-                await asyncio.wait([reply], timeout=REPLY_TIMEOUT_MS / 1000)
+                await asyncio.wait([reply], timeout=self.identity.timeouts.to_coordinator(REPLY_TIMEOUT_MS) / 1000)
                 if reply.done():
                     return reply.result()
                 # Time out only if no other request got a reply meanwhile. Such a reply would show that the coordinator
@@ -197,6 +194,7 @@ class ClusterConnection:
         for payload in payloads:
             message = wire.decode_from_coordinator(payload)
             if isinstance(message, wire.Coordinators):  # This may arrive while the link is still being set up.
+                self.identity.timeouts.learn(message.election_ms, message.client_timeout_ms)
                 self.update_coordinators(message.addresses)
             elif link is not self._link:
                 continue

@@ -83,7 +83,7 @@ async def _admission_at(address: str, token: tokens.Token, role: str, key: bytes
     nonce = os.urandom(16)
     link.send(wire.encode(wire.JoinRequest(1, nonce, role, b"" if role == COORDINATOR else public_key(key))))
     try:
-        async with asyncio.timeout(REPLY_TIMEOUT_MS / 1000):
+        async with asyncio.timeout(identity.timeouts.to_coordinator(REPLY_TIMEOUT_MS) / 1000):
             admitted = await reply
     finally:
         link.close()

@@ -311,7 +311,7 @@ class Fetcher:
         # Any received byte counts as activity, because one chunk can take longer than FETCH_STALL_MS on a slow network.
         if link.heard or link in self._writer.paused_links or self._pacer.holds(link):
             link.heard, supplier.unanswered = False, 0
-        elif supplier.unanswered * PING_MS >= limits.FETCH_STALL_MS:
+        elif supplier.unanswered * PING_MS >= self._identity.timeouts.to_client(limits.FETCH_STALL_MS):
             link.abort(f"{supplier.unanswered} pings in {supplier.unanswered * PING_MS / 1_000:g} s were not answered")
         else:
             supplier.unanswered += 1

@@ -32,9 +32,11 @@ async def connect_once(
     identity: Identity,
     handlers: Handlers,
     *,
-    timeout_ms: int = CONNECT_MS,
+    timeout_ms: int | None = None,
 ) -> Link:
     """Connect to `address` and return the link once the handshake has succeeded.
+
+    By default, the timeout is CONNECT_MS, scaled with the cluster's timing options.
 
     Raises:
         LinkRefused: The secret, version, cluster or kind of connection does not match.
@@ -46,6 +48,9 @@ async def connect_once(
     """
     loop = asyncio.get_running_loop()
     host, port = parse_address(address)
+    timeouts = identity.timeouts
+    if timeout_ms is None:
+        timeout_ms = (timeouts.to_client if kind == "fetch" else timeouts.to_coordinator)(CONNECT_MS)
     # The reason for the failure, or None on success. Storing an exception here would create a reference cycle with this
     # frame.
     outcome: asyncio.Future[str | None] = loop.create_future()
@@ -60,13 +65,14 @@ async def connect_once(
             outcome.set_result(reason)
 
     wrapped = dataclasses.replace(handlers, on_up=on_up)
-    link = Link(dialing(identity, kind), lambda _, __: wrapped, ended)
+    link = Link(dialing(identity, kind), lambda _, __: wrapped, ended, timeouts=timeouts)
     try:
         async with asyncio.timeout(timeout_ms / 1_000):
             await _connect(link, host, port)
             reason = await outcome
     except TimeoutError:
         link.abort("the connection attempt timed out")
+        timeouts.timed_out()
         raise LinkError(f"{address}: no answer within {timeout_ms / 1_000:g} s") from None
     except OSError as error:
         absent = isinstance(error, ConnectionRefusedError)

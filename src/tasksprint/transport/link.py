@@ -25,7 +25,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from struct import Struct
 from typing import Any, TypeVar, cast
@@ -34,6 +34,7 @@ import msgspec
 
 from tasksprint.limits import FRAME_BYTES, HANDSHAKE_MS, KEEPALIVE_S, KIB, LINK_BUFFER_BYTES, MIB
 from tasksprint.transport.large_reads import LargeReads
+from tasksprint.transport.timeouts import Timeouts
 from tasksprint.transport.tls import Encryption, NotEncrypted, own_keys
 from tasksprint.transport.unix_sockets import is_of_same_user, is_private
 from tasksprint.wire.credentials import NO_ACCESS
@@ -87,12 +88,13 @@ class LinkAbsent(LinkError):
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The credentials and names that this process presents on its connections."""
+    """The credentials and names that this process presents on its connections, and the timeouts of those."""
 
     secret: bytes  # The cluster's secret, or the contents of a credential file for roles other than coordinator.
     cluster: str
     sender: str  # For example "coordinator 2", "client 9f…" or "command".
     user: str = ""  # The user who owns the jobs that are submitted over the connection.
+    timeouts: Timeouts = field(default_factory=Timeouts, compare=False, repr=False)
 
 
 def _ignore(link: Link) -> None:
@@ -133,9 +135,9 @@ class Link(asyncio.Protocol):
 
     __slots__ = (
         "_closing", "_decoder", "_encryption", "_ended", "_flushing", "_gathered", "_gathered_bytes", "_handlers",
-        "_handlers_for", "_handshake", "_held", "_loop", "_reading", "_reason", "_refused", "_socket", "_timer",
-        "_transport", "_up", "_why_full", "access_ended", "address", "bearer", "closed_normally", "data", "heard",
-        "hung_up", "is_server_full", "kind", "near", "paused", "sender", "version",
+        "_handlers_for", "_handshake", "_handshake_ms", "_held", "_loop", "_reading", "_reason", "_refused", "_socket",
+        "_timer", "_transport", "_up", "_why_full", "access_ended", "address", "bearer", "closed_normally", "data",
+        "heard", "hung_up", "is_server_full", "kind", "near", "paused", "sender", "version",
     )  # fmt: skip
 
     def __init__(
@@ -144,6 +146,7 @@ class Link(asyncio.Protocol):
         handlers: Callable[[Link, str], Handlers],
         ended: Ended,
         why_full: Callable[[str], str] = lambda kind: "",
+        timeouts: Timeouts | None = None,
     ) -> None:
         """Create a link that is not connected yet.
 
@@ -153,6 +156,7 @@ class Link(asyncio.Protocol):
         """
         self._loop = asyncio.get_running_loop()
         self._handshake = handshake
+        self._handshake_ms = HANDSHAKE_MS if timeouts is None else timeouts.to_client(HANDSHAKE_MS)
         self._handlers_for = handlers
         self._handlers: Handlers | None = None
         self._ended = ended
@@ -311,7 +315,8 @@ class Link(asyncio.Protocol):
         if _is_connected_to_itself(self._transport):
             self.abort(CONNECTION_REFUSED)
             return
-        self._set_timer(HANDSHAKE_MS, lambda: self.abort(f"no handshake within {HANDSHAKE_MS / 1000:g} s"))
+        limit_ms = self._handshake_ms
+        self._set_timer(limit_ms, lambda: self.abort(f"no handshake within {limit_ms / 1000:g} s"))
         connection = transport.get_extra_info("socket")
         self.near = is_private(connection) and is_of_same_user(connection)
         if self._held is None:

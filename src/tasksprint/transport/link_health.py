@@ -31,10 +31,10 @@ class LinkHealth:
         """Record a reply from the peer."""
         self._heard_ms, self._pinged_ms = now_ms, 0
 
-    def wrote(self, now_ms: int) -> LinkAction:
-        """Record a write, and return whether to ping the peer or give up the connection."""
+    def wrote(self, now_ms: int, silent_ms: int = LINK_SILENT_MS) -> LinkAction:
+        """Record a write, and return whether to ping the peer, or to give up because a ping is `silent_ms` old."""
         if self._pinged_ms:
-            return LinkAction.SILENT if now_ms - self._pinged_ms >= LINK_SILENT_MS else LinkAction.FINE
+            return LinkAction.SILENT if now_ms - self._pinged_ms >= silent_ms else LinkAction.FINE
         if now_ms - self._heard_ms < LINK_PING_MS:
             return LinkAction.FINE
         self._pinged_ms = now_ms

@@ -136,7 +136,8 @@ class Server:
         self._servers.clear()
 
     def _accept(self) -> Link:
-        link = Link(accepting(self._identity, self._handlers, self._revoked), self._is_up, self._ended, self._why_full)
+        handshake = accepting(self._identity, self._handlers, self._revoked)
+        link = Link(handshake, self._is_up, self._ended, self._why_full, self._identity.timeouts)
         if len(self._half_open) >= self._half_open_max:
             evicted = self._choose_eviction()
             del self._half_open[evicted]

@@ -55,6 +55,9 @@ class Coordinators(WireMessage, tag="coordinators", frozen=True, gc=False):
     addresses: list[str]
     # The revoked tokens and users (`Members.revocations`). Processes that joined with such a token must be refused.
     revoked: list[str] = []
+    # The cluster's timing options, or 0 for the defaults (see `transport.timeouts`).
+    election_ms: Count = 0
+    client_timeout_ms: Count = 0
 
 
 class JoinRequest(WireMessage, tag="ask_admission", frozen=True, gc=False):

@@ -14,6 +14,7 @@ from tasksprint.client.core.client import ClientCore
 from tasksprint.client.core.effects import Dial
 from tasksprint.client.core.redial import Overload
 from tasksprint.client.program_cache import ProgramCache
+from tasksprint.limits import CONNECT_MS, FETCH_UNKNOWN_MS
 from tasksprint.transport import (
     AccessEnded,
     Handlers,
@@ -60,6 +61,12 @@ class CoordinatorDialer:
             self._disconnect()
             self._agent.spawn(self._connect(effect))
 
+    def adopt_timeouts(self) -> None:
+        """Pass the timeouts that follow from the cluster's timing options to the session."""
+        session, timeouts = self._agent.core.session, self._agent.identity.timeouts
+        session.switch_ms, session.connect_ms = timeouts.switch_ms, timeouts.to_coordinator(CONNECT_MS)
+        session.update_ms = timeouts.to_client(FETCH_UNKNOWN_MS)
+
     def _is_wanted(self, effect: Dial) -> bool:
         """Return whether this connection attempt is still needed. An earlier one may have succeeded meanwhile."""
         return effect.number == self._agent.core.session.current
@@ -85,6 +92,7 @@ class CoordinatorDialer:
             self._refused(effect, str(error))
             return
         except LinkError as error:
+            self.adopt_timeouts()
             self._refusals.failed(effect.address)
             self._failed(effect.address, str(error))
             self._ended(effect, overload=OVERLOADS.get(type(error)))

@@ -75,6 +75,9 @@ class ClientSession:
         # for tasks with side effects must use this value rather than `stretch`, because a new leader may not honour a
         # factor that was announced on an earlier connection.
         self._announced = 1
+        # The timeouts for a silent leader and for a connection attempt, which follow the cluster's timing options.
+        self.switch_ms, self.connect_ms = limits.CLIENT_SWITCH_MS, limits.CONNECT_MS
+        self.update_ms = limits.FETCH_UNKNOWN_MS  # Likewise, how long an update from the leader may take to arrive.
         self._target = 0
         # The number of the connection attempt that the client is waiting for, or whose connection it is using.
         self.current = 0
@@ -120,10 +123,10 @@ class ClientSession:
     def dial(self, now_ms: int, *, delay_ms: int = 0) -> None:
         self.current = self._dials = self._dials + 1
         self.link_up = False
-        self._fresh_ms, self._silence_ms = now_ms + delay_ms, limits.CLIENT_SWITCH_MS
+        self._fresh_ms, self._silence_ms = now_ms + delay_ms, self.switch_ms
         address = self.coordinators[self._target]
         self._open = {
-            number: dial for number, dial in self._open.items() if now_ms - dial.started_ms <= limits.CONNECT_MS
+            number: dial for number, dial in self._open.items() if now_ms - dial.started_ms <= self.connect_ms
         }
         self._open[self.current] = _OpenDial(address, self._fresh_ms)
         self.effects.append(Dial(self.current, address, delay_ms))
@@ -154,7 +157,7 @@ class ClientSession:
         self.effects[:] = [each for each in self.effects if not isinstance(each, Dial | SendCoordinator)]
         # Use the time that it took to connect as the timeout for the first response. That is long enough, because
         # connecting takes more round trips than a request does.
-        self._silence_ms = self._first_ms = min(max(now_ms - dialled_ms, limits.CLIENT_SWITCH_MS), limits.CONNECT_MS)
+        self._silence_ms = self._first_ms = min(max(now_ms - dialled_ms, self.switch_ms), self.connect_ms)
         if all(self._silent.get(each, -1) > self._answered_ms for each in range(len(self.coordinators))):
             self._silent.clear()  # All coordinators timed out, so there is no reason to avoid any of them.
         self._answered_ms = now_ms
@@ -218,13 +221,13 @@ class ClientSession:
         order = [(self._target + step) % count for step in range(1, count + 1)]
         if address in self.coordinators and address != self.coordinators[self._target]:
             order.insert(0, self.coordinators.index(address))
-        cutoff_ms = now_ms - limits.CLIENT_TIMEOUT_MS * self.stretch
+        cutoff_ms = now_ms - 2 * self.switch_ms * self.stretch
         answering = [each for each in order if self._silent.get(each, cutoff_ms) <= cutoff_ms]
         return (answering or order)[0]
 
     def fresh(self, now_ms: int) -> None:
         """Record that the leader has sent a message. This resets the response timeout and the reconnection backoff."""
-        self._fresh_ms, self._silence_ms = now_ms, limits.CLIENT_SWITCH_MS
+        self._fresh_ms, self._silence_ms = now_ms, self.switch_ms
         self._refusals = 0
         self._open.clear()
 

@@ -49,12 +49,14 @@ class FetchRequests:
         numbers: Mapping[str, int],
         held: Callable[[int, int, int], Result | None],
         live: Callable[[AttemptId], AttemptRecord | None],
+        unknown_ms: Callable[[], int] = lambda: limits.FETCH_UNKNOWN_MS,
     ) -> None:
         """Create an empty table of requests.
 
         `numbers` maps job ids to job numbers. `held` returns a stored result, and `live` an attempt that has not ended.
+        `unknown_ms` returns how long a request waits for an attempt that this client does not know.
         """
-        self._effects = effect_queue
+        self._effects, self._unknown_ms = effect_queue, unknown_ms
         self._numbers, self._held, self._live = numbers, held, live
         self._ended: OrderedDict[str, None] = OrderedDict()  # The ids of recently ended jobs.
         self._waiting: dict[ResultId, dict[RequestId, wire.Fetch]] = {}
@@ -119,7 +121,7 @@ class FetchRequests:
         self._waiting.setdefault(wanted, {})[name] = message
         self._links.setdefault(link, {})[message.request] = wanted
         if not self._is_made_here(wanted):
-            self._unknown.append(_Deadline(now_ms + limits.FETCH_UNKNOWN_MS, name, wanted))
+            self._unknown.append(_Deadline(now_ms + self._unknown_ms(), name, wanted))
 
     def made(self, job_id: str, attempt_id: AttemptId, result: Result) -> None:
         if not self._waiting:

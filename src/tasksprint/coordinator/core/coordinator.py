@@ -355,7 +355,9 @@ class Coordinator:
             if self._begun_ballot != ballot:
                 if self.leading:
                     self._stop_leading()
-                index = self.replica.propose(pack_entry([Begin(ballot, self._client_timeout_ms, self.ticks.utc_s)]))
+                # Upgrade the rules in the same entry, so that even the first request is served under the newest rules.
+                begin = Begin(ballot, self._client_timeout_ms, self.ticks.utc_s)
+                index = self.replica.propose(pack_entry([begin, *self.membership.newer_rules(self.machine)]))
                 if index is not None:
                     self._begin_index, self._begun_ballot = index, ballot
         elif self.leading or self._begun_ballot != (0, 0):
@@ -366,8 +368,6 @@ class Coordinator:
         self.leading = True
         self.elections += 1
         self.ticks.lead(self.now_ms)
-        # Propose an upgrade of the rules before serving any request, so that even the first job runs under the newest
-        # rules.
         self._offer_newer_rules()
         self._standby_feed.feed()
         self.schedulers.leadership(True)

@@ -68,12 +68,13 @@ class KnownMembers:
         self.members, self._decided = members, decided
         others = [voter for voter in members.voters if voter != self._replica.id]
         self._schedulers.handover.others = self._divergence.others = others
+        self._schedulers.handover.silent_ms = 2 * max(members.election_ms, ELECTION_MS)
         return [MeetMembers(members, decided)]
 
     def newer_rules(self, machine: Machine) -> list[NewRules]:
         """Return an operation that upgrades the rules, if all members support a newer version (see view/rules.py)."""
         known = {**self.rules, self._replica.id: machine.rulebook.newest}
-        common = min(known.get(member.id, FIRST) for member in self.members.table)
+        common = min(known.get(member.id, FIRST) for member in self._replica.membership.last.table)
         newest = max((version for version in machine.rulebook.versions if version <= common), default=FIRST)
         return [NewRules(newest)] if newest > machine.rules else []
 
@@ -97,7 +98,8 @@ class KnownMembers:
             raise Refused(OLD_COORDINATOR)
         if message.member is not None and message.member.id == 0 and message.rules < rules:
             raise Refused(str(UnknownRules(rules, message.rules)))
-        self._pending.append(PendingChange(link, message, now_ms + MEMBERS_WAIT_MS))
+        wait_ms = MEMBERS_WAIT_MS * max(self.members.election_ms, ELECTION_MS) // ELECTION_MS
+        self._pending.append(PendingChange(link, message, now_ms + wait_ms))
 
     def _advance_requests(self, now_ms: int) -> list[Effect]:
         effects: list[Effect] = []
@@ -161,7 +163,7 @@ class KnownMembers:
                 state = "leads"
             elif follower is None and not is_self:
                 state = "unknown"
-            elif follower is not None and now_ms - follower.heard_ms > 2 * ELECTION_MS:
+            elif follower is not None and now_ms - follower.heard_ms > 2 * self._replica.timing.election_ms:
                 state = "does not answer"
             else:
                 state = "votes" if member.votes else "follows"

@@ -25,8 +25,6 @@ from tasksprint.view import JobState
 from tasksprint.view.operations import Ballot, FailJob, HandOver
 from tasksprint.wire.messages import InstanceQuery, InstanceStatus
 
-# If another coordinator has not replied for this long, its scheduler instance counts as neither healthy nor failed.
-SILENT_MS: Final = 2 * ELECTION_MS
 NEVER_READY: Final = -1  # The value of `GivenUp.event` for an instance that failed during startup.
 
 UNKNOWN, MACHINE, PROGRAM = "unknown", "machine", "program"
@@ -49,6 +47,8 @@ class Handover:
     def __init__(self, id: int, others: Sequence[int] = ()) -> None:
         self.id = id
         self.others = others  # The ids of the other voters.
+        # If another coordinator has not replied for this long, its instance counts as neither healthy nor failed.
+        self.silent_ms = 2 * ELECTION_MS
         self.given_up: dict[int, GivenUp] = {}  # The local failures, by job number.
         # Each other coordinator's latest reply about its scheduler instance: job number -> coordinator id -> (time,
         # reply).
@@ -119,7 +119,7 @@ class Handover:
         replies = [
             message
             for when, message in self._replies.get(state.number, {}).values()
-            if message.generation == state.generation and time_ms - when < SILENT_MS
+            if message.generation == state.generation and time_ms - when < self.silent_ms
         ]
         waited_ms = time_ms - self._asked_since.get(state.number, time_ms)
         # Blame this machine only if another instance has answered every event that may have caused the failure. An
@@ -132,6 +132,6 @@ class Handover:
         failed = 1 + sum(message.failed for message in replies)
         voters = 1 + len(self.others)
         silent = len(self.others) - len(replies)
-        if failed == voters or (failed > voters // 2 and failed + silent == voters and waited_ms >= SILENT_MS):
+        if failed == voters or (failed > voters // 2 and failed + silent == voters and waited_ms >= self.silent_ms):
             return PROGRAM
         return UNKNOWN

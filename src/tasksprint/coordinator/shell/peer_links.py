@@ -168,11 +168,12 @@ class PeerLinks:
         if link is None:
             return
         turns.send(link, wire.encode(wire.Peer([message])))
-        verdict = link.data.wrote(self._now_ms())
+        silent_ms = self._identity.timeouts.to_coordinator(limits.LINK_SILENT_MS)
+        verdict = link.data.wrote(self._now_ms(), silent_ms)
         if verdict is LinkAction.ASK:
             turns.send(link, PING)
         elif verdict is LinkAction.SILENT:
-            link.abort(f"no answer within {limits.LINK_SILENT_MS / 1000:g} s")
+            link.abort(f"no answer within {silent_ms / 1000:g} s")
 
     def _on_disconnected(self, peer: int, reason: str, final: bool) -> None:
         if peer not in self._known_addresses() and peer in self._dialers:

@@ -125,6 +125,8 @@ class CoordinatorServer:
             what = {"damage": self.journal.damage}
             self.logger.error("%(damage)s; the lost data will be fetched from the other coordinators", what)
         identity = Identity(config.secret, config.cluster, self.name)
+        self._timeouts = identity.timeouts
+        self._timeouts.learn(config.members.election_ms, config.client_timeout_ms)
         handlers = Handlers(on_up=self._link_up, on_messages=self._requests, on_closed=self._link_closed)
         table: Callable[[], Members] = lambda: self.core.membership.members  # noqa: E731
         joining = TokenJoin(config.cluster, config.secret, table, self.logger, calendar).handlers
@@ -327,12 +329,18 @@ class CoordinatorServer:
             is_listed = effect.members.get(self.config.id) is not None
             self.config.keep(effect.members if is_listed else effect.decided, effect.decided)
         self.peers.set_members(effect.members)
-        revocations = effect.members.revocations
-        self.server.revoke(revocations)
-        addresses = [member.address for member in effect.members.table]
-        self._coordinators_message = wire.encode(wire.Coordinators(addresses, revocations))
-        for link in self._links.values():
-            link.send(self._coordinators_message)
+        self.server.revoke(effect.members.revocations)
+        self._announce(effect.members)
+
+    def _announce(self, members: Members) -> None:
+        """Adopt the cluster's timing options, and send them and the members to all connections if they have changed."""
+        options = members.election_ms, self.core.machine.world.client_timeout_ms
+        self._timeouts.learn(*options)
+        message = wire.encode(wire.Coordinators([one.address for one in members.table], members.revocations, *options))
+        if message != self._coordinators_message:
+            self._coordinators_message = message
+            for link in self._links.values():
+                link.send(message)
 
     def _periodic_check(self) -> None:
         """Check the disk space. On the leader, also add coordinators' new addresses to the replicated log."""
@@ -341,6 +349,8 @@ class CoordinatorServer:
         except FolderGone as error:
             self._end(str(error))
             return
+        if self._coordinators_message:
+            self._announce(self.core.membership.members)
         if self.core.leading:
             now_ms = self.now_ms()
             for member in self.core.membership.members.table:
