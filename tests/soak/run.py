@@ -9,7 +9,7 @@ import sys
 import time
 import traceback
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from random import Random
 
@@ -77,7 +77,7 @@ class Run:
     def _hold(self, chosen):
         """Apply the faults of one round, keep them in force for a while, and heal them."""
         hold_s = self.injector.random.choice(HOLD_S)
-        with ExitStack() as healing:
+        with closing(ExitStack()) as healing:  # Unlike its own exit, `close` also heals after an exception.
             for fault in chosen:
                 applied = healing.enter_context(fault(self.injector))
                 self.applied.append(fault.__name__)

@@ -5,6 +5,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 
 from tests.cluster import jobs
@@ -13,7 +14,7 @@ from tests.soak import calls
 from tasksprint import Cluster, ClusterError, ClusterUnavailable
 
 TIMEOUT_S = 300
-OFFLINE_S = 120  # How long the outputs of a job may be offline, which they are while both of their clients are.
+OFFLINE_S = 120  # How long the outputs of a job may be offline, or on their way to the clients that keep them.
 JOBS_READ_AGAIN = 50  # The outputs of older jobs may have been deleted to meet the quota.
 
 
@@ -23,6 +24,21 @@ def tasksprint(*words):
     if done.returncode:
         raise RuntimeError(f"{words[0]} exited with code {done.returncode}: {done.stderr[-800:]}")
     return done.stdout
+
+
+def once_online(fetch):
+    """Call `fetch`, and again while the outputs are offline, which they are while both of their clients are."""
+    deadline_s = None
+    while True:
+        try:
+            return fetch()
+        except (ClusterError, RuntimeError) as error:
+            deadline_s = deadline_s or time.monotonic() + OFFLINE_S
+            # A command tells this failure from others only by its message.
+            if "not connected now" not in str(error) or time.monotonic() > deadline_s:
+                raise
+            print(f"{time.monotonic():.1f} asking again: {error}", flush=True)
+            time.sleep(2)
 
 
 def file_digests(folder):
@@ -72,7 +88,8 @@ class JobWorkloads:
         def outcome():
             job_id = self._submit(name, *self.commands[program])
             with tempfile.TemporaryDirectory(dir=self.folder) as output:
-                return [tasksprint("submit", "--job", job_id, "--output", output), file_digests(output)]
+                printed = once_online(partial(tasksprint, "submit", "--job", job_id, "--output", output))
+                return [printed, file_digests(output)]
 
         self.recorder.end(self.recorder.begin(kind, {"program": program, "name": name}), outcome)
 
@@ -81,22 +98,15 @@ class JobWorkloads:
 
     def _answer(self, turn):
         """Wait for a job, and return its result and the digests of its output files."""
-        deadline_s = None
         while True:
             try:
                 job = self.cluster.job(self.job_ids[turn])
                 result = job.result(keep_waiting=True)
                 with tempfile.TemporaryDirectory(dir=self.folder) as output:
-                    job.fetch(output, keep_waiting=True)
+                    once_online(partial(job.fetch, output, keep_waiting=True))
                     return [result, file_digests(output)]
             except ClusterUnavailable:
                 time.sleep(1)
-            except ClusterError as error:
-                deadline_s = deadline_s or time.monotonic() + OFFLINE_S
-                if type(error) is not ClusterError or time.monotonic() > deadline_s:
-                    raise
-                print(f"{time.monotonic():.1f} asking again for job{turn}: {error}", flush=True)
-                time.sleep(2)
 
     def _list_jobs(self):
         """Return the name and state of every job, once the last ones have stored their outputs."""
