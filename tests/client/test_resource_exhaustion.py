@@ -199,7 +199,13 @@ def test_program_files_are_used_even_if_they_cannot_be_cached(tmp_path: Path) ->
     assert asked == [0, 0], "the program is downloaded again, because it was not cached"
     with mock.patch.object(Path, "read_bytes", side_effect=FULL):
         programs.unpacked(name, tmp_path / "three", told.append)
-    assert told[1:] == ["", f"cannot read the job's program files: {FULL}"]
+    assert told[1:] == [""] and asked == [0, 0, 0], "a cached file that cannot be read is downloaded again"
+    programs.part(ProgramPart(name, 0, len(data), data))
+    for damaged in (tmp_path / "three" / "a.py", next(tmp_path.rglob(name))):
+        damaged.write_text("fail")
+    programs.unpacked(name, tmp_path / "three", told.append)
+    programs.part(ProgramPart(name, 0, len(data), data))
+    assert told == [""] * 4 and (tmp_path / "three" / "a.py").read_text() == "pass", "damaged files are replaced"
 
 
 def test_leftovers_of_ended_jobs_are_deleted_after_a_restart_except_their_logs(tmp_path: Path) -> None:

@@ -1,6 +1,7 @@
 """The sizes of ranges and their journals, without a cluster."""
 
 import math
+import os
 import pickle
 
 import pytest
@@ -56,11 +57,25 @@ def test_a_journal_can_be_read_only_once_its_node_starts_no_more_items(tmp_path,
 
 def test_a_partly_written_outcome_is_ignored(tmp_path):
     path, second = str(tmp_path / "journal"), pickle.dumps(("v", b"x" * 20, []), 5)
-    for length in range(len(second)):
+    for missing in range(1, len(second) + 12):
         journal = Journal(path, math.inf)
-        journal.add(pickle.dumps(1) + second[:length])
+        journal.add(pickle.dumps(1))
+        journal.add(second)
+        os.truncate(path, os.path.getsize(path) - missing)
         assert range_journal.read(path, has_crashed=True) == [1]
         journal.close()
+
+
+def test_a_journal_with_any_damaged_byte_counts_as_missing(tmp_path):
+    path = tmp_path / "journal"
+    journal = Journal(str(path), math.inf)
+    journal.add(pickle.dumps(1))
+    journal.add(pickle.dumps("second"))
+    intact = path.read_bytes()
+    journal.close()
+    for at in range(len(intact)):
+        path.write_bytes(intact[:at] + bytes([intact[at] ^ 2]) + intact[at + 1 :])
+        assert range_journal.read(str(path), has_crashed=True) is None
 
 
 def test_a_range_stops_if_its_journal_cannot_be_written(tmp_path):

@@ -12,7 +12,7 @@ import logging
 import os
 import secrets
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -342,6 +342,24 @@ class Agent:
         node.start()
 
     def _do_run(self, effect: effects.Run) -> None:
+        if effect.inputs and (effect.assign.side_effects or self._is_called(effect.assign.job)):
+            self.integrity.starting(effect, partial(self._run_checked, effect))
+        else:
+            self._restore_and_run(effect)
+
+    def _is_called(self, job: int) -> bool:
+        known = self.core.jobs.get(job)
+        return known is not None and known.info.called
+
+    def _run_checked(self, effect: effects.Run) -> None:
+        """Start a task whose inputs are intact. The check may have ended after the effect loop's turn."""
+        try:
+            self._restore_and_run(effect)
+        except Exception as error:
+            contain(self.core, effect, error, self._with_advice)
+        self.soon()
+
+    def _restore_and_run(self, effect: effects.Run) -> None:
         if effect.checkpoint is not None and effect.checkpoint.path is not None:
             self.integrity.restoring(effect, partial(self._run_in_steps, effect))
         elif len(effect.inputs) > STEP_INPUTS:
@@ -376,6 +394,8 @@ class Agent:
         if not node.runs:
             self.turns.flush(node)
         history = (last, assign.tries, assign.is_rerun)
+        if effect.inputs:
+            self.integrity.given(attempt_id, effect.node, self._nodes)
         node.run(Run(*what, inputs, assign.seed, folder, assign.timeout_ms, assign.memory, *history))
         # Record the task's start in the job's log last. If it were recorded earlier and a call above raised, the task
         # would be shown as running forever.
@@ -399,6 +419,12 @@ class Agent:
         if effect.node in self._nodes:
             self._nodes.pop(effect.node).close()
 
+    def discard_nodes(self, numbers: Iterable[int]) -> None:
+        """Kill the nodes that were given a damaged file. Their tasks run again in new nodes."""
+        for number in sorted(numbers):
+            if number in self._nodes:
+                self._nodes[number].discard("it was given a file that is damaged")
+
     # --- Callbacks from node processes (see `programs.node_process.NodeOwner`) ---
 
     def _attempt(self, node: NodeProcess, run: Run) -> AttemptId:
@@ -418,7 +444,8 @@ class Agent:
             self.core.result_marked(attempt_id, done.unfit, cacheable=done.cache)
         # A call returns its exception as its result, and a missing or corrupt input may have caused that exception.
         keep = partial(self.result_builder.result, attempt_id, run, done, run_us)
-        self.integrity.ended(node.number, attempt_id, keep, failed=bool(done.raised))
+        is_call = self._is_called(attempt_id[0])
+        self.integrity.ended(node.number, attempt_id, keep, failed=bool(done.raised), only_reads=is_call)
 
     def _peak_bytes(self, node: NodeProcess) -> int:
         is_real = isinstance(self.processes, SystemProcesses)  # The simulated nodes of tests have no real process id.

@@ -34,11 +34,16 @@ def _node_input(each: Input) -> node_protocol.Input:
         path = os.path.abspath(str(piece.path))
         # Check whether the file was modified before the task starts. A check after the task would mistake the task's
         # own writes to its input for corruption, and the task would be rerun forever.
-        with contextlib.suppress(OSError):  # If the file is missing, the task fails and its inputs are verified then.
-            if piece.changed_ns and os.stat(path).st_mtime_ns != piece.changed_ns:
-                piece.hashed_ms = 0  # This makes `IntegrityChecker` rehash the file when the task ends.
+        notice_modification(piece)
         return node_protocol.InputFile(each.key, path)
     return node_protocol.InputValue(each.key, piece.read())
+
+
+def notice_modification(piece: Piece) -> None:
+    """Make `IntegrityChecker` rehash the piece's file at its next check, if the file has been modified."""
+    with contextlib.suppress(OSError):  # If the file is missing, its reader fails and the file is verified then.
+        if piece.changed_ns and os.stat(str(piece.path)).st_mtime_ns != piece.changed_ns:
+            piece.hashed_ms = 0
 
 
 def encode_in_steps(inputs: Sequence[Input], on_encoded: Callable[[bytes], None]) -> Iterator[None]:

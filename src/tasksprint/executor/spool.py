@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from tasksprint.apps.calls import blobs
 from tasksprint.apps.calls.file_memory import MAP_BYTES
+from tasksprint.sdk import machine_faults
 
 
 class SpoolFile:
@@ -29,11 +30,18 @@ class SpoolFile:
         self.process = os.getpid()
 
     def open(self) -> io.FileIO:
-        return open(self.path, "xb", buffering=0)
+        with machine_faults.naming_directory(self.path):
+            return open(self.path, "xb", buffering=0)
 
     def append(self, stream: io.FileIO, pickled: bytes, buffers: blobs.Buffers) -> Spooled:
         """Append a pickle and its buffers to this file, and return their location. `stream` must come from `open`."""
-        start, size = self.size, blobs.write(stream, blobs.VALUE, pickled, buffers)
+        try:
+            with machine_faults.naming_directory(self.path):
+                start, size = self.size, blobs.write(stream, blobs.VALUE, pickled, buffers)
+        except BaseException:
+            with suppress(OSError):  # Free the space now, because the exception keeps this object alive.
+                stream.truncate(self.size)
+            raise
         self.size += size
         return Spooled(self, blobs.location(self.path, start, size, blobs.checksum(pickled, buffers)), size)
 

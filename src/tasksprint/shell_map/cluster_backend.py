@@ -23,6 +23,7 @@ from tasksprint.shell_map.queue import MapJob
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
+from tasksprint.submitter.outputs import CannotWrite
 from tasksprint.transport import Identity
 from tasksprint.view.operations import JobSpec, StartTask
 from tasksprint.wire import queries
@@ -121,6 +122,8 @@ class ClusterMapBackend:
                 raise GroupLost(end.error)
             try:
                 answer = await self._fetch(end, jobs)
+            except CannotWrite:
+                raise
             except ClusterError:  # The client that held the result has died, so run the commands again.
                 continue
             self._caller_job.release([end.task])

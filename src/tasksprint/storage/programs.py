@@ -167,6 +167,10 @@ def _write(path: Path, file: PackedFile) -> None:
     temporary = path.with_name(path.name + ".unpacking")
     temporary.unlink(missing_ok=True)
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o700 if file.executable else 0o600)
-    with open(descriptor, "wb") as target:
-        target.write(file.content)
-    os.rename(temporary, path)
+    try:
+        with open(descriptor, "wb") as target:
+            target.write(file.content)
+        os.rename(temporary, path)
+    except OSError:
+        temporary.unlink(missing_ok=True)
+        raise

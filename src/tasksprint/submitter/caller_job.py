@@ -22,12 +22,13 @@ from typing import Any
 import msgspec
 
 from tasksprint import limits
+from tasksprint.sdk import machine_faults
 from tasksprint.storage.result_store import digest_file
 from tasksprint.submitter.batches import Batches
 from tasksprint.submitter.connection import NO_ROUTE, ClusterConnection
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable, NotHeld, NotReached
 from tasksprint.submitter.job_follower import new_job_id, put_program, with_owner
-from tasksprint.submitter.outputs import Destination, fetch_from, fetch_piece
+from tasksprint.submitter.outputs import CannotWrite, Destination, fetch_from, fetch_piece
 from tasksprint.submitter.refusal_tally import RefusalTally
 from tasksprint.submitter.uploads import Uploads
 from tasksprint.transfer.fetch import Fetcher
@@ -327,6 +328,8 @@ class CallerJob:
         if end.address and self._loop.time() >= self._avoided_until_s.get(end.address, 0):
             try:
                 return await fetch_from(self._linker, end.address, self.job_id, end.task, end.attempt, key, to)
+            except CannotWrite:
+                pass  # The client is not at fault. The second try explains the error if it recurs.
             except ClusterError:
                 # The client may have died, and many more outcomes may name it. Avoid it, so that they do not each wait
                 # for it.
@@ -339,6 +342,9 @@ class CallerJob:
         while True:
             try:
                 return await fetch_piece(self._connection, fetcher, self.job_id, task, key, to, tries)
+            except CannotWrite as error:
+                folder = self.parent_folder or tempfile.gettempdir()
+                raise CannotWrite(f"{error}; {machine_faults.advice(folder, machine_faults.SCRIPT_SETTING)}") from None
             except (NotHeld, ClusterUnavailable) as error:
                 if self._over:
                     raise
@@ -489,7 +495,7 @@ class CallerJob:
                     self._end("failed", answer.error)
 
     def _kill_lost_upload(self, task: int) -> None:
-        """Kill an upload whose data only an earlier process had, so that its dependents fail instead of hanging."""
+        """Kill an upload whose data this process does not have, so that its dependents fail instead of hanging."""
         self.kill(task)
 
     def _open(self, link: Link, opened: wire.CallsOpened) -> None:
@@ -558,11 +564,17 @@ def _is_small_file(source: Path | bytes) -> bool:
 
 def _store_upload(source: Path | bytes, path: Path) -> Piece:
     """Store the data in a private file at `path`, so that it can be resent, and return its piece."""
-    if isinstance(source, bytes):
-        path.write_bytes(source)
-    else:
-        try:
-            os.link(source, path)
-        except OSError:
-            shutil.copyfile(source, path)
+    try:
+        with machine_faults.naming_directory(path):
+            if isinstance(source, bytes):
+                path.write_bytes(source)
+            else:
+                try:
+                    os.link(source, path)
+                except OSError:
+                    shutil.copyfile(source, path)
+    except OSError:
+        with contextlib.suppress(OSError):
+            path.unlink()
+        raise
     return digest_file(path)

@@ -169,7 +169,7 @@ async def fetch_from(
         address=address,
         on_piece=lambda digest, piece: found.set_result(piece),
         on_failed=lambda kind, reason: found.set_exception(
-            (ClusterError if kind in ("missing_key", "disk") else NotReached)(
+            {"missing_key": ClusterError, "disk": CannotWrite}.get(kind, NotReached)(
                 f"the result of task {task} cannot be fetched: {reason}"
             )
         ),

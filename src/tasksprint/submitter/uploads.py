@@ -8,13 +8,17 @@ data.
 from __future__ import annotations
 
 import asyncio
+import logging
 from dataclasses import dataclass, field
 
 from tasksprint.limits import RECONNECT_MAX_MS
+from tasksprint.storage.result_store import is_whole
 from tasksprint.transfer.serve import Outgoing
 from tasksprint.transport import Handlers, Identity, Link, LinkError, connect_once
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Piece
+
+_logger = logging.getLogger(__name__)
 
 
 @dataclass(slots=True, eq=False)
@@ -49,8 +53,14 @@ class Uploads:
         return any(client.wanted for client in self._clients.values())
 
     def ask(self, job_id: str, wanted: wire.UploadRequest) -> bool:
-        """Offer a task's data to the client that waits for it. Return False if this process does not have the data."""
-        if wanted.task not in self.pieces:
+        """Offer a task's data to the client that waits for it. Return False if this process has no intact copy."""
+        piece = self.pieces.get(wanted.task)
+        if piece is None:
+            return False
+        # A client on this machine links the file without hashing it, and may have just found its link damaged.
+        if wanted.attempt > 1 and piece.path is not None and not is_whole(piece):
+            _logger.error("%(path)s is missing or damaged, so the calls that need it fail", {"path": piece.path})
+            self.forget(wanted.task)
             return False
         self._job_id = job_id
         self._withdraw(wanted.task)

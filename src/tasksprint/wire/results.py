@@ -41,6 +41,7 @@ class Piece(Struct, gc=False):
     hashed_ms: int = 0
     # The checksum of a file (`wire.content`). If it is empty, the file is verified by its digest instead.
     checksum: bytes = b""
+    readers: tuple[int, ...] = ()  # The nodes that were given the file, and may still hold what they loaded from it.
 
     def read(self) -> bytes:
         """Return the piece's bytes. Raise OSError if its file is missing."""

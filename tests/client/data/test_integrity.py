@@ -39,6 +39,8 @@ class ClientCore:
         )
         self.core = mock.Mock(live=lambda attempt_id: attempt)
         self.owner: Any = SimpleNamespace(core=self.core, logs=mock.Mock(), now_ms=lambda: self.now, soon=lambda: None)
+        self.discarded: set[int] = set()
+        self.owner.discard_nodes = self.discarded.update
         self.owner.integrity = self.integrity = IntegrityChecker(self.owner)
         self.integrity.hashed([self.piece])
         self.intact_count = 0
@@ -80,6 +82,28 @@ def test_recently_hashed_file_is_checked_if_it_was_modified_before_the_task(clie
     os.utime(path, ns=(1, 1))  # Set the time explicitly, because file timestamps advance only every few milliseconds.
     node_inputs([mock.Mock(key="out", piece=client.piece)])
     client.ends()
+    client.core.inputs_lost.assert_called_once_with(TASK, [path], client.now)
+
+
+def test_every_node_that_was_given_a_damaged_file_is_discarded(client: ClientCore) -> None:
+    for node in (3, 5, 7):
+        client.integrity.given(TASK, node, live_nodes={5, 7})
+    client.ends(failed=True)
+    assert not client.discarded
+    flip(client.piece)
+    client.ends(failed=True)
+    assert client.discarded == {5, 7}
+    client.ends()
+    assert client.intact_count == 1, "a file that was found damaged no longer counts as recently hashed"
+
+
+def test_a_call_does_not_start_with_a_modified_file(client: ClientCore) -> None:
+    run = mock.Mock(node=7)
+    client.integrity.starting(run, client.on_intact)
+    path = flip(client.piece)
+    os.utime(path, ns=(1, 1))
+    client.integrity.starting(run, client.on_intact)
+    assert client.intact_count == 1
     client.core.inputs_lost.assert_called_once_with(TASK, [path], client.now)
 
 

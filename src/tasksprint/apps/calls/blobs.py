@@ -139,31 +139,38 @@ def checksum(pickled: bytes | memoryview, buffers: Buffers) -> bytes:
 
 def location(path: str, start: int, size: int, of_contents: bytes) -> str:
     """Return a string with a blob's position in a local file, its checksum (`of_contents`) and the current time."""
-    return f"{LOCATION}{start} {size} {of_contents.hex()} {int(time.time())} {path}"
+    return f"{LOCATION}{start} {size} {of_contents.hex()} {time.time()} {path}"
 
 
 def read_location(blob: str, own: bool) -> Any:
     """Return the value of the blob that a string from `location` refers to. Raise OSError if it is missing or corrupt.
 
-    The checksum is verified only once the file is old enough to have left the page cache. Clients treat their own files
-    in the same way. If `own` is true, the value's arrays are writable.
+    The checksum of a mapped file is verified only once the file has been modified, or is old enough to have left the
+    page cache. Clients treat their own files in the same way. If `own` is true, the value's arrays are writable.
     """
     start, size, expected, written_s, path = blob[1:].split(" ", 4)
     span = (int(start), int(size))
+    data = contents(path, writable=own, span=span)
+    if span[1] < MAP_BYTES:
+        _verify(data, path, expected)
+        return loads(data)[1]
     interval_ms = max(FILE_FRESH_MS, span[1] // REHASHED_BYTES_PER_MS)
-    if age := abs(time.time() - int(written_s)) * 1000 // interval_ms:
-        _verify(path, span, expected, age)
-    return loads(contents(path, writable=own, span=span))[1]
+    age, changed_s = abs(time.time() - float(written_s)) * 1000 // interval_ms, os.stat(path).st_mtime
+    if age or changed_s > float(written_s):
+        _verify_file(path, span, expected, (age, changed_s))
+    return loads(data)[1]
 
 
 @lru_cache(256)
-def _verify(path: str, span: tuple[int, int], expected: str, age: float) -> None:
-    """Raise OSError unless the blob has the checksum `expected`.
+def _verify_file(path: str, span: tuple[int, int], expected: str, version: object) -> None:
+    """Verify a blob in a file. `version` is only part of the cache key: the check runs again whenever it changes."""
+    _verify(contents(path, writable=False, span=span), path, expected)
 
-    `age` is only part of the cache key: it makes the check run again once in each verification interval.
-    """
+
+def _verify(data: memoryview, path: str, expected: str) -> None:
+    """Raise OSError unless the blob, which comes from the file `path`, has the checksum `expected`."""
     with suppress(struct.error, ValueError):
-        if checksum(*_parts(contents(path, writable=False, span=span))[1:]).hex() == expected:
+        if checksum(*_parts(data)[1:]).hex() == expected:
             return
     raise OSError(f"the file {path} is corrupt")
 

@@ -11,6 +11,9 @@ from typing import Any
 # The minimum size of a file that is memory-mapped. Smaller files are read, because a process can have only about 65,000
 # mappings.
 MAP_BYTES = 1 << 20
+# Whether large files are mapped. A mapping changes when its file is damaged, so this is turned off in a process whose
+# values outlive the tasks for which the client verifies their files.
+may_map = True
 
 
 def contents(path: str | os.PathLike[str], *, writable: bool, span: tuple[int, int] | None = None) -> memoryview:
@@ -23,7 +26,7 @@ def contents(path: str | os.PathLike[str], *, writable: bool, span: tuple[int, i
         start, size = span or (0, whole)
         if start + size > whole:
             raise OSError(f"the file {os.fspath(path)} has been truncated")
-        data = _mapped(file.fileno(), size, writable) if size >= MAP_BYTES and not start else None
+        data = _mapped(file.fileno(), size, writable) if may_map and size >= MAP_BYTES and not start else None
         if data is None:
             data = rest = memoryview(bytearray(size))
             if start:

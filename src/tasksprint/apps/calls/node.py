@@ -11,7 +11,18 @@ from functools import cached_property, partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from tasksprint.apps.calls import blobs, by_value, given, inner, legacy, range_journal, ranges, running, steps
+from tasksprint.apps.calls import (
+    blobs,
+    by_value,
+    file_memory,
+    given,
+    inner,
+    legacy,
+    range_journal,
+    ranges,
+    running,
+    steps,
+)
 from tasksprint.apps.calls.context import Blob
 from tasksprint.apps.calls.script import ResultPickler, dumps_error
 from tasksprint.apps.calls.worker import InitializerFailed, Worker
@@ -193,6 +204,7 @@ class Calls(Node):
         durable: bool,
     ) -> dict[str, Any]:
         """Run a step of the actor or stream that this node belongs to. Its first inputs come from the previous step."""
+        file_memory.may_map = False
         local, chain = self._worker.local, inputs[: len(inputs) - len(given_by)]
         inline = {int(number): text for number, text in step.get("inline", {}).items()}
         given.take(dict(zip(given_by, inputs[len(chain) :], strict=True)) | inline)

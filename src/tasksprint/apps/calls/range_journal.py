@@ -9,20 +9,21 @@ The file starts with a deadline on the machine's monotonic clock. The node appen
 starts the next item only if the deadline has not passed. A reader reads the clock first, and then the file. If the
 deadline had passed and the reader finds n outcomes, item n may be running, and no later item will ever start.
 
-Deleting the file asks the node to stop.
+Each record has a checksum, and a damaged journal counts as missing. Deleting the file asks the node to stop.
 """
 
 from __future__ import annotations
 
-import io
 import os
 import pickle
 import struct
 from contextlib import suppress
 from time import monotonic  # Imported by name, because a call may replace the functions of `time`.
 from typing import Any
+from zlib import crc32
 
 _DEADLINE = struct.Struct("<d")
+_HEAD = struct.Struct("<III")  # A record's size, the same again, and its CRC-32.
 CHECK_S = 0.001  # How often the node checks whether the file has been deleted.
 
 
@@ -38,12 +39,12 @@ class Journal:
         self._deadline_s = self._check_s + limit_s
         with suppress(OSError):
             self._descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-            os.write(self._descriptor, _DEADLINE.pack(self._deadline_s))
+            os.write(self._descriptor, _record(_DEADLINE.pack(self._deadline_s)))
 
     def add(self, pickled: bytes) -> bool:
         """Append the pickled result or exception of one call, and return whether the next call may start."""
         try:
-            if os.write(self._descriptor, pickled) < len(pickled):
+            if os.write(self._descriptor, _record(pickled)) < _HEAD.size + len(pickled):
                 return False
             now_s = monotonic()
             if now_s > self._check_s:
@@ -60,6 +61,24 @@ class Journal:
         remove(self._path)
 
 
+def _record(data: bytes) -> bytes:
+    return _HEAD.pack(len(data), len(data), crc32(data)) + data
+
+
+def _records(data: bytes) -> list[bytes]:
+    """Return the complete records in a journal, whose last one may be only partly written, or [] if it is damaged."""
+    records, at = [], 0
+    while at + _HEAD.size <= len(data):
+        size, size_again, checksum = _HEAD.unpack_from(data, at)
+        start, at = at + _HEAD.size, at + _HEAD.size + size
+        if size == size_again and at > len(data):
+            break
+        if size != size_again or not size or crc32(record := data[start:at]) != checksum:
+            return []
+        records.append(record)
+    return records
+
+
 def remove(path: str) -> None:
     with suppress(OSError):
         os.unlink(path)
@@ -68,22 +87,17 @@ def remove(path: str) -> None:
 def read(path: str, *, has_crashed: bool) -> list[Any] | None:
     """Return the results and exceptions that the journal file at `path` records.
 
-    Return None if there is no such file, or if its node may still start more calls. If the task has crashed, also
-    delete the file.
+    Return None if the file is missing or damaged, or if its node may still start more calls. If the task has
+    crashed, also delete the file.
     """
     now_s = monotonic()
     try:
         with open(path, "rb") as file:
-            (deadline_s,) = _DEADLINE.unpack(file.read(_DEADLINE.size))
-            if now_s < deadline_s and not has_crashed:
-                return None
-            stream = io.BytesIO(file.read())
-    except (OSError, struct.error):
+            records = _records(file.read())
+    except OSError:
         return None
     if has_crashed:
         remove(path)
-    outcomes = []
-    with suppress(EOFError, pickle.UnpicklingError):  # The last outcome may be only partly written.
-        while True:
-            outcomes.append(pickle.load(stream))
-    return outcomes
+    if not records or (now_s < _DEADLINE.unpack(records[0])[0] and not has_crashed):
+        return None
+    return [pickle.loads(record) for record in records[1:]]

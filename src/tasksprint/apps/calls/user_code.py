@@ -12,13 +12,19 @@ from __future__ import annotations
 import _imp
 import io
 import marshal
+import math
 import os
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from importlib import invalidate_caches
 from importlib.machinery import ModuleSpec, SourceFileLoader
+from time import monotonic
 from types import CodeType, ModuleType
 from typing import Any, NamedTuple
+
+from tasksprint.limits import FILE_FRESH_MS, MIB, REHASHED_BYTES_PER_MS
+from tasksprint.sdk.machine_faults import is_disk_error
 
 UNPACKED = ".tasksprint-code"  # The directory for unpacked archives, relative to the job's working directory.
 
@@ -82,6 +88,8 @@ class UserCode:
         self._moved: dict[str, str] = {}  # Path on the caller's machine → local path.
         # Archive digest → whether the caller's original files are visible on this machine.
         self._is_shared: dict[str, bool] = {}
+        self._tree, self._unpacked = "", list[Archive]()  # The directory of the unpacked files, and their archives.
+        self.check_s = math.inf  # The monotonic time from which `repair` is due.
 
     def is_outdated(self, modules: Mapping[str, Module]) -> bool:
         """Return whether this process has imported another version of one of the modules."""
@@ -122,10 +130,43 @@ class UserCode:
                 copytree(part, target, copy_function=_link, dirs_exist_ok=True)
 
         _create(tree, link_all)
+        if tree != self._tree:
+            self._tree, self._unpacked = tree, own
+            self.repair(read)
         self._moved = {path: os.path.join(tree, inside) for each in own for path, inside in each.origins.items()}
         invalidate_caches()
         shared = [path for archive in archives if self._is_shared[archive.digest] for path in archive.origins]
         return tree, list(dict.fromkeys(map(os.path.dirname, shared)))
+
+    def repair(self, read: Callable[[int], bytes]) -> bool:
+        """Restore the unpacked files that are damaged, and return whether there were any.
+
+        A file of `files=` that is missing or has a newer modification time is left alone, since a call may have changed
+        it on purpose.
+        """
+        from zipfile import ZipFile
+        from zlib import crc32
+
+        size, is_damaged = 0, False
+        for archive in self._unpacked:
+            unpacked_ns = os.stat(os.path.join(self._folder, archive.digest)).st_ctime_ns
+            with ZipFile(_joined(archive, read)) as files:
+                for member in (each for each in files.infolist() if not each.is_dir()):
+                    path, size, found = os.path.join(self._tree, member.filename), size + member.file_size, 0
+                    try:
+                        with open(path, "rb") as file:
+                            if not archive.origins and os.fstat(file.fileno()).st_mtime_ns > unpacked_ns:
+                                continue
+                            while chunk := file.read(MIB):
+                                found = crc32(chunk, found)
+                    except OSError as error:
+                        found = -1 if archive.origins or is_disk_error(error) else member.CRC
+                    if found != member.CRC:
+                        is_damaged = True
+                        _replace(path, files.read(member), member.external_attr >> 16, unpacked_ns)
+        interval_ms = max(FILE_FRESH_MS, size // REHASHED_BYTES_PER_MS)
+        self.check_s = monotonic() + interval_ms / 1000 if self._unpacked else math.inf
+        return is_damaged
 
     def _extract(self, archive: Archive, read: Callable[[int], bytes]) -> bool:
         """Unpack an archive into its own directory, unless the original files are visible. Return whether they are."""
@@ -134,8 +175,7 @@ class UserCode:
         target = os.path.join(self._folder, archive.digest)
         if os.path.isdir(target):
             return False
-        data = b"".join(read(part) if isinstance(part, int) else part for part in archive.parts)
-        with ZipFile(io.BytesIO(data)) as files:
+        with ZipFile(_joined(archive, read)) as files:
             roots = [os.path.dirname(path) for path in archive.origins]
             if roots and all(_is_visible(roots, name, files.read(name)) for name in files.namelist()):
                 return True
@@ -178,6 +218,26 @@ def install(modules: Mapping[str, Module], archives: Sequence[Archive]) -> None:
         tree, shared = code.unpack(archives, bytes)
         code.pin(modules)
         sys.path[:] = dict.fromkeys(filter(None, [tree, *sys.path, *shared]))
+
+
+def _joined(archive: Archive, read: Callable[[int], bytes]) -> io.BytesIO:
+    return io.BytesIO(b"".join(read(part) if isinstance(part, int) else part for part in archive.parts))
+
+
+def _replace(path: str, content: bytes, mode: int, changed_ns: int) -> None:
+    """Replace a file atomically. Other processes may do the same at the same time."""
+    unfinished = f"{path}.unfinished-{os.urandom(4).hex()}"
+    os.makedirs(os.path.dirname(path), exist_ok=True)
+    try:
+        with open(unfinished, "wb") as file:
+            file.write(content)
+        os.chmod(unfinished, mode)
+        os.utime(unfinished, ns=(changed_ns, changed_ns))
+        os.replace(unfinished, path)
+    except OSError:
+        with suppress(OSError):
+            os.unlink(unfinished)
+        raise
 
 
 def _is_visible(roots: Iterable[str], name: str, content: bytes) -> bool:

@@ -12,6 +12,7 @@ from contextlib import contextmanager, suppress
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from pathlib import Path
+from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.apps.calls import blobs, context, exceptions, given, legacy, lifecycle, script
@@ -74,6 +75,11 @@ class Worker:
         self._calls += 1
         if self._calls > self._calls_limit:
             self._restart(self._environment)
+        if blob == self._context and monotonic() > self._code.check_s:
+            with self._work.using_disk("repair the script's modules and files"):
+                was_damaged = self._code.repair(_archive_part)
+            if was_damaged and self._may_restart:  # This process may have loaded a damaged file.
+                self._restart(self._environment)
         if blob == self._context and table in ("", self._table) and self._failure is None:
             return
         if blob != self._context:
@@ -183,7 +189,7 @@ class Worker:
         if needs_restart and self._may_restart:
             self._restart(setup.environment)
         with self._work.using_disk("unpack the script's modules and files"):
-            tree, folders = self._code.unpack(new.archives, lambda number: pickle.loads(given.raw(number)[0]))
+            tree, folders = self._code.unpack(new.archives, _archive_part)
         self._code.pin(new.modules)
         _set_authkey(new.authkey)
         if is_first:
@@ -256,6 +262,11 @@ class Worker:
         except BaseException as error:
             self._failure = InitializerFailed()
             self._failure.__cause__ = error
+
+
+def _archive_part(number: int) -> bytes:
+    part: bytes = pickle.loads(given.raw(number)[0])
+    return part
 
 
 def _changed(environment: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:

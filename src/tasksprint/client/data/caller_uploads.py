@@ -111,8 +111,8 @@ class CallerUploads:
                 return
             self._fetcher.stop(self._fetches.pop(name).wanted)
         file = self._folder(job_id) / "tasks" / f"{task}.{number}" / KEY
-        if offer.path and _link(Path(offer.path), file):
-            self._arrived(name, attempt, Piece(offer.size, offer.digest, True, path=file))
+        if offer.path and (changed_ns := _link(Path(offer.path), file)) is not None:
+            self._arrived(name, attempt, Piece(offer.size, offer.digest, True, path=file, changed_ns=changed_ns))
             return
         wanted = FetchRequest(
             make=lambda request: wire.Fetch(request, job_id, task, number, KEY),
@@ -140,8 +140,8 @@ class CallerUploads:
             self._failed(attempt, reason)
 
 
-def _link(source: Path, target: Path) -> bool:
-    """Hard-link the caller's file to `target`, and return whether that worked.
+def _link(source: Path, target: Path) -> int | None:
+    """Hard-link the caller's file to `target`. Return its modification time in nanoseconds, or None on failure.
 
     The caller gives the file a random name. So if the caller is on another machine, the path does not exist here and
     cannot refer to an unrelated file.
@@ -150,6 +150,6 @@ def _link(source: Path, target: Path) -> bool:
         target.parent.mkdir(parents=True, exist_ok=True)
         target.unlink(missing_ok=True)
         os.link(source, target)
+        return target.stat().st_mtime_ns
     except OSError:
-        return False
-    return True
+        return None

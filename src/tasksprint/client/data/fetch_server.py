@@ -228,7 +228,7 @@ class FetchServer:
             return
         # A peer on this machine hard-links the file without hashing it, so the file must be verified here.
         is_linked = outgoing.shares_files and effect.piece.is_file
-        if effect.piece.path is not None and (effect.damaged or (is_linked and integrity.is_due(effect.piece))):
+        if effect.piece.path is not None and (effect.damaged or (is_linked and integrity.is_suspect(effect.piece))):
             integrity.check([effect.piece], partial(self._serve, effect))
         else:
             self._serve(effect, [])

@@ -3,15 +3,19 @@
 A remote client hashes what it receives. A file that stays on this machine would only be read by nodes, so it is hashed
 again at these points:
 
+- Before a call or a task with side effects starts, unless the file was hashed recently and has not been modified. Such
+  a task acts before it ends: the outcomes of a range, for example, reach the caller through its journal.
 - When a task that read the file ends. The data is in the page cache then, and no node is waiting for it. A file that
   was hashed recently is skipped, because it cannot have left the page cache yet. It is not skipped if the task failed,
-  which a corrupt input may have caused, or if the file was modified before the task started.
+  which a corrupt input may have caused, or if the file was modified before the task started. A call never writes to its
+  inputs, so for a call any modification counts.
 - When such a task saves a checkpoint, unless the file was hashed recently. The next attempt would otherwise resume from
   corrupt data.
-- When another client wants to hard-link the file, unless it was hashed recently, or reports that its copy was corrupt.
+- When another client wants to hard-link the file, unless it was hashed recently and has not been modified, or reports
+  that its copy was corrupt.
 
 A result with a corrupt or missing file counts as lost. Both the task that produced it and the task that read it run
-again.
+again. Every node that was given the file is replaced, because it may have cached or mapped the file's contents.
 
 A checkpoint file is hashed before a task resumes from it, but not afterwards, because the task may write to it.
 """
@@ -20,7 +24,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
@@ -29,6 +33,7 @@ from tasksprint import limits
 from tasksprint.client.core.effects import Run
 from tasksprint.client.core.records import AttemptId
 from tasksprint.client.logs.job_logs import JobLogs
+from tasksprint.client.task_inputs import notice_modification
 from tasksprint.storage.result_store import is_whole
 from tasksprint.wire.results import Piece
 
@@ -50,6 +55,7 @@ class IntegrityOwner(Protocol):
 
     def now_ms(self) -> int: ...
     def soon(self) -> None: ...
+    def discard_nodes(self, numbers: Iterable[int]) -> None: ...
 
 
 class IntegrityChecker:
@@ -75,10 +81,39 @@ class IntegrityChecker:
         interval_ms = max(limits.FILE_FRESH_MS, (together or piece.size) // limits.REHASHED_BYTES_PER_MS)
         return not piece.hashed_ms or self._owner.now_ms() - piece.hashed_ms >= interval_ms
 
-    def ended(self, node: int, attempt_id: AttemptId, on_intact: Callable[[], None], *, failed: bool = False) -> None:
-        """Free the node and verify the attempt's input files. Call `on_intact` if no file is corrupt."""
+    def is_suspect(self, piece: Piece) -> bool:
+        """Return whether the piece's file is due for a check, or has been modified since it was hashed."""
+        notice_modification(piece)
+        return self.is_due(piece)
+
+    def starting(self, run: Run, on_intact: Callable[[], None]) -> None:
+        """Verify the input files of a task that is about to start. Call `on_intact` if no file is corrupt."""
+        attempt_id = (run.assign.job, run.assign.task, run.assign.attempt)
+        files = [piece for piece in self._input_files(attempt_id) if self.is_suspect(piece)]
+        self.check(files, partial(self._handle_start_check, run, on_intact), always=False)
+
+    def given(self, attempt_id: AttemptId, node: int, live_nodes: Container[int]) -> None:
+        """Record that the node has been given the attempt's input files."""
+        for piece in self._input_files(attempt_id):
+            if node not in piece.readers:
+                piece.readers = (*(each for each in piece.readers if each in live_nodes), node)
+
+    def ended(
+        self,
+        node: int,
+        attempt_id: AttemptId,
+        on_intact: Callable[[], None],
+        *,
+        failed: bool = False,
+        only_reads: bool = False,
+    ) -> None:
+        """Free the node and verify the attempt's input files. Call `on_intact` if no file is corrupt.
+
+        `only_reads` means that the task is known not to write to its inputs.
+        """
         self._owner.core.node_done(node, attempt_id, self._owner.now_ms())
-        files = [piece for piece in self._input_files(attempt_id) if failed or self.is_due(piece)]
+        is_due = self.is_suspect if only_reads else self.is_due
+        files = [piece for piece in self._input_files(attempt_id) if failed or is_due(piece)]
         if files:
             self.check(files, partial(self._handle_check, attempt_id, on_intact), always=failed)
         else:
@@ -103,6 +138,12 @@ class IntegrityChecker:
         inputs = attempt.inputs.values() if attempt is not None else ()
         return [piece for _, _, piece in inputs if piece.path is not None]
 
+    def _handle_start_check(self, run: Run, on_intact: Callable[[], None], damaged: list[str]) -> None:
+        attempt = self._owner.core.live((run.assign.job, run.assign.task, run.assign.attempt))
+        # The attempt may have been cancelled during the check, or its node may have exited.
+        if attempt is not None and attempt.node == run.node:
+            self._handle_check(attempt.id, on_intact, damaged)
+
     def _handle_checkpoint_check(self, run: Run, on_intact: Callable[[], None], damaged: list[str]) -> None:
         core, assign = self._owner.core, run.assign
         attempt = core.live((assign.job, assign.task, assign.attempt))
@@ -126,11 +167,18 @@ class IntegrityChecker:
 
         If `always` is False, files that were hashed recently are skipped.
         """
+
+        def checked(damaged: list[str]) -> None:
+            if damaged:
+                paths = set(damaged)
+                self._owner.discard_nodes({node for each in files if str(each.path) in paths for node in each.readers})
+            on_checked(damaged)
+
         if len(files) <= FILES_AT_ONCE and sum(piece.size for piece in files) <= limits.INLINE_HASH_BYTES:
-            on_checked(self._damaged(files, always))
+            checked(self._damaged(files, always))
             return
         work = asyncio.get_running_loop().run_in_executor(self._thread, self._damaged, files, always)
-        work.add_done_callback(lambda done: None if done.cancelled() else on_checked(done.result()))
+        work.add_done_callback(lambda done: None if done.cancelled() else checked(done.result()))
 
     def _damaged(self, files: Sequence[Piece], always: bool) -> list[str]:
         damaged = []
@@ -141,6 +189,7 @@ class IntegrityChecker:
             if is_whole(piece):
                 piece.hashed_ms = now_ms
             else:
+                piece.hashed_ms = 0  # Other attempts that have this file must not skip their checks.
                 damaged.append(str(piece.path))
                 _logger.warning(
                     "%(path)s is missing or corrupt; it will be fetched or computed again", {"path": piece.path}

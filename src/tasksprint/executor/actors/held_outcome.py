@@ -15,6 +15,7 @@ from tasksprint.apps.calls import blobs, steps, unpickling
 from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call
 from tasksprint.executor.spool import SpoolFile
+from tasksprint.sdk import machine_faults
 from tasksprint.wire.results import Piece
 
 # An outcome as it arrived: the text of a small blob, the contents or the file of a large one, or one of several
@@ -40,8 +41,8 @@ class HeldOutcome(Call[Any]):
         """Return the contents or the path of a file with the large outcome. `path` is free for writing such a file."""
         if isinstance(self.encoded, bytes | SpoolFile):
             return self.encoded if isinstance(self.encoded, bytes) else Path(self.encoded.path)
-        with open(path, "wb", buffering=0) as stream:
-            blobs.write(stream, *self._parts())
+        with machine_faults.naming_directory(path):
+            blobs.write_file(path, *self._parts())
         self.encoded = SpoolFile(path)
         return path
 
