@@ -1,4 +1,4 @@
-"""Tests that output reads back unchanged with our reader and an independent one, or else the error names the key."""
+"""Tests that output reads back unchanged with our reader and an independent one, or else a message names the key."""
 # ruff: noqa: F811
 
 import csv
@@ -79,12 +79,12 @@ def parquet_rows(files):
 
 @given(st.lists(st.tuples(texts.map("k".__add__), texts.map("{}v".format)), max_size=4))
 @quick
-def test_text_reads_back_or_is_refused(pairs):
+def test_text_reads_back_or_gets_a_warning(pairs):
+    (data,), ours, warnings = written([pairs], "text")
+    assert data.decode() == "".join(f"{key}\t{value}\n" for key, value in pairs)
     if any("\n" in key + value or "\t" in key for key, value in pairs):
-        with pytest.raises(Unwritable, match="the pair with the key .k.* --output-format"):
-            written([pairs], "text")
+        assert warnings and all("first for the key" in each and "--output-format" in each for each in warnings)
         return
-    (data,), ours, _ = written([pairs], "text")
     for lines in (ours, data.decode().split("\n")[:-1]):
         assert [tuple(line.split("\t", 1)) for line in lines] == pairs
 
@@ -163,9 +163,7 @@ def test_parquet_widens_a_column_over_batches_and_parts(monkeypatch):
 @pytest.mark.parametrize(
     ("form", "fine", "unfit"),
     [
-        ("jsonl", 1, math.nan),
         ("jsonl", 1, b"bytes"),
-        ("csv", 1, b"bytes"),
         ("msgpack", 1, object()),
         ("parquet", 1, "text"),
         ("parquet", 0.5, True),
@@ -188,6 +186,23 @@ def test_a_value_that_a_format_cannot_hold_is_rejected_with_its_key(form, fine, 
             written(parts, form)
 
 
+@pytest.mark.parametrize(
+    ("form", "pair", "text"),
+    [
+        ("jsonl", ("a", math.nan), b'["a", NaN]\n'),
+        ("jsonl", ("a", {"x": [-math.inf]}), b'["a", {"x": [-Infinity]}]\n'),
+        ("csv", ("a", b"x"), b"a,b'x'\r\n"),
+        ("text", ("a\tb", 1), b"a\tb\t1\n"),
+        ("text", ("a\nb", None), b"a\nb\n"),
+        ("text", ("a", "b\nc"), b"a\tb\nc\n"),
+    ],
+)
+def test_what_release_0_2_wrote_is_written_with_one_warning(form, pair, text):
+    files, _, (warning,) = written([[pair, pair]], form, header=False)
+    assert f"first for the key {pair[0]!r}" in warning
+    assert files == [text * 2]
+
+
 def test_json_warns_when_it_converts_dict_keys_to_strings():
     _, items, (warning,) = written([[("a", {"x": 1}), ("b", [{1: 2}]), ("c", {2: 3})]], "jsonl")
     assert items[1] == ["b", [{"1": 2}]] and "first for the key 'b'" in warning
@@ -207,9 +222,11 @@ def test_a_final_carriage_return_is_written_with_a_warning(run, tmp_path):
     assert outputs == [b"a\nb\r\nc\n"] and "first for the key 'b\\r'" in values["warnings"][0]
 
 
-def test_a_line_break_in_a_key_is_rejected_without_a_reduce_function_too(run, tmp_path):
+def test_a_line_break_in_a_key_gets_a_warning_without_a_reduce_function_too(run, tmp_path):
     path = saved(tmp_path / "x.jsonl", '"a"\n"b\\nc"\n')
-    assert "the pair with the key 'b\\nc' has a line break" in failure(run, "sort_outputs = True\n", path)
+    values, files = run("sort_outputs = True\n", path)
+    assert b"".join(files) == b"a\nb\nc\n"
+    assert ["several lines, first for the key 'b\\nc'" in warning for warning in values["warnings"]] == [True]
 
 
 def test_every_part_of_a_job_has_the_whole_schema(run, tmp_path):

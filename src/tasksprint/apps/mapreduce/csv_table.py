@@ -115,7 +115,9 @@ def _cell(value: Any, key: Any, options: WriteOptions) -> Any:
         return value
     try:
         return _as_json(value) if isinstance(value, dict | list) else json_form(value)
-    except (TypeError, ValueError) as error:
+    except TypeError:  # The value is or contains bytes, about which `tables.Spool` has warned.
+        return value
+    except ValueError as error:
         raise Unwritable(key, f"cannot be written as CSV: {error}") from None
 
 

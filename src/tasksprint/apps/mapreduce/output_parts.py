@@ -39,7 +39,7 @@ class OutputParts:
                 yield output
             return
         spool, table = self._folder / f"spool-{place}", tables.table_format(self._form)
-        with tables.Spool(opened_output(spool, ""), self._form) as output:
+        with tables.Spool(opened_output(spool, ""), self._form, self._warn) as output:
             yield output
         columns = table.columns_of(tables.spooled(spool))
         if self._options.legacy:  # A job from before release 0.3 has no later task that merges the columns.

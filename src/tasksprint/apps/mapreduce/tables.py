@@ -7,17 +7,20 @@ columns of all tasks are merged, and each temporary file is then converted into 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO, Any, Protocol
 
 from tasksprint.apps.mapreduce import csv_table, parquet_table
-from tasksprint.apps.mapreduce.writing import Batches, MessageOutput, WriteOptions, parsed
+from tasksprint.apps.mapreduce.writing import Batches, Caveats, MessageOutput, Warn, WriteOptions, parsed
 from tasksprint.native.extensions import unpacker
 from tasksprint.native.many_values import ManyValues
 
 BATCH_ROWS = 50_000  # The maximum number of rows that are converted at once.
 BATCH_BYTES = 8 << 20  # The approximate number of bytes of a temporary MessagePack file that are converted at once.
+BYTES_IN_CSV = "CSV cannot hold bytes, so they are written in Python's notation"
+_may_have_bytes = re.compile(rb"[\xc4-\xc6]").search  # The type codes of bytes in MessagePack.
 
 
 class TableFormat(Protocol):
@@ -42,11 +45,17 @@ class Spool(MessageOutput):
     as a sorted list.
     """
 
-    def __init__(self, file: IO[bytes], form: str) -> None:
+    def __init__(self, file: IO[bytes], form: str, warn: Warn) -> None:
         super().__init__(file)
-        self._form = form
+        self._form, self._caveats = form, Caveats(warn)
 
     def _encoded(self, key: Any, value: Any) -> bytes:
+        data = self._packed(key, value)
+        if self._form == "csv" and not self._caveats.given and _may_have_bytes(data) and _has_bytes([key, value]):
+            self._caveats.add(BYTES_IN_CSV, key, "decode them, or use --output-format msgpack or parquet")
+        return data
+
+    def _packed(self, key: Any, value: Any) -> bytes:
         try:
             return super()._encoded(key, value)
         except TypeError:
@@ -64,6 +73,14 @@ class Spool(MessageOutput):
         except TypeError:
             return str(value)
         return value
+
+
+def _has_bytes(value: Any) -> bool:
+    if isinstance(value, dict):
+        return any(map(_has_bytes, value.items()))
+    if isinstance(value, list | tuple | ManyValues):
+        return any(map(_has_bytes, value))
+    return isinstance(value, bytes | bytearray | memoryview)
 
 
 def spooled(path: Path) -> Iterator[list[list[Any]]]:

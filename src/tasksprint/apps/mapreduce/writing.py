@@ -1,6 +1,7 @@
 """Output files that are written pair by pair: text, JSON Lines and MessagePack. `tables` has CSV and Parquet.
 
-Written pairs read back unchanged. A pair that the format cannot hold fails the job with a message that names its key.
+A pair that would read back differently causes a warning, and one that cannot be written at all fails the job. Both
+messages name its key.
 """
 
 from __future__ import annotations
@@ -28,9 +29,12 @@ from tasksprint.sdk import TaskFailed
 BUFFER_BYTES = 1 << 18
 OUTPUT_FORMATS = ("text", "jsonl", "csv", "msgpack", "parquet")
 COMPRESSIONS = ("gz", "bz2", "xz", "zst")
+NOT_FINITE = "NaN and infinity are written as Python's json module writes them, which strict JSON parsers refuse"
+KEYS_CONVERTED = "JSON object keys must be text, so other dict keys are converted"
 
 # Batches of `[key, value]` pairs. The CSV and Parquet writers convert one batch at a time.
 Batches = Iterable[list[list[Any]]]
+Warn = Callable[[str], None]
 
 
 class WriteOptions(NamedTuple):
@@ -66,6 +70,19 @@ def opened_output(path: Path, compression: str) -> IO[bytes]:
 
         return zstandard.open(path, "wb")  # type: ignore[no-any-return]
     return path.open("wb", buffering=BUFFER_BYTES)
+
+
+class Caveats:
+    """Warns about pairs that are written although they read back differently, once for each reason."""
+
+    def __init__(self, warn: Warn) -> None:
+        self._warn = warn
+        self.given: set[str] = set()
+
+    def add(self, reason: str, key: Any, advice: str = "") -> None:
+        if reason not in self.given:
+            self.given.add(reason)
+            self._warn(f"{reason}, first for the key {key!r:.200}{advice and ': '}{advice}")
 
 
 class Output:
@@ -108,12 +125,12 @@ class Output:
 class TextOutput(Output):
     """Lines of `key TAB value`. The first tab ends the key, so only a value may contain more tabs."""
 
-    def __init__(self, file: IO[bytes], options: WriteOptions, warn: Callable[[str], None]) -> None:
+    def __init__(self, file: IO[bytes], options: WriteOptions, warn: Warn) -> None:
         super().__init__(file)
         self._strict = not options.legacy
-        self._warn: Callable[[str], None] | None = warn
+        self._warn, self._caveats = warn, Caveats(warn)
         self._is_at_start = True
-        self._lines = Lines(self._write, self._refuse if self._strict else None)
+        self._lines = Lines(self._write, self._explain if self._strict else None)
 
     def add(self, pairs: Pairs, whole: bool = False) -> int:
         return self._lines.add(pairs, whole)
@@ -134,26 +151,22 @@ class TextOutput(Output):
     def _write(self, data: bytes) -> None:
         if self._is_at_start and data:
             self._is_at_start = False
-            if self._strict and self._warn is not None and data[:3] == BOM_UTF8:
+            if self._strict and data[:3] == BOM_UTF8:
                 self._warn(
                     "a part starts with U+FEFF, which reads back as a byte order mark and is dropped: "
                     "use --output-format jsonl"
                 )
         self._file.write(data)
 
-    def _refuse(self, key: Any, value: Any) -> None:
-        """Raise `Unwritable` for a pair that would not read back correctly from a line of text.
-
-        A line that ends with CR causes only a warning, because such lines are common in logs.
-        """
-        advice = "use --output-format jsonl or csv"
+    def _explain(self, key: Any, value: Any) -> None:
+        """Warn about a pair that does not read back from its line of text."""
         if "\n" in f"{key}{value}":
-            raise Unwritable(key, f"has a line break, which a line of text cannot hold: {advice}")
-        if value is not None and "\t" in f"{key}":
-            raise Unwritable(key, f"has a tab in its key, which would end the key in a line of text: {advice}")
-        if self._warn is not None:
-            self._warn(f"lines that end with CR read back without it, first for the key {key!r:.200}: {advice}")
-            self._warn = None
+            reason = "a pair with a line break reads back as several lines"
+        elif value is not None and "\t" in f"{key}":
+            reason = "a key with a tab reads back only up to that tab"
+        else:
+            reason = "lines that end with CR read back without it"
+        self._caveats.add(reason, key, "use --output-format jsonl or csv")
 
 
 class MessageOutput(Output):
@@ -167,10 +180,11 @@ class MessageOutput(Output):
 class JsonOutput(Output):
     """JSON Lines. A pair is written as `[key, value]`, or as just the key if its value is None."""
 
-    def __init__(self, file: IO[bytes], options: WriteOptions, warn: Callable[[str], None]) -> None:
+    def __init__(self, file: IO[bytes], options: WriteOptions, warn: Warn) -> None:
         super().__init__(file)
-        self._encode = json.JSONEncoder(ensure_ascii=False, allow_nan=options.legacy, default=json_form).encode
-        self._warn: Callable[[str], None] | None = warn
+        self._encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, default=json_form).encode
+        self._encode_any = json.JSONEncoder(ensure_ascii=False, default=json_form).encode
+        self._caveats = Caveats(warn)
 
     def _encoded(self, key: Any, value: Any) -> bytes:
         if type(key) is JsonLine:
@@ -179,15 +193,11 @@ class JsonOutput(Output):
             record = key if value is None else [key, value]
             try:
                 text = self._encode(record)
-            except ValueError as error:
-                if "Out of range float" not in str(error):
-                    raise
-                raise ValueError("JSON has no NaN or infinity: give None instead, or use another format") from None
-            if self._warn is not None and "{" in text and _has_non_string_keys(record):
-                self._warn(
-                    f"JSON object keys must be text, so other dict keys are converted, first for the key {key!r:.200}"
-                )
-                self._warn = None
+            except ValueError:
+                text = self._encode_any(record)
+                self._caveats.add(NOT_FINITE, key, "give None instead")
+            if "{" in text and KEYS_CONVERTED not in self._caveats.given and _has_non_string_keys(record):
+                self._caveats.add(KEYS_CONVERTED, key)
         return text.encode("utf-8", "backslashreplace") + b"\n"
 
 
