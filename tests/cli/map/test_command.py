@@ -129,8 +129,8 @@ def test_a_file_name_with_a_newline_stays_one_argument(in_process):
 
 def test_the_input_of_a_shell_loop_is_not_taken_for_arguments():
     done = script("""seq 2 | while read n; do MAP 'echo {}' a$n; MAP echo b$n; done""")
-    assert done.stdout == b"a1\na2\nb2\n"
-    assert done.stderr.count(b"\n") == 1 and b"or the lines of standard input" in done.stderr
+    assert done.stdout == b"a1\nb1\na2\nb2\n"
+    assert done.stderr.count(b"\n") == 1 and b"standard input is not read" in done.stderr
 
 
 def test_a_loop_over_a_file_keeps_the_short_form(tmp_path):

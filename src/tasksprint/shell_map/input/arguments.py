@@ -76,8 +76,6 @@ def split_unmarked(words: Sequence[str], syntax: Syntax, *, has_header: bool) ->
         )
     if option is not None or (stdin is Stdin.OURS and not is_template):
         return words, STDIN
-    if stdin is Stdin.SHARED and not is_template:
-        raise MapError(f"the arguments may be the words after {words[0]} or the lines of standard input: {remedy}", 2)
-    if stdin is (Stdin.OURS if is_template else Stdin.DOUBTFUL):
+    if stdin in ([Stdin.OURS] if is_template else [Stdin.SHARED, Stdin.DOUBTFUL]):
         warn(f"standard input is not read, and the words after the command are its arguments; to choose, {remedy}")
     return words[:1], InputSource(words[1:], marked=False)
