@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import logging
 import os
 import shutil
@@ -16,6 +17,18 @@ _logger = logging.getLogger(__name__)
 def later_version(found: int, newest: int) -> str:
     """Return the reason for not reading data that a later release wrote."""
     return f"it has format version {found}, and this release reads versions up to {newest}"
+
+
+def why_too_new(data: bytes, newest: int) -> str:
+    """Return the reason for not reading a JSON object whose field `version` is above `newest`, or else "".
+
+    An object without that field has version 1. The other fields are not checked, since a later format may differ.
+    """
+    try:
+        version = json.loads(data)["version"]
+    except (ValueError, TypeError, KeyError, RecursionError):
+        return ""
+    return later_version(version, newest) if isinstance(version, int) and version > newest else ""
 
 
 def set_aside(path: Path, reason: str, *, copy: bool = False) -> Path | None:

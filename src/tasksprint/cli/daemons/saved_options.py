@@ -20,10 +20,12 @@ from click.core import ParameterSource
 
 from tasksprint.cli.commands import Failure
 from tasksprint.names import host_of
+from tasksprint.storage.unreadable import why_too_new
 from tasksprint.submitter.login import home, write_private
 
 _logger = logging.getLogger(__name__)
 FILE = "options.json"
+VERSION = 1  # It is stored among the options, where release 0.3 ignores it. That release wrote no version.
 Options = dict[str, str | int]  # Maps the name of a command's parameter to its value.
 
 
@@ -66,9 +68,12 @@ def keeps_options(*names: str, unless: str) -> Callable[[Callable[..., None]], C
 
 
 def _read(path: Path, context: click.Context, names: tuple[str, ...]) -> Options:
-    """Return the saved options, validated like those on the command line. Raises Failure if the file is damaged."""
+    """Return the saved options, validated like those on the command line. Raises Failure if that fails."""
     try:
-        saved = msgspec.json.decode(path.read_bytes(), type=Options)
+        data = path.read_bytes()
+        if reason := why_too_new(data, VERSION):
+            raise Failure(f"{path} cannot be read: {reason}; use the later release, or --reset-options")
+        saved = msgspec.json.decode(data, type=Options)
         return {
             str(option.name): option.type_cast_value(context, saved[option.name])
             for option in context.command.params
@@ -107,7 +112,7 @@ def _is_owner(user: str, folder: Path) -> bool:
 def _write(path: Path, options: Options) -> None:
     try:
         if options:
-            write_private(path, msgspec.json.encode(options) + b"\n")
+            write_private(path, msgspec.json.encode({"version": VERSION, **options}) + b"\n")
         else:
             path.unlink(missing_ok=True)
     except OSError as error:  # A daemon must be able to start on a full disk.

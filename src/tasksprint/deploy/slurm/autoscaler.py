@@ -28,6 +28,7 @@ from tasksprint.deploy.slurm import batch, commands, heartbeat
 from tasksprint.deploy.slurm.batch import BatchOptions
 from tasksprint.deploy.slurm.commands import Element, Slurm
 from tasksprint.deploy.slurm.heartbeat import login_folder
+from tasksprint.storage.unreadable import why_too_new
 from tasksprint.submitter.connection import ClusterConnection, session
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import write_private
@@ -42,6 +43,7 @@ ROUND_MIN_S, ROUND_MAX_S = 1.0, 10.0
 QUIET_S = 120.0  # The interval between queries to Slurm while there are neither tasks nor allocations.
 STOP_POLL_S = 0.5
 PHASES = {"PENDING": Phase.PENDING, "CONFIGURING": Phase.PENDING, "COMPLETING": Phase.ENDING}
+SETTINGS_VERSION = 1
 
 
 class ScalingSettings(Struct, frozen=True):
@@ -52,13 +54,24 @@ class ScalingSettings(Struct, frozen=True):
     # Every value that sbatch's --clusters option has had ("" if not given). Our jobs may be on any of these Slurm
     # clusters.
     clusters: tuple[str, ...] = ()
+    version: int = SETTINGS_VERSION  # Release 0.3 wrote none.
 
     def save(self, cluster: str) -> None:
-        write_private(login_folder(cluster) / "scaling.json", msgspec.json.format(msgspec.json.encode(self)) + b"\n")
+        """Replace the settings. Raises DeployError if a later release has written them."""
+        path = login_folder(cluster) / "scaling.json"
+        _check_version(path)
+        write_private(path, msgspec.json.format(msgspec.json.encode(self)) + b"\n")
+
+
+def _check_version(path: Path) -> None:
+    with suppress(OSError):
+        if reason := why_too_new(path.read_bytes(), SETTINGS_VERSION):
+            raise DeployError(f"{path} cannot be read: {reason}; use the later release")
 
 
 def load_settings(cluster: str) -> ScalingSettings:
     path = login_folder(cluster) / "scaling.json"
+    _check_version(path)
     try:
         return msgspec.json.decode(path.read_bytes(), type=ScalingSettings)
     except (OSError, msgspec.DecodeError) as error:
