@@ -11,6 +11,10 @@ Each name is imported when it is first used, so that importing any part of TaskS
 
 from __future__ import annotations
 
+from tasksprint.stored_names import install as _install_stored_names
+
+_install_stored_names()
+
 # This replaces `typing.TYPE_CHECKING`, because importing `typing` takes longer than importing this package.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -36,7 +40,7 @@ __all__ = [
     "JobNotFound", "JobSummary", "LogOutput", "MapReduceFailed", "MemberInfo", "Node", "Pool", "Scheduler", "Stream",
     "Task", "TaskFailed", "checkpoint", "count_words", "read_only", "report", "restored", "task",
 ]  # fmt: skip
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 _HOMES = {  # The module that defines each name. All other names are in the SDK.
     "Actor": "executor.actors.handles",

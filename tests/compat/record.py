@@ -1,6 +1,6 @@
 """Write the golden files of a release: `python -m tests.compat.record VERSION [PART...]`.
 
-Add the release's commit to `releases.RELEASES` first. Every file is written by that commit's code.
+Add the release's commit to `releases.RELEASES` first. Every file is written by a build of that commit.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from tests.compat import behaviour, stored, surface
-from tests.compat.releases import GOLDEN, HERE, Installation, checkout
+from tests.compat.releases import GOLDEN, HERE, Installation, built
 
 # Releases up to 0.2 store absolute paths, so this path appears in their golden files.
 WORK_DIR = Path("/tmp/tasksprint-golden")
@@ -54,7 +54,7 @@ def main(version: str, *parts: str) -> None:
         WORK_DIR.mkdir()
         try:
             with tempfile.TemporaryDirectory(prefix="tasksprint-release-") as name:
-                release = checkout(version, Path(name))
+                release = shutil.copytree(built(version), Path(name) / "release")
                 with Installation(WORK_DIR, release) as installation:
                     PARTS[part](installation, version, release)
         finally:

@@ -6,17 +6,22 @@ import contextlib
 import io
 import json
 import os
+import shutil
 import subprocess
 import sys
+import sysconfig
 import tarfile
 from pathlib import Path
 
 import pytest
 from tests.cluster.harness import TIMEOUT_S, wait_until
+from tests.peers import fetching
 
 from tasksprint.local.cluster import free_ports
 
-RELEASES = {"0.1": "ebbcb8d", "0.2": "364c847"}  # The commit of each release, oldest first.
+RELEASES = {"0.1": "ebbcb8d", "0.2": "364c847", "0.3": "df646b4"}  # The commit of each release, oldest first.
+PREVIOUS = list(RELEASES)[-1]
+BUILD_TIMEOUT_S = 280
 HERE = Path(__file__).parent
 GOLDEN, PROGRAMS = HERE / "golden", HERE / "programs"
 
@@ -26,23 +31,35 @@ def unpack(data: bytes, folder: Path) -> None:
         archive.extractall(folder, filter="tar")
 
 
-def checkout(version: str, folder: Path) -> Path:
-    """Extract a release from git's history, or skip the test. It uses the Python fallbacks of its native modules."""
-    command = [
-        "git",
-        "-C",
-        HERE.parents[1],
-        "archive",
-        RELEASES[version],
-        "src/tasksprint",
-        "examples",
-        "pyproject.toml",
-    ]
+def archive(version: str, *paths: str) -> bytes:
+    """Return these paths of a release, or else all its files, from git's history. Skip the test without that."""
+    command = ["git", "-C", HERE.parents[1], "archive", RELEASES[version], *paths]
     try:
-        unpack(subprocess.run(command, capture_output=True, check=True).stdout, folder)
+        return subprocess.run(command, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"needs git and the commit of release {version}")
+        pytest.skip(f"needs git, and a clone whose history has commit {RELEASES[version]} (release {version})")
+
+
+def checkout(version: str, folder: Path) -> Path:
+    """Extract a release, or skip the test. It uses the Python fallbacks of its native modules."""
+    unpack(archive(version, "src/tasksprint", "examples", "pyproject.toml"), folder)
     return folder
+
+
+def built(version: str) -> Path:
+    """Return a whole checkout of a release with its compiled modules, or skip the test. It must not be changed."""
+    files = archive(version)
+    pytest.importorskip("Cython")
+
+    def build(folder: Path) -> None:
+        unpack(files, folder)
+        # Optimization would take most of the time, and changes no result.
+        variables = ["env", "TASKSPRINT_REQUIRE_COMPILED=1", "CFLAGS=-O1 -g0"]
+        fetching.run([*variables, sys.executable, "setup.py", "build_ext", "--inplace"], folder, BUILD_TIMEOUT_S)
+        shutil.rmtree(folder / "build")
+        fetching.run([sys.executable, "-m", "compileall", "-q", "-s", str(folder), "src"], folder)
+
+    return fetching.cached(f"release-{RELEASES[version]}-{sysconfig.get_config_var('SOABI')}", build)
 
 
 class Installation(contextlib.ExitStack):

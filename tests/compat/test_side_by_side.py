@@ -9,7 +9,7 @@ import time
 
 import pytest
 from tests.cluster.harness import TIMEOUT_S, wait_until
-from tests.compat.releases import PROGRAMS, RELEASES, Installation, checkout
+from tests.compat.releases import PREVIOUS, PROGRAMS, Installation, checkout
 
 from tasksprint.cli.cluster_options import ClusterOptions
 from tasksprint.local.cluster import free_ports
@@ -17,7 +17,6 @@ from tasksprint.view import RULES
 from tasksprint.wire.messages import StatusRequest
 
 pytestmark = pytest.mark.cluster
-PREVIOUS = list(RELEASES)[-1]
 
 
 @pytest.mark.slow
@@ -33,8 +32,7 @@ def test_a_cluster_of_the_previous_release_is_upgraded_while_its_jobs_run(tmp_pa
 
     def upgrade(name):
         running[name].send_signal(signal.SIGTERM)
-        # A client of release 0.2 may crash at the very end of its shutdown.
-        assert running[name].wait() in (0, -signal.SIGSEGV)
+        assert running[name].wait() == 0
         running[name] = new.start(name, *commands[name])
         wait_until(
             lambda: all(row["state"] in ("leads", "votes") for row in leader_status()["members"]),

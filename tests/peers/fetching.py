@@ -82,8 +82,8 @@ def pip(*words: str) -> None:
     run([sys.executable, "-m", "pip", "install", "-q", "--only-binary=:all:", *words], CACHE)
 
 
-def run(command: list[str], folder: Path) -> None:
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+def run(command: list[str], folder: Path, timeout_s: float = TIMEOUT_S) -> None:
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=timeout_s, check=False)
     if done.returncode:
         raise OSError(f"{' '.join(command[:4])}...: {(done.stderr or done.stdout).strip()[-1000:]}")
 
@@ -92,18 +92,23 @@ def run(command: list[str], folder: Path) -> None:
 def download_once(name: str) -> Path | str:
     """Download a program unless it is cached. Return its directory, or an error message."""
     tag = f"-{sysconfig.get_config_var('SOABI')}" if name in ("judge", "s3fs") else ""
-    folder = CACHE / f"{name}{tag}"
     try:
-        CACHE.mkdir(parents=True, exist_ok=True)
-        with open(CACHE / "lock", "w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            if not folder.exists():
-                partial = folder.with_suffix(".partial")
-                shutil.rmtree(partial, ignore_errors=True)
-                PEERS[name](partial)
-                partial.rename(folder)
+        return cached(f"{name}{tag}", PEERS[name])
     except (OSError, subprocess.SubprocessError) as error:
         return str(error)
+
+
+def cached(name: str, create: Callable[[Path], None]) -> Path:
+    """Return the directory `name` of the cache. If it is missing, `create` gets a path at which to make it."""
+    folder = CACHE / name
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with open(CACHE / f"{name}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not folder.exists():
+            partial = CACHE / f"{name}.partial"
+            shutil.rmtree(partial, ignore_errors=True)
+            create(partial)
+            partial.rename(folder)
     return folder
 
 

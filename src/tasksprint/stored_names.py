@@ -1,0 +1,175 @@
+"""The names under which TaskSprint's own classes and functions are stored, wherever their code lives today.
+
+A pickle refers to a class or function by its module and name. Those names end up in stored calls, results, exceptions
+and actors, in cache keys, and in the calls that are sent to nodes of another release. So they can never change, even
+when the code moves. `TABLE` maps them to today's code, and an import hook applies it:
+
+- When today's module is imported, each of its listed objects gets the stored name as its `__module__` and
+  `__qualname__`. Every pickler therefore writes the stored name.
+- A stored module has all its stored names as attributes. If it no longer exists, importing it creates a stand-in. Every
+  unpickler, import statement and node command therefore finds them.
+
+**To move or rename code**, change only the middle and last columns, and split a row if its names part ways. Write
+`stored=today` for a name that has changed. **To pickle a new class or function**, add it under its current name.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from importlib import import_module
+from importlib.machinery import ModuleSpec, PathFinder
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from types import ModuleType
+
+# Each row has a stored module, today's module, and the names. If an object has several stored names, the first is
+# written. The stored modules lack the prefix "tasksprint.", so that replacing a module's path throughout the source
+# leaves them alone.
+TABLE = [
+    ("api.cluster", "tasksprint.api.cluster", "Cluster"),
+    ("api.errors", "tasksprint.api.errors", "InvalidJob JobCancelled JobFailed JobNotFound"),
+    ("api.job", "tasksprint.api.job", "Job"),
+    ("api.records", "tasksprint.api.records", "ClientInfo JobSummary LogOutput MemberInfo"),
+    ("apps.calls.actor_state", "tasksprint.apps.calls.actor_state", "NotSaveable global_named use_as_dict"),
+    ("apps.calls.actors", "tasksprint.apps.calls.actors", "read_only"),
+    ("apps.calls.array_views", "tasksprint.apps.calls.array_views", "view_of"),
+    ("apps.calls.blobs", "tasksprint.apps.calls.blobs", "read_location"),
+    ("apps.calls.by_value", "tasksprint.apps.calls.by_value", "UnpicklableType cached custom_enum register_all"),
+    ("apps.calls.by_value", "tasksprint.apps.calls.by_value", "fill_class fill_new_class skeleton tracked_class"),
+    ("apps.calls.context", "tasksprint.apps.calls.context", "Context Setup"),
+    ("apps.calls.dask_exchange", "tasksprint.apps.calls.dask_exchange", "Collector Received merge_items merge_rows"),
+    ("apps.calls.dask_exchange", "tasksprint.apps.calls.dask_exchange", "select_items select_rows"),
+    ("apps.calls.dask_task", "tasksprint.apps.calls.dask_task", "Deferred NotShared Runner concrete"),
+    ("apps.calls.exceptions", "tasksprint.apps.calls.exceptions", "Unpicklable create restore restore_reduced"),
+    ("apps.calls.given", "tasksprint.apps.calls.given", "InputFailed mapped memmap_view read_only result shared"),
+    ("apps.calls.given", "tasksprint.apps.calls.legacy", "cached module_globals rebuilt"),
+    ("apps.calls.inner", "tasksprint.apps.calls.inner", "Inner MoveToCluster Elsewhere=MoveToCluster _itself"),
+    ("apps.calls.joblib_batch", "tasksprint.apps.calls.joblib_batch", "InPlaceBackend run"),
+    ("apps.calls.modules", "tasksprint.apps.calls.modules", "Source travelled=sent_modules"),
+    ("apps.calls.node", "tasksprint.apps.calls.node", "Calls"),
+    ("apps.calls.node", "tasksprint.sdk.machine_faults", "Unfit"),
+    ("apps.calls.pool_functions", "tasksprint.apps.calls.pool_functions", "Chunk Plain StarChunk"),
+    ("apps.calls.requirements", "tasksprint.apps.calls.requirements", "NotInstalled"),
+    ("apps.calls.running", "tasksprint.apps.calls.running", "NeedsOwnTask checkpoint report restored"),
+    ("apps.calls.script", "tasksprint.apps.calls.script", "Definition define_class define_function lookup"),
+    ("apps.calls.script", "tasksprint.apps.calls.script", "named_or namespace update_class"),
+    ("apps.calls.user_code", "tasksprint.apps.calls.user_code", "Archive Module install"),
+    ("apps.calls.worker", "tasksprint.apps.calls.worker", "InitializerFailed MissingModule"),
+    ("apps.calls.node", "tasksprint.apps.calls.worker", "MissingModule"),
+    ("executor.actors.handles", "tasksprint.executor.actors.handles", "Actor ActorPool Stream"),
+    ("executor.collection", "tasksprint.executor.collection", "Group Join Sort Top"),
+    ("executor.collection", "tasksprint.executor.collection", "flattened mapped reduced returned written"),
+    ("executor.dask_graph", "tasksprint.executor.dask_graph", "call"),
+    ("executor.executor", "tasksprint.executor.executor", "Chunk Executor NestedExecutor"),
+    ("executor.futures", "tasksprint.executor.futures", "Call InnerCall"),
+    ("executor.integrations.joblib_backend", "tasksprint.executor.integrations.joblib_backend", "TasksprintBackend"),
+    ("executor.integrations.joblib_backend", "tasksprint.executor.integrations.joblib_backend", "WorkerFailed"),
+    ("executor.joblib_backend", "tasksprint.executor.integrations.joblib_backend", "TasksprintBackend"),
+    ("executor.mapreduce", "tasksprint.executor.mapreduce", "InputWarning MapReduceFailed"),
+    ("executor.nested", "tasksprint.executor.executor", "NestedExecutor inside"),
+    ("executor.nested", "tasksprint.executor.futures", "InnerCall"),
+    ("executor.outcomes", "tasksprint.executor.outcomes", "ActorFailed CallFailed CallKilled CallTimeout"),
+    ("executor.outcomes", "tasksprint.executor.outcomes", "DiskFailed"),
+    ("executor.pool.pool", "tasksprint.executor.pool.pool", "Pool"),
+    ("native.pieces", "tasksprint.native.pieces", "count_words"),
+    ("sdk.faults", "tasksprint.sdk.faults", "TaskFailed"),
+    ("sdk.files", "tasksprint.sdk.files", "File"),
+    ("sdk.node", "tasksprint.sdk.node", "Node task"),
+    ("sdk.scheduler", "tasksprint.sdk.scheduler", "Scheduler"),
+    ("sdk.tasks", "tasksprint.sdk.tasks", "Task"),
+    ("submitter.errors", "tasksprint.submitter.errors", "ClusterError ClusterUnavailable"),
+]
+PREFIX = "tasksprint."
+# The module in the node command of an Executor's job. The command is stored with the job, and is part of cache keys.
+CALLS_NODE = PREFIX + "apps.calls.node"
+
+_by_stored: dict[str, dict[str, tuple[str, str]]] = {}  # Stored module → stored name → today's module and name.
+_by_today: dict[str, dict[str, tuple[str, str]]] = {}  # Today's module → name → the module and name to write.
+_stored_packages: set[str] = set()
+has_stored_name: set[int] = set()  # The `id` of each object that has been given its stored name.
+
+
+def install() -> None:
+    """Apply the table to all later imports. This must happen before any other module of the package is imported."""
+    for stored, today, names in TABLE:
+        # Pickle abbreviates a repeated string only if it is the same object, and cache keys depend on that.
+        stored = package = sys.intern(PREFIX + stored)
+        for entry in names.split():
+            name, _, renamed = entry.partition("=")
+            _by_stored.setdefault(stored, {})[name] = today, renamed or name
+            _by_today.setdefault(today, {}).setdefault(renamed or name, (stored, name))
+        while (package := package.rpartition(".")[0]).startswith(PREFIX):
+            _stored_packages.add(package)
+    sys.meta_path.insert(0, _Hook)
+
+
+class _Hook:
+    """The import finder for the modules in the table, and the loader of stand-ins."""
+
+    @staticmethod
+    def find_spec(name: str, path: Sequence[str] | None = None, target: object = None) -> ModuleSpec | None:
+        if name not in _by_stored and name not in _by_today and name not in _stored_packages:
+            return None
+        spec = _real_spec(name)
+        if spec is None:
+            is_stored = name in _by_stored or name in _stored_packages
+            stand_in = ModuleSpec(name, _Hook, is_package=name in _stored_packages)  # type: ignore[arg-type]
+            return stand_in if is_stored else None
+        assert spec.loader is not None
+        execute = spec.loader.exec_module
+
+        def execute_and_name(module: ModuleType) -> None:
+            execute(module)
+            _offer_stored_names(module)
+            _give_stored_names(module)
+
+        spec.loader.exec_module = execute_and_name  # type: ignore[method-assign]
+        return spec
+
+    @staticmethod
+    def create_module(spec: ModuleSpec) -> None:
+        return None
+
+    @staticmethod
+    def exec_module(module: ModuleType) -> None:
+        _offer_stored_names(module)
+
+
+def _real_spec(name: str) -> ModuleSpec | None:
+    """Find one of our modules without importing its packages. A directory that a move has left behind is no module."""
+    spec = PathFinder.find_spec(name, [os.path.join(os.path.dirname(__file__), *name.split(".")[1:-1])])
+    return spec if spec is not None and spec.origin else None
+
+
+def _offer_stored_names(module: ModuleType) -> None:
+    """Make a module import the stored names that it lacks from today's modules, when they are first used."""
+    homes = _by_stored.get(module.__name__, {})
+
+    def find(name: str) -> object:
+        if name not in homes or homes[name] == (module.__name__, name):
+            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+        return getattr(import_module(homes[name][0]), homes[name][1])
+
+    if homes.keys() - vars(module).keys():
+        vars(module).update(__getattr__=find, __dir__=lambda: {*vars(module), *homes})
+
+
+def _give_stored_names(module: ModuleType) -> None:
+    for today, (stored, name) in _by_today.get(module.__name__, {}).items():
+        if today not in vars(module):
+            raise ImportError(f"{module.__name__} has no {today}: update its row of the table in {__file__}")
+        value = vars(module)[today]
+        value.__module__ = stored
+        for member in vars(value).values() if isinstance(value, type) else ():  # Methods are pickled by name too.
+            function = getattr(member, "__func__", member)
+            if isinstance(function, type(install)) and function.__module__ == module.__name__:
+                function.__module__ = stored
+        if name != today:
+            value.__qualname__ = name
+        has_stored_name.add(id(value))
+        # Create the stand-in now, because cloudpickle copies the code of an object whose module is not imported.
+        if stored not in sys.modules and _real_spec(stored) is None:
+            import_module(stored)
