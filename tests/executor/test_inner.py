@@ -13,7 +13,7 @@ import cloudpickle
 import pytest
 
 from tasksprint.apps.calls import blobs, given, inner
-from tasksprint.executor.nested import NestedExecutor
+from tasksprint.executor.executor import NestedExecutor
 
 
 class FakeWork:

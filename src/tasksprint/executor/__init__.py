@@ -2,7 +2,7 @@
 
 - `executor`, `options`, `futures`, `map_iterator`, `progress`, `mapreduce` and `collection` are the public interface.
   `outcomes` defines the exceptions of failed calls.
-- `requests` serializes a call in the thread that submits it, using `pickling` and `cache_key`.
+- `requests` serializes a call in the thread that submits it, using `pickling`, `cache_key` and `cache_key_0_2`.
 - `caller_code/` captures the script, modules and settings that the workers need.
 - `runtime/` is the background thread that sends calls to the cluster and resolves their futures.
 - `integrations/` contains the joblib backend and the Dask scheduler.
@@ -11,6 +11,5 @@
 `submit` pickles the arguments before it returns, so later changes to them have no effect. Every call gets exactly one
 outcome, regardless of failures.
 
-Stored pickles refer to `executor`, `nested`, `collection`, `dask_graph`, `pickling` and `outcomes` by name, so these
-modules and their definitions must not be renamed.
+Pickles refer to the classes and functions of this package by the names in `tasksprint.stored_names`.
 """

@@ -3,8 +3,8 @@
 The key is a hash of the function's name, the version string given as `cache=`, the arguments, the setup of the worker
 processes (such as an initializer) and the quorum.
 
-If the call has no quorum, its arguments use none of the script's globals and the Executor has no worker setup, the key
-is the same as in release 0.2, so stored entries stay valid.
+Our own classes and functions appear in it under their stored names (`tasksprint.stored_names`), so it does not depend
+on where their code lives. `cache_key_0_2` computes the key that the same call had in release 0.2.
 """
 
 from __future__ import annotations
@@ -18,9 +18,13 @@ from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.pickling import Pickled, Shared
 
 
+def name_of(function: Any) -> str:
+    return f"{getattr(function, '__module__', '')}.{getattr(function, '__qualname__', type(function).__name__)}"
+
+
 def of_function(function: Any, made: Pickled, table: GlobalsTable) -> str:
     """Return the function's name. For a closure, method or callable object, append a digest of its state."""
-    name = f"{getattr(function, '__module__', '')}.{getattr(function, '__qualname__', type(function).__name__)}"
+    name = name_of(function)
     if "<lambda>" in name:
         raise ValueError("cache: a lambda has no name to identify it in the cache; define the function with `def`")
     if isinstance(function, type) or (isinstance(function, FunctionType) and not function.__closure__):
@@ -45,12 +49,15 @@ def digest(made: Pickled, table: GlobalsTable) -> str:
     """
     of_table = table.pickled or Pickled(b"", [])
     if made.maps_files or of_table.maps_files:
-        raise ValueError("cache: the contents of a writable or very large numpy.memmap are not part of a call's key")
+        raise ValueError(
+            "cache: a writable or very large numpy.memmap in a global or in data from put() is not part of a call's "
+            "key: pass it as an argument, or use a copy made with numpy.array()"
+        )
     data, contents = made.data, []
     for place, (number, referred) in enumerate(made.given.items()):
         data = data.replace(given.reference(number).encode(), b"%d" % place)
-        contents.append(_content(referred))
-    contents += [table.digest, *map(_content, of_table.given.values())] if table.digest else []
+        contents.append(content(referred))
+    contents += [table.digest, *map(content, of_table.given.values())] if table.digest else []
     if not all(contents):
         return ""
     found = hashlib.sha256(data)
@@ -60,7 +67,7 @@ def digest(made: Pickled, table: GlobalsTable) -> str:
     return found.hexdigest()
 
 
-def _content(referred: Any) -> str:
+def content(referred: Any) -> str:
     """Return the content digest of uploaded data, or the cache key of a future's call."""
     if isinstance(referred, Shared) and not referred.identity:
         with open(referred.path, "rb") as file:

@@ -392,6 +392,8 @@ class Executor(ActorMethods, futures.Executor):
             retries: How often a call is retried after an exception, a crash or a timeout. The default is 0.
             timeout_s: The time limit for each attempt.
             prints: Whether to print a call's output in this process while it runs, prefixed with the call's number.
+                If false, the output goes only to the job's log. With the default, None, the calls of a local cluster
+                write to this process's standard output and error.
             fetch: Whether a result is sent to this process when its call ends. If false, it stays on the cluster until
                 `result()` is called, which must happen before shutdown. `cache` and `quorum` override this option.
             cache: A version string that enables caching. A call with the same function name, arguments and version
@@ -724,26 +726,11 @@ def _discount_import_time() -> None:
     given.began_s = time.monotonic()
 
 
-class _Unpickle:
-    """The callable that unpickles an Executor. It returns a `NestedExecutor`.
-
-    Stored pickles and cache keys refer to this callable as `tasksprint.executor.nested.inside`, so that name must not
-    change. It is an object and not a function, because cloudpickle would pickle a function by value whenever
-    `tasksprint.executor.nested` has not been imported.
-    """
-
-    __module__ = "tasksprint.executor.nested"
-
-    def __call__(self) -> Executor:
-        if not given.is_node:
-            raise TypeError("an Executor can only be unpickled inside a call: create a new one in this process")
-        return NestedExecutor()
-
-    def __reduce__(self) -> str:
-        return "inside"
-
-
-inside = _Unpickle()
+def inside() -> Executor:
+    """Unpickle an Executor, which gives a `NestedExecutor`."""
+    if not given.is_node:
+        raise TypeError("an Executor can only be unpickled inside a call: create a new one in this process")
+    return NestedExecutor()
 
 
 class Chunk:

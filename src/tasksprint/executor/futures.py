@@ -59,6 +59,7 @@ class CallRequest:
     stays: bool = False  # Whether the result stays on the cluster instead of returning to the caller.
     is_kept: bool = False  # Whether a result that stays is fetched when the user asks for it.
     identity: str = ""  # The cache key, or "" if the call is not cached.
+    identity_0_2: str = ""  # The cache key that the call had in release 0.2, or "" if it had none.
     short_s: float = 0.0  # The node reports the call's duration only if the call takes less than this many seconds.
     # If this request is a batch of `map` calls that run in one task (a *range*), the name of the file that records
     # their outcomes. `arguments` then holds the arguments of all the calls.
@@ -117,6 +118,7 @@ class Call(Future[_T]):
         self.modules = request.modules if request is not None else set()
         self.names = request.table.classes if request is not None else set()
         self.identity = request.identity if request is not None else ""
+        self.identity_0_2 = request.identity_0_2 if request is not None else ""
         self.is_kept = request is not None and request.is_kept  # Whether the result is fetched only on demand.
         self.lineage = request.lineage if request is not None else ()
         # The size of the arguments in bytes. The coordinators store them until the task is released.
@@ -158,8 +160,13 @@ class Call(Future[_T]):
 
         Returns:
             True if the call has started and not yet ended. On a remote cluster, a call counts as started once it is
-            assigned to a client and its arguments are ready.
+            assigned to a client and its arguments are ready. After True, the call cannot be cancelled.
         """
+        is_running = self._seems_running()
+        self.begun |= is_running
+        return is_running
+
+    def _seems_running(self) -> bool:
         return not self.done() and self.owner.has_started(self) and not self.done()
 
     @property
@@ -203,7 +210,7 @@ class Call(Future[_T]):
         if self.cancelled():
             state = "cancelled"
         elif not self.done():
-            state = "running" if self.running() else "pending"
+            state = "running" if self._seems_running() else "pending"
         elif (error := self.exception()) is not None:
             state = f"raised {type(error).__name__}"
         elif self.is_kept:

@@ -11,20 +11,25 @@ from tasksprint.sdk import task_options
 class CallOptions(task_options.TaskOptions, total=False):
     """The keyword arguments of `Executor.options`."""
 
-    prints: bool
+    prints: bool | None
     fetch: bool
 
 
 Options = Mapping[str, Any]  # A value for every key of `CallOptions`.
 
 # The default options. As in `ProcessPoolExecutor`, a call that raises is not retried unless the user asks for retries.
-DEFAULTS: Options = {**task_options.DEFAULTS, "retries": 0, "prints": False, "fetch": True}
+DEFAULTS: Options = {**task_options.DEFAULTS, "retries": 0, "prints": None, "fetch": True}
 _FLAGS = ("prints", "fetch")  # The options that only calls have.
 
 
 def keeps_results(options: Options) -> bool:
     """Return whether results stay on the cluster. The cache and a quorum need small results in the log."""
     return not (options["fetch"] or options["cache"] or options["quorum"] > 1)
+
+
+def prints_to_log(options: Options) -> bool:
+    """Return whether a call's output goes to the job's log even on a local cluster, and not to the script's streams."""
+    return options["prints"] is not None
 
 
 def updated(options: Options, changes: Mapping[str, Any]) -> Options:
@@ -35,7 +40,8 @@ def updated(options: Options, changes: Mapping[str, Any]) -> Options:
     for name in changes.keys() - DEFAULTS.keys():
         raise TypeError(f"options() has no option {name!r}; the options are {', '.join(DEFAULTS)}")
     result = task_options.updated(options, {name: value for name, value in changes.items() if name not in _FLAGS})
-    result |= {name: bool(changes.get(name, options[name])) for name in _FLAGS}
+    prints, fetch = (changes.get(name, options[name]) for name in _FLAGS)
+    result |= {"prints": None if prints is None else bool(prints), "fetch": bool(fetch)}
     if result["quorum"] > 1 and result["side_effects"]:
         raise ValueError("a call with side_effects runs on one machine at a time, so it cannot have a quorum")
     return result

@@ -26,6 +26,7 @@ from tasksprint.executor.caller_code import bytecode, memmaps
 from tasksprint.executor.caller_code.user_modules import may_be_user_module
 from tasksprint.executor.kept_value import KeptValue
 from tasksprint.executor.spool import Spool, Spooled
+from tasksprint.sdk import machine_faults
 
 # Pickled arguments larger than this are cheaper to pass to local nodes in a temporary file than through the log.
 SPOOLED_BYTES = 2 << 10
@@ -76,8 +77,8 @@ class Pickled:
         return blobs.checksum(self.data, self.buffers)
 
     def write(self, path: Path) -> None:
-        with open(path, "wb", buffering=0) as stream:
-            blobs.write(stream, blobs.VALUE, self.data, self.buffers)
+        with machine_faults.naming_directory(path):
+            blobs.write_file(path, blobs.VALUE, self.data, self.buffers)
 
 
 class Shared:
@@ -111,8 +112,16 @@ class Arrays:
     an upload, so its arrays stay inside it. If `least_bytes` is None, arrays are pickled normally.
     """
 
-    def __init__(self, least_bytes: int | None = None, *, are_mapped: bool = False, in_place: bool = False) -> None:
+    def __init__(
+        self,
+        least_bytes: int | None = None,
+        *,
+        are_mapped: bool = False,
+        in_place: bool = False,
+        is_cached: bool = False,
+    ) -> None:
         self.least_bytes, self.are_mapped, self.in_place = least_bytes, are_mapped, in_place
+        self.is_cached = is_cached  # Whether the pickle is part of a cache key, so that it must hold the contents.
         # The arrays that were uploaded or written to temporary files, by content digest.
         self.shared: dict[bytes, Shared | Spooled] = {}
         # The writer of temporary files for local nodes. If it is set, large arrays are written to such files instead of
@@ -214,7 +223,8 @@ class Pickler(by_value.Pickler):
 
     def _array(self, value: Any) -> Any:
         arrays = self._arrays
-        if (reduced := memmaps.reduce(value, is_local=self._owner is not None and self._owner.is_local)) is not None:
+        is_local = self._owner is not None and self._owner.is_local
+        if (reduced := memmaps.reduce(value, is_local=is_local, is_cached=arrays.is_cached)) is not None:
             self._pickled.maps_files |= reduced[0] is given.memmap_view
             return reduced
         if value.dtype.hasobject or arrays.least_bytes is None or value.nbytes < max(arrays.least_bytes, 1):
@@ -222,7 +232,8 @@ class Pickler(by_value.Pickler):
         if arrays.in_place:
             return _in_place(value)
         assert self._owner is not None
-        made = pickled(value, self._owner, lambda: "an array", Arrays(0, in_place=True) if arrays.are_mapped else None)
+        alone = Arrays(0 if arrays.are_mapped else None, in_place=arrays.are_mapped, is_cached=arrays.is_cached)
+        made = pickled(value, self._owner, lambda: "an array", alone)
         digest = made.digest()
         known = arrays.shared.pop(digest, None)
         if known is None:

@@ -11,7 +11,7 @@ from types import FunctionType
 from typing import Any
 
 from tasksprint.apps.calls.script import name_in
-from tasksprint.executor import cache_key
+from tasksprint.executor import cache_key, cache_key_0_2
 from tasksprint.executor.caller_code.context import ContextOwner, Contexts, Preparation, SentContext
 from tasksprint.executor.caller_code.script_globals import Checked, GlobalsTable, ScriptGlobals
 from tasksprint.executor.futures import CallRequest
@@ -40,6 +40,7 @@ class Function:
     checked: Checked
     modules: set[str]
     identity: str
+    identity_0_2: str = ""
     # The context (modules, files and settings) that was sent with the latest call of this function.
     context: SentContext | None = None
     context_modules: set[str] = field(default_factory=set)  # The modules that `context` covers.
@@ -70,13 +71,14 @@ class Requests:
     def function(self, function: Callable[..., Any], options: Options) -> Function:
         """Pickle a function. Raise PicklingError if that fails, or ValueError if it cannot have a cache key."""
         name = name_of(function)
-        made = self._pickled(function, name)
+        made = self._pickled(function, name, is_cached=bool(options["cache"]))
         checked: Checked = {}
         table = self._script.table([made], checked)
         key = cache_key.of_function(function, made, table) if options["cache"] else ""
-        return Function(name, travelling(made, self._owner), table, checked, _modules(made, table), key)
+        key_0_2 = key and cache_key_0_2.of_function(function, key)
+        return Function(name, travelling(made, self._owner), table, checked, _modules(made, table), key, key_0_2)
 
-    def _pickled(self, function: Callable[..., Any], name: str) -> Pickled:
+    def _pickled(self, function: Callable[..., Any], name: str, *, is_cached: bool) -> Pickled:
         main = sys.modules["__main__"]
         is_of_script = type(function) is FunctionType and function.__globals__ is vars(main)
         stamp = unchanging(function, shares_globals=is_of_script)
@@ -88,7 +90,7 @@ class Requests:
             stamp += (getattr(module, "__spec__", None), bool(name_in(main, function)))
             if (known := self._pickles.get(function)) is not None and are_same(known[0], stamp):
                 return known[1]
-        made = pickled(function, self._owner, lambda: f"the function {name}")
+        made = pickled(function, self._owner, lambda: f"the function {name}", Arrays(is_cached=is_cached))
         if stamp is not None:
             self._pickles[function] = (stamp, made)
         return made
@@ -104,7 +106,10 @@ class Requests:
     ) -> CallRequest:
         """Build a call's request. Raise PicklingError for unpicklable arguments, or ValueError for uncacheable ones."""
         is_cached = bool(options["cache"])
-        if arrays is not None and not is_cached:  # A cache key must not depend on where an array is stored.
+        if is_cached:
+            arrays = arrays or Arrays()
+            arrays.is_cached = True
+        elif arrays is not None:  # A cache key must not depend on where an array is stored.
             arrays.spool = self._spool
         arguments = pickled_arguments(
             args, kwargs, self._owner, function.name, arrays, is_cached=is_cached, pickler=pickler
@@ -117,21 +122,29 @@ class Requests:
         if function.context is None or not modules <= function.context_modules:
             function.context = self.contexts.current(modules)
             function.context_modules |= modules
-        key = self._key(function, arguments, options) if is_cached else ""
-        arguments = self.sendable(arguments)
-        return CallRequest(function.pickled, arguments, table, function.context, modules, options, identity=key)
+        keys = self._keys(function, (args, kwargs), arguments, options, arrays) if is_cached else ("", "")
+        request = CallRequest(function.pickled, self.sendable(arguments), table, function.context, modules, options)
+        request.identity, request.identity_0_2 = keys
+        return request
 
     def sendable(self, arguments: Pickled) -> Pickled:
         """Write pickled arguments to a temporary file or upload them, if they are too large to send inside a task."""
         return travelling(arguments, self._owner) if self._spool is None else spooled(arguments, self._spool)
 
-    def _key(self, function: Function, arguments: Pickled, options: Options) -> str:
+    def _keys(
+        self, function: Function, values: tuple[Any, Any], arguments: Pickled, options: Options, arrays: Arrays | None
+    ) -> tuple[str, str]:
+        """Return the call's cache key, and the key that it had in release 0.2 or "". `values` are its arguments."""
         if self._preparation_key is None:
             self._preparation_key = self.contexts.identity(cache_key.digest)
+        version, quorum = options["cache"], options["quorum"]
         of_arguments = cache_key.digest(arguments, self._script.table([arguments], function.checked))
-        return cache_key.of_call(
-            function.identity, options["cache"], of_arguments, self._preparation_key, options["quorum"]
-        )
+        key = cache_key.of_call(function.identity, version, of_arguments, self._preparation_key, quorum)
+        # An entry of release 0.2 does not say with which worker setup it was computed, so it might be wrong for ours.
+        if not (key and function.identity_0_2) or self._preparation_key or quorum > 1:
+            return key, ""
+        of_arguments = cache_key_0_2.of_arguments(values, arrays, arguments, of_arguments)
+        return key, cache_key.of_call(function.identity_0_2, version, of_arguments)
 
 
 def _modules(made: Pickled, table: GlobalsTable) -> set[str]:

@@ -454,6 +454,15 @@ class ChildProcess:
             if self._stdout >= 0 and not self._paused and not self._resting:
                 self._loop.add_reader(self._stdout, self._read_output)
 
+    @property
+    def has_output(self) -> bool:
+        """Whether the child has written something to its stdout that is not read yet, or has closed it."""
+        if self._stdout < 0:
+            return True
+        poll = select.poll()
+        poll.register(self._stdout, select.POLLIN)
+        return bool(poll.poll(0))
+
     def _read_output(self) -> None:
         data = _read(self._stdout)
         if data:

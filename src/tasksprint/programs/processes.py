@@ -38,6 +38,10 @@ class Child(Protocol):
     def backlog(self) -> int:
         """The number of bytes that are queued for the program's stdin."""
 
+    @property
+    def has_output(self) -> bool:
+        """Whether the program has written something to its stdout that is not read yet, or has closed it."""
+
     def write(self, data: bytes) -> None: ...
 
     def flush(self) -> None: ...

@@ -17,10 +17,10 @@ import msgspec
 
 from tasksprint.client.logs.job_logs import TASKS
 from tasksprint.replay.errors import ReplayError
+from tasksprint.stored_names import CALLS_NODE
 from tasksprint.wire import queries
 from tasksprint.wire.task_log import JobLine, TaskLine, decode
 
-EXECUTOR_NODE = "tasksprint.apps.calls.node"  # The module that runs the calls of an Executor.
 TIMED_FIELDS = frozenset({"short_s", "journal", "journals"})  # The arguments that make a task measure or limit time.
 
 
@@ -36,7 +36,7 @@ class JobHistory:
 
     @property
     def is_executor_job(self) -> bool:
-        return EXECUTOR_NODE in self.about.node
+        return CALLS_NODE in self.about.node
 
     def is_step(self, line: TaskLine) -> bool:
         """Return whether a task is a step of an actor or a stream, whose result depends on the earlier steps."""

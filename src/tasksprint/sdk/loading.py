@@ -38,9 +38,11 @@ def load(where: str, base: type) -> type:
 
 
 def _classes(module: ModuleType, base: type) -> dict[str, type]:
+    # The stand-in for a module that has moved lists its names only in `dir` (see `tasksprint.stored_names`).
+    values = vars(module) | {name: getattr(module, name, None) for name in dir(module)}
     return {
         name: value
-        for name, value in vars(module).items()
+        for name, value in values.items()
         if isinstance(value, type) and issubclass(value, base) and value is not base and value.__name__ == name
     }
 

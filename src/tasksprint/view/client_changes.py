@@ -101,6 +101,8 @@ class GiveBack(Change, tag="give_back", frozen=True, gc=False):
 
     task: int
     attempt: int
+    # Whether a caller waits to cancel the task. The client then also looks in its nodes' queues, and always answers.
+    is_recall: bool = False
 
 
 class Drop(Change, tag="drop", frozen=True, gc=False):

@@ -51,6 +51,8 @@ class StartTask(Action, tag="start", frozen=True, gc=False):
     # A name and a count: at most that many tasks with this name run at a time (see view/placement/permits.py).
     limit: tuple[str, int] | None = None
     actor: int = 0  # The number of the actor that this task is a step of, or 0 (see `DefineActor`).
+    # What `cache` was for the same call of an Executor in release 0.2, or "" if it was the same.
+    former_cache: str = ""
 
 
 class LongStart(StartTask, tag="start", frozen=True, gc=False):
@@ -115,7 +117,7 @@ class Want(Action, tag="want", frozen=True, gc=False):
 
 
 class Withdraw(Action, tag="withdraw", frozen=True, gc=False):
-    """Kills an Executor's task if it was never assigned to a client. The task's event then has the error WITHDRAWN."""
+    """Kills an Executor's task if it has never started (see view/jobs/withdrawals.py). Its error is then WITHDRAWN."""
 
     task: int
 
@@ -273,7 +275,13 @@ class Failed(Report, tag="failed", frozen=True, gc=False):
 
 
 class Returned(Report, tag="returned", frozen=True, gc=False):
-    """Reports that the client has dropped an attempt that had not started, as a GiveBack change asked it to."""
+    """Reports that the client has dropped an attempt without a result, usually as a GiveBack change asked."""
+
+    is_unstarted: bool = False  # Whether it is certain that the attempt has not started, and never will.
+
+
+class NotReturned(Report, tag="not_returned", frozen=True, gc=False):
+    """Reports that an attempt may have started, and so continues. Only a GiveBack with `is_recall` gets this answer."""
 
 
 class Lost(Report, tag="lost", frozen=True, gc=False):
@@ -323,7 +331,7 @@ class NotKept(Report, tag="not_kept", frozen=True, gc=False):
     reason: str  # A description for the user.
 
 
-AnyReport = Done | Failed | Returned | Lost | Unreachable | Copied | NotCopied | Saved | Kept | NotKept
+AnyReport = Done | Failed | Returned | NotReturned | Lost | Unreachable | Copied | NotCopied | Saved | Kept | NotKept
 
 
 class Held(Struct, array_like=True, frozen=True, gc=False):

@@ -459,6 +459,7 @@ class CallsEnded(WireMessage, tag="calls_ended", frozen=True, gc=False):
     ends: list[CallEnd]
     # The number of the job's newest event at a moment when the batch `number` had already been applied.
     latest: int = 0
+    is_recalling: bool = False  # Whether clients have yet to say if they give back tasks that the caller withdraws.
 
 
 class UploadRequest(WireMessage, tag="calls_wanted", frozen=True, gc=False):

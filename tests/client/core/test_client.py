@@ -11,7 +11,7 @@ from tests.client.harness import JOB, JOB_ID, ClientHarness, assign, piece, resu
 from tasksprint import limits
 from tasksprint.client.core import effects
 from tasksprint.view.client_changes import Cancel, Drop, GiveBack, JobEnded, JobInfo
-from tasksprint.view.operations import Done, Failed, Lost, Returned, Unreachable
+from tasksprint.view.operations import Done, Failed, Lost, NotReturned, Returned, Unreachable
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Piece, Result
 
@@ -204,10 +204,28 @@ def test_only_tasks_that_have_not_started_are_handed_back() -> None:
     (run,) = harness.run()
     for task in (1, 2, 4):
         harness.view(GiveBack(JOB, task, 1))
-    assert harness.reported(Returned) == [Returned(JOB, 2, 1), Returned(JOB, 4, 1)]
+    assert harness.reported(Returned) == [Returned(JOB, 2, 1, True), Returned(JOB, 4, 1, True)]
     harness.finish(run, result())
     assert [report.task for report in harness.reported(Done)] == [1]
     assert not harness.run()
+
+
+@pytest.mark.parametrize(
+    ("is_cancelled", "is_unstarted", "report"),
+    [
+        (False, False, NotReturned(JOB, 1, 1)),
+        (True, False, Returned(JOB, 1, 1)),
+        (True, True, Returned(JOB, 1, 1, is_unstarted=True)),
+    ],
+)
+def test_a_recall_of_a_task_at_a_node_is_answered_with_what_is_certain(is_cancelled, is_unstarted, report) -> None:
+    harness = ClientHarness(slots=1)
+    harness.join(assign(1))
+    (run,) = harness.run()
+    harness.view(GiveBack(JOB, 1, 1, is_recall=True))
+    assert harness.take(effects.RecallRun) == [effects.RecallRun(run.node, JOB, 1, 1)]
+    harness.client.run_recalled((JOB, 1, 1), harness.now, is_cancelled=is_cancelled, is_unstarted=is_unstarted)
+    assert harness.reported(type(report)) == [report]
 
 
 # --- Nodes ---

@@ -13,5 +13,6 @@
 - `legacy` and `modules` run calls in the format of release 0.2.
 
 Pickles are loaded only here and in the caller's process. Whatever a function does, its node either replies or exits. An
-exception reaches the caller with its original type.
+exception reaches the caller with its original type. Pickles refer to the classes and functions of this package by the
+names in `tasksprint.stored_names`.
 """

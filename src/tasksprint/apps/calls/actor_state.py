@@ -3,8 +3,6 @@
 Users do not ask for their actor to be pickled, so a copy that silently differs would be a wrong result. Pickling
 separates some objects that share their contents, such as an array and its views. This module keeps them together where
 it can. Otherwise the object counts as unpicklable, and is rebuilt by its constructor after a failure.
-
-Stored pickles refer to `global_named` and `use_as_dict` by name.
 """
 
 from __future__ import annotations

@@ -4,8 +4,6 @@ Each step that changes the object returns a *token*, a hash of the actor's histo
 step. The node runs a step only if its object has that token. Otherwise it loads the saved state that is the step's
 second input, or reports `stale`, and the cluster replays the earlier steps. The object is thus only a cache, and a step
 that is repeated or interrupted cannot change it twice.
-
-Stored pickles refer to `read_only` by name.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ from xxhash import xxh3_64, xxh3_128
 from tasksprint.apps.calls import actor_state, blobs, fingerprints, given, running, steps, unpickling
 from tasksprint.apps.calls.steps import NodeServices, Step
 from tasksprint.apps.calls.worker import InitializerFailed
-from tasksprint.sdk.faults import describe_error
+from tasksprint.sdk.faults import TaskFailed, describe_error
 from tasksprint.sdk.files import File
 
 READ_ONLY = "__tasksprint_read_only__"
@@ -84,6 +82,9 @@ class ActorNode:
 
     def run(self, step: Step, chain: Sequence[str | File], durable: bool) -> dict[str, Any]:
         """Run a step, and return its result. `chain` has the previous step's token and, if it saved, its state."""
+        if reason := steps.why_unreadable(step):
+            self._node.work.unfit = f"the actor cannot run here: {reason}"
+            raise TaskFailed(self._node.work.unfit)
         op = step["op"]
         if op == steps.RESTORE:
             return {"token": step["token"], "state": step["state"], "check": SAVE_CHECK}
@@ -214,7 +215,7 @@ class ActorNode:
             reason = text[:REASON_CHARS].encode(errors="replace").decode()
             return result | {"state": "", "unsaved": reason, "took_s": {"": monotonic() - began_s}}
         state = self._node.piece(blobs.VALUE, pickled, buffers, "state")
-        restores = {"step": {"op": steps.RESTORE, "token": self._token, "state": state}}
+        restores = {"step": {"op": steps.RESTORE, "version": steps.VERSION, "token": self._token, "state": state}}
         saved = restores if isinstance(state, str) else True
         return result | {"state": state, "saved": saved, "took_s": {"": monotonic() - began_s}}
 

@@ -1,7 +1,4 @@
-"""Pickling of functions and classes that the receiver cannot import. This extends cloudpickle where it falls short.
-
-The names of the functions in this module are part of stored pickles.
-"""
+"""Pickling of functions and classes that the receiver cannot import. This extends cloudpickle where it falls short."""
 
 from __future__ import annotations
 
@@ -24,6 +21,7 @@ import cloudpickle
 from cloudpickle import cloudpickle as internals
 
 from tasksprint.apps.calls import blobs, exceptions
+from tasksprint.stored_names import has_stored_name
 
 CachedFunction = type(functools.lru_cache(id))
 _DISPATCHER_CODE = functools.singledispatch(id).__code__  # type: ignore[attr-defined]
@@ -50,6 +48,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
 
     def reducer_override(self, value: Any) -> Any:
         kind = type(value)
+        if id(value) in has_stored_name:  # cloudpickle would copy it if its stored module is not imported yet.
+            return NotImplemented
         if issubclass(kind, type):
             return self.reduce_class(value)
         if kind is types.FunctionType:

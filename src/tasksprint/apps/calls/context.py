@@ -1,6 +1,6 @@
 """The caller's process state that a worker must reproduce before it runs a call.
 
-These records are pickled into stored calls, so their names and fields must not change.
+These records are pickled into stored calls, so their fields must not change.
 """
 
 from __future__ import annotations

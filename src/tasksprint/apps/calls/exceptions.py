@@ -2,7 +2,7 @@
 
 `pickle` rebuilds an exception by calling its class with `args`, which is wrong for any class whose `__init__` takes
 something else or formats a message. Here an exception is rebuilt as its built-in base class would be, and its
-attributes are then restored. The names of the functions in this module are part of stored pickles.
+attributes are then restored.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Resolve references in a call's pickles: results of other calls, data from `Executor.put`, and mapped files.
 
-A pickle refers to such a value by a number, which identifies an input of the current task. The names of the functions
-in this module are part of stored pickles.
+A pickle refers to such a value by a number, which identifies an input of the current task.
 """
 
 from __future__ import annotations
@@ -11,11 +10,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from tasksprint.apps.calls import blobs
-
-# Pickles of release 0.2 refer to these three names in this module.
-from tasksprint.apps.calls.by_value import cached as cached
-from tasksprint.apps.calls.legacy import module_globals as module_globals
-from tasksprint.apps.calls.legacy import rebuilt as rebuilt
 from tasksprint.sdk.files import File
 
 # The environment variable that holds the `sys.path` of the script that started a local cluster.

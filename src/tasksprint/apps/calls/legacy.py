@@ -13,7 +13,7 @@ from typing import Any
 
 import cloudpickle
 
-from tasksprint.apps.calls import blobs
+from tasksprint.apps.calls import blobs, by_value
 
 _set_by_initializer: dict[str, dict[str, Any]] = {}  # Module name → the globals that the initializer has changed.
 _globals: dict[str, dict[str, Any]] = {}  # Module name → the globals of the functions that were loaded last.
@@ -65,7 +65,9 @@ def rebuilt(kind: type[BaseException], arguments: tuple[Any, ...], state: dict[s
     return error
 
 
-rebuilt.__module__ = "tasksprint.apps.calls.given"  # Release 0.2 imports the function from this module.
+def cached(function: Any, parameters: dict[str, Any]) -> Any:
+    """Wrap a function in a new `functools.lru_cache`. The cache keys of release 0.2 contain this function's name."""
+    return by_value.cached(function, parameters)
 
 
 class _Rebuilt:

@@ -5,8 +5,6 @@ global is pickled separately as a *definition*, with a digest of its contents. A
 differs from the one that was loaded before, so whatever the initializer or an earlier call has done to it stays until
 the caller changes it. Arguments and results then refer to the script's functions and classes by name, as plain
 `pickle` does. `executor.caller_code.script_globals` builds the tables.
-
-The names of the functions in this module are part of stored pickles.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ A step is a task whose arguments have the key `step` (see `Step`). `executor.act
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, TypedDict
 
 from tasksprint.apps.calls import blobs
@@ -19,6 +19,9 @@ from tasksprint.sdk.task_context import TaskContext
 # The operations of a step. CHANGE and READ call methods, RESTORE returns a small saved state that is part of its
 # arguments, and TAKE returns the next items of a stream.
 CREATE, CHANGE, READ, SAVE, RESTORE, TAKE = "create", "change", "read", "save", "restore", "take"
+# The format of what a cluster stores for an actor: its description, its steps and its saved states. Whatever has no
+# version has version 1.
+VERSION = 1
 
 # The outcome of one of several calls or items: a value of a type in `blobs.SIMPLE`, or else (kind, pickle, buffers).
 Outcome = Any
@@ -28,6 +31,7 @@ class Step(TypedDict, total=False):
     """The description of a step."""
 
     op: str
+    version: int
     # The (context, table of globals) pairs to apply if this process does not have the object yet.
     setups: list[tuple[Blob, Blob]]
     # For each call: the method, the seed, the pickled arguments, and optionally a context and a table for them. For
@@ -39,6 +43,17 @@ class Step(TypedDict, total=False):
     position: int  # For TAKE, the number of items that the caller has received.
     fingerprint: str  # For TAKE, the fingerprint of those items.
     limit: int  # For TAKE, the number of items that the generator may have made until the next step.
+
+
+def why_unreadable(stored: Mapping[str, Any]) -> str:
+    """Return the reason why this release cannot read a step or an actor's description, or ""."""
+    version = stored.get("version", 1)
+    if isinstance(version, int) and version <= VERSION:
+        return ""
+    return (
+        f"it was saved in format version {version}, but this release of TaskSprint reads only up to version "
+        f"{VERSION}: install the later release"
+    )
 
 
 class NodeServices(NamedTuple):

@@ -69,7 +69,7 @@ from tasksprint.view.client_changes import (
     Supplier,
     Suppliers,
 )
-from tasksprint.view.operations import GIVEN, AnyReport, Failed, Lost, Returned
+from tasksprint.view.operations import GIVEN, AnyReport, Failed, Lost, NotReturned, Returned
 from tasksprint.view.results.checkpoint_ids import is_name
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Piece, Result, StoredResult
@@ -310,9 +310,8 @@ class ClientCore:
                     self.results.drop(change.job, change.task, change.attempt)
             case GiveBack():
                 attempt = job.attempts.get((change.job, change.task, change.attempt))
-                # The steps of an actor can run nowhere else, and must keep their order.
-                if attempt is not None and attempt.state is not AttemptState.SENT and not attempt.assign.actor:
-                    self._return(attempt)
+                if attempt is not None:
+                    self._give_back(attempt, is_recall=change.is_recall)
             case Copy():
                 copy = effects.CopyResult(change.job, change.task, change.attempt, job.info.job_id, change.address)
                 self._effects.append(copy)
@@ -402,11 +401,27 @@ class ClientCore:
         elif attempt.state is not AttemptState.SENT:
             self.fail(attempt, "client", describe_defect(error))
 
-    def _return(self, attempt: AttemptRecord, *, at_once: bool = False) -> None:
+    def _give_back(self, attempt: AttemptRecord, *, is_recall: bool) -> None:
+        # The steps of an actor can run nowhere else, and must keep their order.
+        if attempt.state is not AttemptState.SENT and not attempt.assign.actor:
+            self._return(attempt, is_unstarted=True)
+        elif is_recall:
+            self._effects.append(effects.RecallRun(attempt.node, *attempt.id))
+
+    def run_recalled(self, attempt_id: AttemptId, now_ms: int, *, is_cancelled: bool, is_unstarted: bool) -> None:
+        """Answer a recall. `is_unstarted` says whether the node is certain to skip the run that was cancelled."""
+        self.now_ms = now_ms
+        attempt = self.live(attempt_id)
+        if attempt is not None and is_cancelled:
+            self._return(attempt, is_unstarted=is_unstarted)
+        elif attempt is not None:
+            self._report(NotReturned(*attempt_id))
+
+    def _return(self, attempt: AttemptRecord, *, at_once: bool = False, is_unstarted: bool = False) -> None:
         """Hand the attempt back to the coordinators without counting it as a failure."""
         self.checkpoints.flush(attempt.id)
         self._end(attempt, at_once=at_once)
-        self._report(Returned(*attempt.id))
+        self._report(Returned(*attempt.id, is_unstarted))
 
     def _end(self, attempt: AttemptRecord, *, at_once: bool = False) -> None:
         """End the attempt without a result and without notifying the coordinators.

@@ -140,6 +140,15 @@ class CancelRun(BaseEffect, frozen=True, gc=False):
     at_once: bool = False  # Kill the node immediately, even if it has other tasks queued.
 
 
+class RecallRun(BaseEffect, frozen=True, gc=False):
+    """Cancel a task only if it is still queued at its node. The agent responds with `run_recalled`."""
+
+    node: int
+    job: int
+    task: int
+    attempt: int
+
+
 class SetNodeDeadline(BaseEffect, frozen=True, gc=False):
     """Set a deadline at which the node is killed, even if the client process is suspended at that time."""
 
@@ -305,6 +314,7 @@ Effect = (
     | TakeGiven
     | CopyResult
     | CancelRun
+    | RecallRun
     | SetNodeDeadline
     | StopNode
     | FetchPieces

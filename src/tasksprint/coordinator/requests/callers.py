@@ -30,6 +30,7 @@ from tasksprint import limits
 from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.paxos import Replica
 from tasksprint.view import Event, JobState, Machine
+from tasksprint.view.jobs import withdrawals
 from tasksprint.view.operations import (
     GIVEN,
     Adopt,
@@ -76,6 +77,7 @@ class Caller:
     last_sent_ms: int
     heard: int = 0
     acked: int = 0  # The number of the caller's last batch of decisions that was acknowledged.
+    is_recalling: bool = False  # What the last message told the caller (see `wire.CallsEnded`).
     last_received_ms: int = 0  # The cluster time of the caller's last message.
     # For each task that waits for an upload from the caller, the attempt for which the upload was requested.
     asked: dict[int, int] = field(default_factory=dict)
@@ -175,8 +177,12 @@ class Callers:
     def _acknowledge(self, job: int, number: int) -> None:
         caller, state = self._callers.get(job), self._core.machine.job(job)
         if caller is not None and state is not None:
-            caller.acked = number
-            self._send(caller.link, wire.CallsEnded(job, number, caller.sent, [], state.last_event))
+            self._send_ends(caller, state, number, [])
+
+    def _send_ends(self, caller: Caller, job: JobState, batch: int, ends: list[wire.CallEnd]) -> None:
+        caller.acked, caller.is_recalling = batch, withdrawals.is_recalling(self._core.machine.world, job)
+        message = wire.CallsEnded(job.number, batch, caller.sent, ends, job.last_event, caller.is_recalling)
+        self._send(caller.link, message)
 
     # --- Messages to the caller ---
 
@@ -193,10 +199,10 @@ class Callers:
                     caller.sent = state.last_event
                     self._acknowledge(job, state.caller.last_batch)
                 return
-            caller.sent, caller.last_sent_ms, caller.acked = events[-1].seq, self._core.now_ms, state.caller.last_batch
+            caller.sent, caller.last_sent_ms = events[-1].seq, self._core.now_ms
             caller.unacked.append((caller.sent, sum(event.size for event in events)))
             ends = [end_of(self._core.machine, state, event) for event in events if event.kind in KINDS]
-            self._send(caller.link, wire.CallsEnded(job, state.caller.last_batch, caller.sent, ends, state.last_event))
+            self._send_ends(caller, state, state.caller.last_batch, ends)
 
     def job_changed(self, job: JobState) -> None:
         """Tell the caller if its job has ended, or if tasks are waiting for it to upload data."""
@@ -224,7 +230,8 @@ class Callers:
             job = self._core.machine.job(number)
             if job is None:
                 continue
-            if job.caller.last_batch > caller.acked or now_ms - caller.last_sent_ms >= limits.POLL_HELD_MS:
+            is_awaited = job.caller.last_batch > caller.acked or caller.is_recalling
+            if is_awaited or now_ms - caller.last_sent_ms >= limits.POLL_HELD_MS:
                 caller.last_sent_ms = now_ms
                 self._acknowledge(number, job.caller.last_batch)
         for number, ends_ms in list(self._deadlines.items()):

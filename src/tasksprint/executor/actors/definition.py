@@ -7,10 +7,12 @@ import json
 from dataclasses import dataclass, field
 from typing import Any
 
+from tasksprint.apps.calls import steps
 from tasksprint.apps.calls.actors import READ_ONLY
 from tasksprint.executor.actors.step_tasks import OPTIONS, Setups
 from tasksprint.executor.caller_code.script_globals import Checked
 from tasksprint.executor.options import DEFAULTS, Options
+from tasksprint.executor.outcomes import ActorFailed
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +32,10 @@ class Definition:
     def description(self, setups: Setups) -> bytes:
         """Return the JSON text from which `from_description` rebuilds this definition and the setups."""
         found = {
+            "version": steps.VERSION,
             "options": {name: self.options[name] for name in OPTIONS},
+            # In "options", release 0.3 wrote false for what is now the default of `prints`.
+            "prints": self.options["prints"],
             "methods": None if self.methods is None else sorted(self.methods),
             "read_only": sorted(self.read_only),
             "setups": setups.to_json(),
@@ -38,10 +43,17 @@ class Definition:
         return json.dumps(found).encode()
 
 
+def check_version(kind: str, description: str) -> None:
+    """Raise ActorFailed if a later release has stored this actor. It stays as it is, for that release."""
+    if reason := steps.why_unreadable(json.loads(description)):
+        raise ActorFailed(f"the actor of class {kind} cannot be used: {reason}")
+
+
 def from_description(kind: str, description: str) -> tuple[Definition, Setups]:
     found = json.loads(description)
+    options = {**DEFAULTS, **found["options"], "prints": found["options"]["prints"] or found.get("prints")}
     methods = None if found["methods"] is None else frozenset(found["methods"])
-    definition = Definition(kind, {**DEFAULTS, **found["options"]}, methods, frozenset(found["read_only"]))
+    definition = Definition(kind, options, methods, frozenset(found["read_only"]))
     return definition, Setups.from_json(found["setups"])
 
 

@@ -13,7 +13,7 @@ from tasksprint.apps.calls.context import Blob
 from tasksprint.apps.calls.steps import Step
 from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.futures import CallRequest
-from tasksprint.executor.options import DEFAULTS, Options
+from tasksprint.executor.options import DEFAULTS, Options, prints_to_log
 from tasksprint.executor.runtime.task_builder import PYTHON
 from tasksprint.view.operations import DefineActor, StartTask
 from tasksprint.wire import option_encoding
@@ -94,7 +94,7 @@ class StepTasks:
             "retries": max(options["retries"], CRASH_RETRIES)
         }
         self._flags = {
-            name: True for name, is_set in [("durable", is_durable), ("prints", options["prints"])] if is_set
+            name: True for name, is_set in [("durable", is_durable), ("prints", prints_to_log(options))] if is_set
         }
         self._gate = gate
 

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from tasksprint import limits
-from tasksprint.apps.calls import blobs
+from tasksprint.apps.calls import blobs, user_code
 from tasksprint.apps.calls.context import Blob, Context, Setup, describe_filters
 from tasksprint.apps.calls.user_code import Archive
 from tasksprint.executor import pickling
@@ -233,7 +233,7 @@ def standalone_source(modules: set[str]) -> str:
     text = base64.b64encode(pickle.dumps((user_modules.pinned, packages)))
     return (
         "import base64, pickle\n"
-        "from tasksprint.apps.calls import user_code\n"
+        f"import {user_code.install.__module__} as user_code\n"  # This is the module's stored name.
         f"user_code.install(*pickle.loads(base64.b64decode({text!r})))\n"
     )
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import mmap
 import os
-import pickle
+import warnings
 from typing import Any
 
 from tasksprint.apps.calls import given
@@ -13,10 +13,11 @@ from tasksprint.apps.calls import given
 COPIED_BYTES = 64 << 20
 
 
-def reduce(array: Any, *, is_local: bool) -> tuple[Any, ...] | None:
+def reduce(array: Any, *, is_local: bool, is_cached: bool) -> tuple[Any, ...] | None:
     """Return the pickle reduction for a view of a mapped file, or None if the array should be pickled normally.
 
-    Raise PicklingError if the view is writable but the call's writes could not reach its file.
+    The call gets a copy on a remote cluster, and if it is cached, because its key must cover the contents. A warning
+    says so if the view is writable.
     """
     root = array
     while (base := getattr(root, "base", None)) is not None and not isinstance(base, mmap.mmap):
@@ -25,16 +26,19 @@ def reduce(array: Any, *, is_local: bool) -> tuple[Any, ...] | None:
         return None
     is_writable = array.flags.writeable
     has_file = root.filename is not None and os.path.exists(root.filename)
-    if is_local and has_file and (is_writable or array.nbytes > COPIED_BYTES):
+    if is_local and has_file and not is_cached and (is_writable or array.nbytes > COPIED_BYTES):
         return given.memmap_view, (os.fspath(root.filename), "r+" if is_writable else "r", *_layout(array, root))
     if not is_writable:
         return None
-    if is_local:  # The file has no name (it is temporary), so the call gets a read-only copy.
+    if is_local and not has_file:  # The file has no name (it is temporary), so the call gets a read-only copy.
         return given.read_only, (array.view(type(root).__base__).copy(order="K"),)
-    raise pickle.PicklingError(
-        f"writes to the numpy.memmap of {root.filename} would not reach its file from another machine: "
-        "open it with mode='r', or pass a copy made with numpy.array()"
+    warnings.warn(
+        f"a {'cached' if is_local else 'remote'} call gets a copy of the numpy.memmap of {root.filename}, so its "
+        "writes do not reach the file: open it with mode='r' if the call only reads it",
+        RuntimeWarning,
+        stacklevel=1,
     )
+    return None
 
 
 def _layout(array: Any, root: Any) -> tuple[tuple[int, int], tuple[Any, ...], bool]:

@@ -20,6 +20,7 @@ from typing import Any
 from tasksprint import codec
 from tasksprint.apps.calls import steps
 from tasksprint.executor import outcomes
+from tasksprint.executor.actors import definition
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.held_outcome import HeldOutcome
@@ -94,9 +95,12 @@ class ActorSession(FullSession):
         async def look_up() -> dict[str, Any] | None:
             number = (await self._earlier).get(name) if self._earlier is not None else None
             rows = await self.calls.actors(number) if number else None
+            row = next((row for row in rows or () if row["actor"] == number), None)
+            if row is not None:
+                definition.check_version(row["class"], row["description"])
             if self._earlier is not None:
                 self._earlier.result().pop(name, None)
-            return next((row for row in rows or () if row["actor"] == number), None)
+            return row
 
         return self.in_loop(look_up())
 

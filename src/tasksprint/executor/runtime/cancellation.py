@@ -1,8 +1,8 @@
 """Determines whether a call has started, and cancels it only if it has not.
 
 On a local cluster, the node and the caller decide this through a shared file (the start gate), in which the first of
-them to act marks the call as started or cancelled. On a remote cluster the coordinators decide, and a call counts as
-started once it has been assigned to a client.
+them to act marks the call as started or cancelled. On a remote cluster the coordinators decide, after asking the client
+that has the call (`view.jobs.withdrawals`). `running()` does not ask that client, and so is true of any assigned call.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Cancellation:
                 elif self._local is not None:
                     call.withdrawn = self._local.cancel(call.task)
                     call.begun = not call.withdrawn
-                elif call.task not in self._assigned:
+                else:
                     undecided.append(call)
         for call in calls:
             if call.withdrawn:
@@ -69,11 +69,6 @@ class Cancellation:
             for call in calls:
                 if call.task in tasks:
                     self.mark_withdrawn(call)
-            # Some calls had already started and could not be cancelled. The leader sends such a refusal only at its
-            # next periodic timer, which is slow. Refresh the cached set of assigned calls, so that a script that tries
-            # to cancel many more started calls need not wait for the leader each time.
-            if len(tasks) < len(calls):
-                self._assigned = await self._session.calls.assigned()
 
     def mark_withdrawn(self, call: Call[Any]) -> None:
         call.withdrawn = True
@@ -94,5 +89,4 @@ class Cancellation:
             with suppress(ClusterError):
                 self._assigned = self._session.in_loop(self._session.calls.assigned()) or set()
             self._queried_s = time.monotonic()
-        call.begun = call.begun or call.task in self._assigned
-        return call.begun
+        return call.begun or call.task in self._assigned

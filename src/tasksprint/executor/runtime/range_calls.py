@@ -53,7 +53,8 @@ def range_request(items: Sequence[Item], seed: int, journal: str, limit_s: float
     pickled.given = shared.arguments.given
     # Reset the options, so that the cluster never retries a task with several items as a whole. Instead, a failed item
     # that has retries left is sent again in a task of its own.
-    return replace(shared, arguments=pickled, options=DEFAULTS, journal=journal, limit_s=limit_s)
+    options = {**DEFAULTS, "prints": shared.options["prints"]}
+    return replace(shared, arguments=pickled, options=options, journal=journal, limit_s=limit_s)
 
 
 def apply_outcome(item: Item, outcome: tuple[Any, ...], call: ItemsCall, *, is_local: bool) -> bool:

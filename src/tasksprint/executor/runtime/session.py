@@ -38,7 +38,6 @@ from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.executor.spool import Spool
 from tasksprint.local.errors import LocalError
 from tasksprint.submitter.caller_job import CallerJob, End
-from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.transport.secret import SecretError
 from tasksprint.view.clients.pacing import stretch_for
@@ -325,8 +324,8 @@ class ExecutorSession:
         background = []
         try:
             if not settings.workers:
-                await self._count_slots(connection)
-                background.append(asyncio.create_task(self._follow_slots(connection)))
+                await self._count_slots()
+                background.append(asyncio.create_task(self._follow_slots()))
             self._adopt()
             self._receiver = asyncio.create_task(self._receive_ends())
             fail = self._fail_same_options if self.is_local else None
@@ -346,18 +345,18 @@ class ExecutorSession:
         if self._local is not None and not settings.name:  # A named job keeps running, so its nodes do not exit.
             await self._local.exited()
 
-    async def _count_slots(self, connection: ClusterConnection) -> None:
-        status = await connection.query(queries.ClusterStatus())
+    async def _count_slots(self) -> None:
+        status = await self.calls.query(queries.ClusterStatus())
         self.workers = sum(client["slots"] for client in status["clients"]) or 1
         # Recount the slots less often in a large cluster, because the status query is then expensive for the leader.
         self._recount_s = SLOTS_S * stretch_for(len(status["clients"]))
 
-    async def _follow_slots(self, connection: ClusterConnection) -> None:
+    async def _follow_slots(self) -> None:
         while True:
             await asyncio.sleep(self._recount_s)
             if self._open:
                 with contextlib.suppress(ClusterError):
-                    await self._count_slots(connection)
+                    await self._count_slots()
 
     def _abort_startup(self) -> None:
         if not self.opened.done():

@@ -10,6 +10,7 @@ import msgspec
 
 from tasksprint import codec, limits
 from tasksprint.executor.futures import Call
+from tasksprint.executor.options import prints_to_log
 from tasksprint.view.operations import StartTask
 from tasksprint.wire import option_encoding
 
@@ -50,7 +51,7 @@ def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str
         "given_by": list(prerequisites),
         "gate": gate,
         "retries": options["retries"],
-        "prints": options["prints"],
+        "prints": prints_to_log(options),
         "durable": is_named or bool(request.identity),
         "spreads": workers if spreads else 0,
         "short_s": request.short_s,
@@ -61,6 +62,8 @@ def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str
     }
     fields = option_encoding.log_fields(options)
     fields["cache"] = request.identity
+    if request.identity_0_2 != request.identity:
+        fields["former_cache"] = request.identity_0_2
     # The cluster cannot retry crashes without also retrying timeouts, so add crash retries only if there is no time
     # limit.
     if not options["timeout_s"]:

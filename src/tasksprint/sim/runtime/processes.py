@@ -246,6 +246,10 @@ class VirtualChild:
     def backlog(self) -> int:
         return max(0, self._process.unread - PIPE_BYTES)
 
+    @property
+    def has_output(self) -> bool:
+        return self.unread > 0
+
     def write(self, data: bytes) -> None:
         if self._input_closed or self._process.ended:
             return

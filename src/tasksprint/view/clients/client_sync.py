@@ -43,7 +43,7 @@ def full_sync(state: ClusterState, client: Client) -> list[AnyChange]:
         for task_number, attempt in client.attempts.get(job_number, {}).items():
             sync.append(attempts.assign(state, job, job.tasks[task_number], attempt.number))
             if attempt.asked_back:
-                sync.append(GiveBack(job_number, task_number, attempt.number))
+                sync.append(GiveBack(job_number, task_number, attempt.number, task_number in job.recalls))
         held = client.holds.get(job_number, NO_RESULTS)
         sync += [Keep(job_number, some) for some in held.slices(KEPT_WORDS)]
         wanted = checkpoints.wanted_of(job, client)

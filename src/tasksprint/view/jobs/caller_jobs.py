@@ -14,10 +14,9 @@ from msgspec.structs import replace
 
 from tasksprint.limits import NAME_CHARS
 from tasksprint.view.actors import steps
-from tasksprint.view.jobs import decisions, events, jobs
+from tasksprint.view.jobs import decisions, events, jobs, withdrawals
 from tasksprint.view.operations import (
     GIVEN,
-    WITHDRAWN,
     Adopt,
     AnyCall,
     CallerGone,
@@ -34,6 +33,7 @@ from tasksprint.view.operations import (
     Withdraw,
     unpack_calls,
 )
+from tasksprint.view.results import result_cache
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import AGAIN, DONE, OPEN, CallerSession, JobState, Task
 from tasksprint.view.tasks import dependencies, tasks
@@ -88,6 +88,8 @@ def decide(state: ClusterState, operation: Calls) -> None:
     if job is None or job.state != "running" or job.caller.session != operation.session or not is_next(job, operation):
         state.refuse("not the next calls", job)
         return
+    if job.recalls:
+        withdrawals.forget_expired(state, job)
     if operation.number:
         job.caller = CallerSession(operation.session, operation.number)
         for action in unpack_calls(operation.actions, in_slices=state.rules.since_5):
@@ -107,9 +109,7 @@ def act(state: ClusterState, job: JobState, action: AnyCall) -> None:
         if task is None:
             state.refuse("no such call", job)
         elif isinstance(action, Withdraw):
-            if task.state is OPEN and not task.last_attempt:
-                tasks.kill(state, job, task)
-                events.emit(state, job, "task_killed", task.number, task.spec.name, error=WITHDRAWN)
+            withdrawals.withdraw(state, job, task)
         elif isinstance(action, KillTask):
             if task.state is OPEN:
                 tasks.kill(state, job, task)
@@ -173,6 +173,8 @@ def start(state: ClusterState, job: JobState, action: StartTask) -> None:
     job.next_task += 1
     if problem:
         action = StartTask(action.task, action.name[:NAME_CHARS], b"null")
+    elif action.cache and action.former_cache and state.rules.since_7:
+        action = result_cache.with_former_key(state, job, action)
     tasks.start(state, job, action, ("call", action.task if action.cause == -1 else action.cause))
     if problem:
         tasks.fail(state, job, job.tasks[action.task], f"refused: {problem}")

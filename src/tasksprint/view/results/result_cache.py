@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from tasksprint import codec
 from tasksprint.limits import RESULT_CACHE_BYTES
@@ -51,6 +52,17 @@ def identity(state: ClusterState, job: JobState, action: StartTask) -> bytes:
     return codec.digest(*parts)
 
 
+def with_former_key(state: ClusterState, job: JobState, action: StartTask) -> StartTask:
+    """Return the action with the key that its call had in release 0.2, if only that key has a usable entry.
+
+    The task then also gets that release's seed, so a result that has to be recomputed equals the cached one.
+    """
+    current, former = identity(state, job, action), replace(action, cache=action.former_cache)
+    if key_of(state, job, current) in state.cache or may_use_unowned(state, job, current):
+        return action
+    return former if may_use_unowned(state, job, identity(state, job, former)) else action
+
+
 def validate_inputs(job: JobState, action: StartTask) -> str:
     """Return an error if the task is cached but one of its prerequisites is not, or else ""."""
     if action.cache and not job.spec.caller:
@@ -60,16 +72,16 @@ def validate_inputs(job: JobState, action: StartTask) -> str:
     return ""
 
 
-def key_of(state: ClusterState, job: JobState, task: Task) -> bytes:
+def key_of(state: ClusterState, job: JobState, known_as: bytes) -> bytes:
     if not state.rules.since_6:
-        return task.identity
-    return codec.digest(b"owner", job.spec.owner.encode(), task.identity)
+        return known_as
+    return codec.digest(b"owner", job.spec.owner.encode(), known_as)
 
 
 def find(state: ClusterState, job: JobState, task: Task) -> CacheEntry | None:
     """Look up the task in the cache. An entry is used only if it has all values that the scheduler asks for."""
-    key = key_of(state, job, task)
-    if key not in state.cache and may_use_unowned(state, job, task):
+    key = key_of(state, job, task.identity)
+    if key not in state.cache and may_use_unowned(state, job, task.identity):
         key = task.identity
     entry = state.cache.pop(key, None)
     if entry is None:
@@ -79,9 +91,9 @@ def find(state: ClusterState, job: JobState, task: Task) -> CacheEntry | None:
     return entry if all(name in entry.values for name in task.spec.keys) else None
 
 
-def may_use_unowned(state: ClusterState, job: JobState, task: Task) -> bool:
-    """Return whether the cache has an entry for the task from before entries had owners, and the job may use it."""
-    entry = state.cache.get(task.identity) if job.spec.privileged else None
+def may_use_unowned(state: ClusterState, job: JobState, known_as: bytes) -> bool:
+    """Return whether the identity has an entry from before entries had owners, and the job may use it."""
+    entry = state.cache.get(known_as) if job.spec.privileged else None
     # Earlier releases cached the exceptions of Executor calls, as JSON strings that begin with "e" or "b". Skip those.
     return entry is not None and not (job.spec.caller and entry.values.get("value", b"").startswith((b'"e', b'"b')))
 
@@ -92,7 +104,7 @@ def keep(state: ClusterState, job: JobState, task: Task, report: Done) -> None:
         return  # A value was too large for the log, so the entry would be incomplete.
     if report.unfit or not report.cacheable:
         return
-    key = key_of(state, job, task)
+    key = key_of(state, job, task.identity)
     before = state.cache.pop(key, None)
     state.cache_bytes += size_of(report.values) - (size_of(before.values) if before is not None else 0)
     state.cache[key] = CacheEntry(report.digest, report.size, report.values)

@@ -259,6 +259,7 @@ class Task(Struct, array_like=True, gc=False):
     setbacks: int = 0  # The number of attempts that failed because of a transient machine fault.
     has_permit: bool = False  # Whether the task holds a permit of its limit (see view/placement/permits.py).
     check: bytes = b""  # For a step that changes an actor, the fingerprints of its results (see view/actors/replay.py).
+    unstarted: int = 0  # The number of attempts that clients have given back before they started.
 
     @property
     def active(self) -> bool:
@@ -584,6 +585,9 @@ class JobState(Struct, array_like=True):
     old_digests: TaskSet = msgspec.field(default_factory=TaskSet)
     actors: dict[int, Actor] = {}
     has_actors: bool = False  # Whether the job has ever had an actor.
+    # For each task that a client was asked to give back so that it can be withdrawn, the cluster time until which the
+    # answer counts (see view/jobs/withdrawals.py).
+    recalls: dict[int, int] = {}
 
     def preserve_for_snapshot(self, task_number: int) -> None:
         """Let a snapshot in progress copy the task. Call this before changing an attempt through a client's record.

@@ -23,7 +23,7 @@ from tasksprint.limits import (
 from tasksprint.view import legacy
 from tasksprint.view.actors import replay
 from tasksprint.view.client_changes import Drop
-from tasksprint.view.jobs import jobs, retained_outputs
+from tasksprint.view.jobs import jobs, retained_outputs, withdrawals
 from tasksprint.view.jobs.events import size_of
 from tasksprint.view.operations import (
     Copied,
@@ -33,6 +33,7 @@ from tasksprint.view.operations import (
     Lost,
     NotCopied,
     NotKept,
+    NotReturned,
     Report,
     Reports,
     Returned,
@@ -320,6 +321,12 @@ def returned(state: ClusterState, job: JobState, task: Task, client: Client, rep
         return
     attempts.detach(state, job, task, attempt, cancel=False)
     place_again(state, job, task)
+    withdrawals.answered(state, job, task, is_unstarted=report.is_unstarted)
+
+
+def not_returned(state: ClusterState, job: JobState, task: Task, client: Client, report: NotReturned) -> None:
+    if live_attempt(task, report.attempt, client) is not None:
+        withdrawals.answered(state, job, task, is_unstarted=False)
 
 
 def lost(state: ClusterState, job: JobState, task: Task, client: Client, report: Lost) -> None:
@@ -386,6 +393,7 @@ def copied(state: ClusterState, job: JobState, task: Task, client: Client, repor
 HANDLERS: dict[type[Report], Callable[[ClusterState, JobState, Task, Client, Any], None]] = {
     Failed: failed,
     Returned: returned,
+    NotReturned: not_returned,
     Lost: lost,
     Unreachable: unreachable,
     Copied: copied,

@@ -1,0 +1,137 @@
+"""Computes the key that release 0.2 gave to a cached call, so that the entries of that release are still found.
+
+A key is a digest of pickles, and release 0.2 pickled some values differently: it copied the script's functions with
+their globals, for example, where later releases refer to them by name. The pickler here reproduces those bytes, so it
+must never change. Its pickles are only hashed. The cluster uses the key if it has no entry under today's.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import struct
+import sys
+from concurrent.futures import Future
+from types import CodeType
+from typing import Any, NamedTuple
+
+import cloudpickle
+
+from tasksprint.apps.calls import blobs, by_value, given, legacy
+from tasksprint.executor import cache_key
+from tasksprint.executor.caller_code.script_globals import GlobalsTable
+from tasksprint.executor.pickling import ARRAYS_KEPT, Arrays, Pickled, Shared
+
+_array_identities: dict[bytes, str] = {}  # The identities of recent large arrays, by their much faster checksums.
+
+
+class _Input(NamedTuple):
+    """A future or an upload that a pickle refers to."""
+
+    identity: str
+
+
+class _NoKey(Exception):
+    """Release 0.2 could not have found an entry for a call with this value."""
+
+
+def of_function(function: Any, today: str) -> str:
+    """Return the function's part of the key, or "" if it has none. `today` is the same part of today's key."""
+    name = cache_key.name_of(function)
+    if today == name:
+        return name
+    made = _pickled(function, None)
+    found = cache_key.digest(made, GlobalsTable()) if made is not None else ""
+    return found and f"{name} {found}"
+
+
+def of_arguments(arguments: tuple[Any, Any], arrays: Arrays | None, today: Pickled, today_digest: str) -> str:
+    """Return the part of the key for the positional and keyword arguments, or "" if they have none."""
+    positional, named = arguments
+    if not named and all(type(value) in blobs.SIMPLE for value in positional):
+        return today_digest
+    made = _pickled(arguments, arrays.least_bytes if arrays is not None else None)
+    if made is None:
+        return ""
+    is_same = made.data == today.data and not (today.given or today.names)
+    return today_digest if is_same else cache_key.digest(made, GlobalsTable())
+
+
+def _pickled(value: Any, array_bytes: int | None) -> Pickled | None:
+    made = Pickled(b"", [])
+    with io.BytesIO() as stream:
+        try:
+            _Pickler(stream, made, array_bytes).dump(value)
+        except Exception:  # Pickling runs user code, and release 0.2 could pickle fewer values than later ones.
+            return None
+        made.data = stream.getvalue()
+    return made
+
+
+class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+    def __init__(self, stream: io.BytesIO, made: Pickled, array_bytes: int | None) -> None:
+        """Arrays of at least `array_bytes` count as separate uploads."""
+        collector = blobs.BufferCollector()
+        super().__init__(stream, protocol=blobs.PROTOCOL, buffer_callback=collector)
+        made.buffers = collector.buffers
+        self._made, self._array_bytes = made, array_bytes
+        self._numbers: dict[Any, int] = {}
+        main = vars(sys.modules["__main__"])
+        kept: dict[str, Any] = {name: main[name] for name in ("__package__", "__name__", "__file__") if name in main}
+        self.globals_ref[id(main)] = _Globals(kept)
+
+    def reducer_override(self, value: Any) -> Any:
+        kind = type(value)
+        if kind is Shared and not value.given:
+            return given.shared, self._refer(value.number, cache_key.content(value))
+        if isinstance(value, Future):
+            call: Any = value
+            return given.result, self._refer(call.number, call.identity_0_2)
+        if kind.__module__ == "numpy" and kind.__name__ in ("ndarray", "memmap"):
+            if value.dtype.hasobject or self._array_bytes is None or value.nbytes < self._array_bytes:
+                return NotImplemented
+            place = (value.__array_interface__["data"][0], value.shape, value.strides, value.dtype.str)
+            return given.result, self._refer(place, _array_identity(value))
+        if isinstance(value, BaseException) and not vars(value):
+            reduced = value.__reduce_ex__(blobs.PROTOCOL)  # Today's pickler has just created the empty `__dict__`.
+            return reduced[:2] if reduced[2:] == ({},) else reduced
+        if kind is CodeType:
+            return by_value.reduce_code(value)
+        if kind is by_value.CachedFunction and not by_value.is_importable(value):
+            return legacy.cached, (value.__wrapped__, value.cache_parameters())
+        reduced = super().reducer_override(value)
+        if isinstance(value, type) and reduced is not NotImplemented and len(reduced) > 2:
+            raise _NoKey  # The pickle of a copied class has a random identifier.
+        return reduced
+
+    def _refer(self, what: Any, identity: str) -> tuple[str]:
+        number = self._numbers.setdefault(what, -1 - len(self._numbers))
+        self._made.given[number] = _Input(identity)
+        return (given.reference(number),)
+
+
+class _Globals(dict[str, Any]):
+    def __reduce__(self) -> Any:
+        return legacy.module_globals, ("__main__", dict(self))
+
+
+def _array_identity(array: Any) -> str:
+    """Return the digest of the file in which release 0.2 uploaded the array."""
+    made = _pickled(array, None)
+    if made is None:
+        raise _NoKey
+    checksum = made.digest()
+    if (known := _array_identities.get(checksum)) is not None:
+        return known
+    sizes = [len(made.data), *(buffer.nbytes for buffer in made.buffers)]
+    head = struct.pack(f"<8sQ{len(sizes)}Q", blobs.VALUE.encode(), len(made.buffers), *sizes) + made.data
+    found, size = hashlib.sha256(head), len(head)
+    for buffer in made.buffers:
+        padding = bytes(-size % blobs.ALIGNMENT_BYTES)
+        found.update(padding)
+        found.update(buffer)
+        size += len(padding) + buffer.nbytes
+    if len(_array_identities) >= ARRAYS_KEPT:
+        _array_identities.clear()
+    identity = _array_identities[checksum] = found.hexdigest()
+    return identity
