@@ -28,8 +28,8 @@ def damage(cluster, content, *, keeps_time=False):
         before, at = path.stat(), path.read_bytes().find(content)
         path.chmod(0o600)
         with path.open("r+b") as file:
-            file.seek(max(at, 0) + len(content) // 2)
-            file.write(b"9" if at >= 0 else b"")
+            file.seek(at + len(content) // 2)
+            file.write(b"9")
         os.utime(path, ns=(0, before.st_mtime_ns + (0 if keeps_time else 10**9)))
 
 
@@ -62,6 +62,15 @@ def test_a_call_never_sees_a_damaged_argument(cluster):
         damage(cluster, b"\2" * SIZE)
         executor.submit(record, made).result(TIMEOUT_S)
     assert seen.read_text().split() == [str(2 * SIZE)]
+
+
+def test_the_scripts_value_does_not_depend_on_the_clients_file(cluster):
+    numpy = pytest.importorskip("numpy")
+    with cluster.executor() as executor:
+        future = executor.submit(numpy.full, SIZE, 5, "u1")
+        value = future.result(TIMEOUT_S)
+        damage(cluster, b"\5" * SIZE)
+        assert value.sum() == 5 * SIZE
 
 
 def test_an_actor_does_not_depend_on_the_file_of_its_argument(cluster):

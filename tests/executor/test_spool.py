@@ -1,5 +1,6 @@
 """Tests of the files through which local nodes get large arguments."""
 
+import errno
 import itertools
 import os
 import pickle
@@ -34,6 +35,19 @@ def test_small_blobs_share_a_file_that_goes_with_the_last_of_them(spool, tmp_pat
     assert blobs.read_location(kept[0].location, own=True) == values[0]
     kept.clear()
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("size", [5_000, MAP_BYTES])
+def test_a_full_disk_leaves_no_partial_blob_and_the_error_names_the_directory(spool, tmp_path, monkeypatch, size):
+    def fills(descriptor, parts):
+        os.write(descriptor, b"partial")
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(os, "writev", fills)
+    with pytest.raises(OSError, match=f"free space in {tmp_path} .* TMPDIR") as caught:
+        written(spool, bytes(size))
+    assert caught.value.errno == errno.ENOSPC
+    assert not any(path.stat().st_size for path in tmp_path.iterdir())
 
 
 @pytest.mark.parametrize("size", [5_000, MAP_BYTES])

@@ -1,5 +1,6 @@
 import os
 import signal
+import time
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -47,6 +48,22 @@ def test_an_sdk_node_runs_tasks_and_reports_logs_and_errors(play: Play, processe
         node.node.close()
         assert await node.has("ended") == ("ended", "closed", "", [])
         assert node.node.ended
+
+    play(scenario())
+
+
+def test_the_guards_kill_is_no_crash_even_if_the_deadline_is_renewed_afterwards(
+    play: Play, processes: Processes, tmp_path: Path
+) -> None:
+    async def scenario() -> None:
+        node = await started("exec sleep 100", tmp_path, processes)
+        node.run(1, "a")
+        node.node.end_by(time.monotonic() + 0.05)
+        # The client stalls until the guard has acted.
+        os.waitid(os.P_PID, node.node.pid, os.WEXITED | os.WNOWAIT)  # noqa: ASYNC222
+        node.node.end_by(time.monotonic() + 100)
+        _, kind, _, unstarted = await node.has("ended")
+        assert (kind, len(unstarted)) == ("killed", 1)
 
     play(scenario())
 

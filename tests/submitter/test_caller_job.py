@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import json
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from tasksprint.storage.result_store import digest_file
 from tasksprint.submitter.caller_job import CallerJob, End
-from tasksprint.submitter.errors import ClusterError
+from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
 from tasksprint.submitter.uploads import Uploads
 from tasksprint.transfer.fetch import FetchRequest
-from tasksprint.transport import Identity
+from tasksprint.transport import Identity, LinkAbsent
 from tasksprint.view.operations import JobSpec
 from tasksprint.wire.messages import UploadRequest
+from tasksprint.wire.queries import ClusterStatus
 from tasksprint.wire.results import Piece
 
 
@@ -47,7 +51,7 @@ def test_fetching_an_unavailable_result_fails_instead_of_waiting_forever(
         return json.loads(json.dumps(held))
 
     async def scenario() -> None:
-        connection: Any = SimpleNamespace(identity=Identity(b"secret", "cluster", "command", "me"), patience_ms=300)
+        connection: Any = ClusterConnection([], Identity(b"secret", "cluster", "command", "me"), patience_ms=300)
         connection.query = query
         calls = CallerJob(connection, JobSpec("calls", [], [], b"null", 0), "job")
         fetcher: Any = Unreachable()
@@ -57,6 +61,50 @@ def test_fetching_an_unavailable_result_fails_instead_of_waiting_forever(
         assert fetcher.requested[:2] == requested
 
     asyncio.run(scenario())
+
+
+def test_an_open_job_outlasts_an_outage_until_its_grace_time_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refused(*_: Any) -> None:
+        raise LinkAbsent("a:1: connection refused")
+
+    monkeypatch.setattr("tasksprint.submitter.caller_job.connect_once", refused)
+
+    async def scenario() -> None:
+        connection = ClusterConnection(["127.0.0.1:1"], Identity(b"secret", "cluster", "command"), patience_ms=10)
+        calls = CallerJob(connection, JobSpec("calls", [], [], b"null", 0, grace_ms=200), "job")
+        calls._job = 1
+        await calls._stay_connected()
+        with pytest.raises(ClusterError, match=r"no coordinator answered within 0\.2 s"):
+            await calls.ends()
+
+    asyncio.run(scenario())
+
+
+def test_queries_and_fetches_of_a_job_wait_through_an_outage() -> None:
+    answers: list[Any] = [None, None, "status", None, None, (-1, [])]
+
+    async def query(_: Any) -> Any:
+        if (answer := answers.pop(0)) is None:
+            raise ClusterUnavailable("no coordinator answered")
+        return answer
+
+    async def scenario() -> None:
+        connection: Any = ClusterConnection([], Identity(b"secret", "cluster", "command"), patience_ms=1)
+        connection.query = query
+        calls = CallerJob(connection, JobSpec("calls", [], [], b"null", 0), "job")
+        assert await calls.query(ClusterStatus()) == "status"
+        with pytest.raises(ClusterError, match="task 5 is gone"):
+            await calls.piece(5, "value")
+
+    asyncio.run(scenario())
+
+
+def test_a_damaged_upload_is_not_offered_again(tmp_path: Path) -> None:
+    uploads, path = Uploads(Identity(b"secret", "cluster", "command")), tmp_path / "upload"
+    path.write_bytes(b"made")
+    uploads.pieces[5] = digest_file(path)
+    path.write_bytes(b"mode")
+    assert not uploads.ask("job", UploadRequest(1, 5, 2, "127.0.0.1:1"))
 
 
 @pytest.mark.parametrize(("attempt", "is_offered"), [(1, False), (2, True)])
@@ -84,7 +132,8 @@ def test_a_holder_that_has_failed_is_not_tried_for_later_outcomes() -> None:
         return 2, [("b", "alive:1")]
 
     async def story() -> None:
-        connection: Any = SimpleNamespace(identity=Identity(b"s", "c", "command"), patience_ms=300, query=query)
+        connection: Any = ClusterConnection([], Identity(b"s", "c", "command"), patience_ms=300)
+        connection.query = query
         calls = CallerJob(connection, JobSpec("calls", [], [], b"null", 0), "job")
         holders: Any = Holders()
         calls._linker = holders
@@ -111,9 +160,7 @@ def test_a_caller_redials_its_leader_after_a_reset_but_not_after_silence(
         return False
 
     async def scenario() -> None:
-        connection: Any = SimpleNamespace(
-            identity=Identity(b"s", "c", "command"), patience_ms=300, coordinators=["a:1", "b:1", "c:1"]
-        )
+        connection: Any = ClusterConnection(["a:1", "b:1", "c:1"], Identity(b"s", "c", "command"), patience_ms=300)
         await CallerJob(connection, JobSpec("calls", [], [], b"null", 0), "job")._stay_connected()
 
     monkeypatch.setattr(CallerJob, "_open_at", open_at)

@@ -27,7 +27,7 @@ from tasksprint.defects import describe_defect
 from tasksprint.limits import CANCEL_GRACE_MS, NODE_NICE, NODE_REST_MS, STDERR_TAIL_BYTES
 from tasksprint.programs.processes import Child, Processes, SystemProcesses
 from tasksprint.programs.user_process import UserProcess, with_tail
-from tasksprint.sdk import inheritance, machine_faults
+from tasksprint.sdk import inheritance
 from tasksprint.wire import node_protocol
 from tasksprint.wire.lines import LineTooLong
 from tasksprint.wire.node_protocol import Checkpoint, Done, Failed, Log, NodeError, NodeProtocol, Progress, Ready
@@ -134,7 +134,6 @@ class NodeProcess(UserProcess):
         self._ends_s: float | None = None
         self._missed_deadline = False  # Whether a deadline was changed too late to be sure that the node survives it.
         self._is_discarded = False
-        self.was_killed_at_start = False  # Whether a signal from outside ended the node before it was ready.
         self._head_since = 0.0
         # The average duration of the tasks whose results arrived in the latest read from the node.
         self._task_duration_s = 0.0
@@ -348,7 +347,6 @@ class NodeProcess(UserProcess):
     def _reason_from_exit(self, child: Child, code: int) -> tuple[str, str]:
         if self._is_overdue() or (self._missed_deadline and code == -signal.SIGKILL):
             return "killed", "its deadline passed while its client was suspended"
-        self.was_killed_at_start = self.protocol.ready is None and not child.trouble and machine_faults.is_killed(code)
         return super()._reason_from_exit(child, code)
 
     def _crash_context(self) -> str:

@@ -19,6 +19,7 @@ from tasksprint.defects import describe_defect
 from tasksprint.limits import CANCEL_GRACE_MS, START_MS
 from tasksprint.programs.child import StartError, describe_exit
 from tasksprint.programs.processes import Child, Processes
+from tasksprint.sdk import machine_faults
 from tasksprint.wire.lines import Lines
 from tasksprint.wire.node_protocol import quoted
 
@@ -63,6 +64,7 @@ class UserProcess(ABC):
     ) -> None:
         self.ended = False
         self.closing = False
+        self.was_killed_at_start = False  # Whether a signal from outside ended the program before it was ready.
         self._command, self._folder = command, str(folder)
         self._processes, self._environment = processes, environment
         self._lines = Lines()
@@ -217,6 +219,7 @@ class UserProcess(ABC):
         if child.trouble:
             what = f"{self.NOUN} was killed: {child.trouble}"
         if self.protocol.ready is None:
+            self.was_killed_at_start = not child.trouble and machine_faults.is_killed(code)
             return "start", f"{what} before it sent 'ready'"
         if self._lines.pending and not child.trouble:
             what += f" in the middle of the line {quoted(self._lines.pending)}"

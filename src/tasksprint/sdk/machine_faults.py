@@ -13,7 +13,7 @@ These are the ways in which a machine can fail at each step of a call or task. T
 3. *The client gathers the inputs.* Their holder is dead or unreachable: they are fetched elsewhere or recomputed. They
    cannot be written, or the disk is too full to start a task: "disk" (`of_client_error`).
 4. *The client starts a node.* The program cannot be unpacked or started: "start". The node is killed before it is ready
-   (`is_killed`): it is started again.
+   (`is_killed`): it is started again, and so is a job's scheduler.
 5. *The node loads the code and the arguments.* A module or the right Python is missing: "unfit" (`is_unfit`). The
    code cannot be unpacked: "disk". A file is damaged: it counts as lost, and every node that was given it is replaced
    (`client.data.integrity`).

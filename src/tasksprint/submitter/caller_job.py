@@ -119,7 +119,7 @@ class CallerJob:
         self._flush_ms = 0
         self._connection_task: asyncio.Task[None]
         self._fetcher = Fetcher(connection.identity)
-        self._linker = Fetcher(connection.identity, shares_files=True)
+        self._linker = Fetcher(connection.identity, shares_files=connection.may_link_results)
         # For each client address at which a fetch has failed, the time until which to ask the leader for a result's
         # holders instead of trying that address.
         self._avoided_until_s: dict[str, float] = {}
@@ -321,8 +321,8 @@ class CallerJob:
     async def read_only_piece(self, end: End, key: str, memory_bytes: int = 0) -> Piece:
         """Like `piece`, but faster, for a task that has just ended and whose files the caller will not modify.
 
-        The file of a client on this machine is hard-linked. A file smaller than `memory_bytes` may be returned as a
-        value. The holder that `end` names is tried first, which saves a request to the leader.
+        The file of a client on this machine is hard-linked, if the connection allows it. A file smaller than
+        `memory_bytes` may be returned as a value. The holder that `end` names is tried first, which saves a request.
         """
         to = Destination(self._new_file, memory_bytes)
         if end.address and self._loop.time() >= self._avoided_until_s.get(end.address, 0):

@@ -43,6 +43,9 @@ class ClusterConnection:
         self.coordinators = coordinators
         self.identity = identity
         self.patience_ms = patience_ms
+        # Whether results may be linked from a client on this machine. A value that is mapped from such a link changes
+        # if the client's file is damaged later.
+        self.may_link_results = True
         self._accepts_updates = True  # Whether to accept updates to the list of coordinators.
         self._has_learned = False  # Whether the cluster has sent its current list of coordinators.
         # The reason why each coordinator has failed to answer since the last reply, by address.

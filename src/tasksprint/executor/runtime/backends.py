@@ -119,6 +119,7 @@ class RemoteBackend:
     @asynccontextmanager
     async def open(self) -> AsyncIterator[OpenBackend]:
         async with self.address.connect() as connection:
+            connection.may_link_results = False
             folder = Path(tempfile.mkdtemp(prefix="tasksprint-"))
             try:
                 yield OpenBackend(connection, folder, is_local=False)
