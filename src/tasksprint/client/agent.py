@@ -141,6 +141,7 @@ class Agent:
             effects.TakeGiven: lambda effect: self.uploads.take(effect),
             effects.CopyResult: lambda effect: self.copier.copy(effect),
             effects.CancelRun: self._do_cancel,
+            effects.RecallRun: self._do_recall,
             effects.SetNodeDeadline: self._do_set_deadline,
             effects.StopNode: self._do_stop_node,
             effects.FetchPieces: self.fetch_queue.fetch,
@@ -400,6 +401,15 @@ class Agent:
         # Record the task's start in the job's log last. If it were recorded earlier and a call above raised, the task
         # would be shown as running forever.
         self.logs.begun(effect)
+
+    def _do_recall(self, effect: effects.RecallRun) -> None:
+        node, run = self._nodes.get(effect.node), (effect.task, effect.attempt)
+        is_cancelled = is_unstarted = False
+        if node is not None and node.is_waiting(*run):
+            is_cancelled = node.cancel(*run)
+            is_unstarted = node.is_waiting(*run)  # The node may have reached the run before the cancellation.
+        self.core.run_recalled((effect.job, *run), self.now_ms(), is_cancelled=is_cancelled, is_unstarted=is_unstarted)
+        self.soon()
 
     def _do_cancel(self, effect: effects.CancelRun) -> None:
         node = self._nodes.get(effect.node)

@@ -183,6 +183,18 @@ class NodeProcess(UserProcess):
                 self._limit_head()
         return True
 
+    def is_waiting(self, task: int, attempt: int) -> bool:
+        """Return whether the node has certainly not reached this run, and will first get all that was sent to it.
+
+        That holds while an earlier run is unanswered, because the SDK reads its input again between two runs.
+        """
+        if self._child is None or self._is_discarded:
+            return False
+        self._child.flush()
+        if self._child.backlog or self._child.has_output:
+            return False
+        return any((run.task, run.attempt) == (task, attempt) for run in list(self.runs)[1:])
+
     def end_by(self, at_s: float | None) -> None:
         """Set a deadline at which the node is killed, even if the client is suspended by then.
 

@@ -219,7 +219,7 @@ class CallerJob:
         return found
 
     async def withdraw(self, tasks: Sequence[int]) -> set[int]:
-        """Kill each of the given calls that was never assigned to a client, and so has certainly not run.
+        """Kill each of the given calls that has certainly not started. This may wait for their clients' answers.
 
         Return the calls that were withdrawn. Their outcomes arrive as `killed`. A cluster with coordinators of an
         earlier release withdraws none. Raises ClusterError if the job is over.
@@ -521,7 +521,8 @@ class CallerJob:
     def _on_calls_ended(self, message: wire.CallsEnded, size: int) -> None:
         """Record the leader's acknowledgement of batches and the new outcomes, and schedule our own acknowledgement."""
         self._batches.acknowledged(message.number)
-        self._settled = (self._batches.applied, message.latest)
+        if not message.is_recalling:
+            self._settled = (self._batches.applied, message.latest)
         self.has_history |= 0 < message.latest <= message.last_event
         if message.last_event > self._last_received:
             self._last_received = message.last_event

@@ -6,7 +6,7 @@ import os
 import pickle
 import sys
 from collections.abc import Callable
-from contextlib import closing, nullcontext
+from contextlib import ExitStack, closing, nullcontext
 from functools import cached_property, partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
@@ -146,9 +146,11 @@ class Calls(Node):
             raise TaskFailed("cancelled")
         if step is not None:
             return self._run_step(step, inputs, given_by, python, prints, durable)
-        call, may_spread = None, bool(spreads)
+        call, may_spread, output = None, bool(spreads), ExitStack()
         given.current_calls = None
         try:
+            if prints and local is not None:
+                output.enter_context(local.printing_to_job_log())
             _check_python(python)
             given.take(dict(zip(given_by, inputs, strict=True)))
             if group is not None and inner.is_lost(group[0]):
@@ -172,10 +174,9 @@ class Calls(Node):
                 self._load(function, arguments) if group is None else (inner.run_group, group, {})
             )
             given.begin(self._sprint, spreads, inner.complete_rounds(rounds))
-            with local.printing_to_job_log() if prints and local is not None else nullcontext():
-                value = called(*positional, **named)
-                if given.current_calls is not None:
-                    given.current_calls.complete()
+            value = called(*positional, **named)
+            if given.current_calls is not None:
+                given.current_calls.complete()
             if os.getpid() != self._process:
                 os._exit(0)  # The function forked and this is the child. Only the parent may reply.
             result = {"value": self._piece(blobs.VALUE, *self._pickled_result(value, called, durable))}
@@ -191,6 +192,7 @@ class Calls(Node):
             return _no_handover(may_spread) | self._raised(error, retries, durable) | _reported(call, voted)
         finally:
             running.end()
+            output.close()
             if local is not None:
                 local.flush()
 

@@ -20,10 +20,11 @@ from tasksprint.executor.runtime.local_nodes import LocalNodes
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.native.installation import fallback_warning
 from tasksprint.sdk import inheritance
+from tasksprint.stored_names import CALLS_NODE
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport.background_loop import new_background_loop
 
-NODE_MODULE = "tasksprint.apps.calls.node"
+NODE_MODULE = CALLS_NODE
 
 
 @dataclass(frozen=True, slots=True)
