@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tasksprint.view.client_changes import GiveBack
 from tasksprint.view.jobs import events
 from tasksprint.view.operations import WITHDRAWN
 from tasksprint.view.state.cluster_state import ClusterState
@@ -26,6 +27,16 @@ def withdraw(state: ClusterState, job: JobState, task: Task) -> None:
     if task.last_attempt == task.unstarted:
         tasks.kill(state, job, task)
         events.emit(state, job, "task_killed", task.number, task.spec.name, error=WITHDRAWN)
+    elif state.rules.since_7 and _depends_on_one_attempt(task):
+        (attempt,) = task.attempts
+        job.recalls[task.number] = state.time_ms + RECALL_MS
+        attempt.asked_back = True
+        state.notify(state.clients[attempt.client], GiveBack(job.number, task.number, attempt.number, is_recall=True))
+
+
+def _depends_on_one_attempt(task: Task) -> bool:
+    """Return whether the task has one live attempt, which can be given back, and no earlier one has started."""
+    return len(task.attempts) == task.last_attempt - task.unstarted == 1 and not task.spec.actor
 
 
 def answered(state: ClusterState, job: JobState, task: Task, *, is_unstarted: bool) -> None:

@@ -1,0 +1,106 @@
+"""Behaviours of an Executor that release 0.2 had, and that release 0.3 lacked."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from tests.compat.releases import Installation
+
+pytestmark = pytest.mark.cluster
+
+CANCEL = """
+import json, os, sys, time
+from tasksprint import Executor
+
+def until(path):
+    while not os.path.exists(path):
+        time.sleep(0.02)
+
+def hold(folder):
+    os.mkdir(f"{folder}/begun")
+    until(f"{folder}/free")
+
+folder = os.path.abspath(sys.argv[1])
+os.mkdir(folder)
+with Executor(os.environ["TASKSPRINT_COORDINATORS"]) as ex:
+    for future in [ex.submit(abs, n) for n in range(int(sys.argv[1]))]:
+        future.result()
+    first = ex.submit(hold, folder)
+    waiting = [ex.submit(os.mkdir, f"{folder}/ran-{n}") for n in range(3)]
+    until(f"{folder}/begun")
+    while "running" not in repr(waiting[0]):  # Wait until the client has the call.
+        time.sleep(0.02)
+    cancelled = [future.cancel() for future in (first, *waiting[:2])]
+    os.mkdir(f"{folder}/free")
+print(json.dumps([cancelled, first.exception(), sorted(os.listdir(folder))]))
+"""
+MEMMAP = """
+import json, os, sys, warnings
+import numpy
+from tasksprint import Executor
+
+def total(array):
+    array[0] += 100
+    return float(array.sum())
+
+found = []
+with Executor(*sys.argv[1:]) as ex, warnings.catch_warnings(record=True) as caught:
+    for length in (5, 20_000):
+        array = numpy.memmap(f"array-{length}", float, "w+", shape=length)
+        for value in (1, 2):
+            array[:] = value
+            (result,) = (ex if sys.argv[1:] else ex.options(cache="v1")).map(total, [array])
+            found.append([result - length * value, array[0]])
+print(json.dumps([found, all("writes do not reach the file" in str(each.message) for each in caught) and bool(caught)]))
+"""
+PRINTS = """
+import os, sys
+from tasksprint import Executor
+
+def noisy(x=0):
+    print("print")
+    print("stderr", file=sys.stderr)
+    os.system("echo child")
+    yield x
+
+def call(x):
+    return list(noisy(x))
+
+class Actor:
+    def call(self):
+        return call(0)
+
+with Executor(1, initializer=call, initargs=[0]) as ex:
+    quiet = ex.options(prints=False)
+    quiet.submit(call, 0).result()
+    list(quiet.options(retries=1).map(call, range(50)))
+    quiet.actor(Actor).call().result()
+    list(quiet.stream(noisy))
+    ex.submit(print, "shown").result()
+"""
+
+
+@pytest.fixture(scope="module")
+def remote(tmp_path_factory):
+    with Installation(tmp_path_factory.mktemp("cluster")) as installation:
+        installation.start_coordinator()
+        installation.start("client", "client", "--slots", 1)
+        yield installation
+
+
+@pytest.mark.parametrize("short_calls", [0, 200], ids=["in the client's queue", "in the node's queue"])
+def test_a_waiting_call_on_a_remote_cluster_is_cancelled_and_a_running_one_is_not(remote, short_calls):
+    found = json.loads(remote.python("-c", CANCEL, short_calls).stdout)
+    assert found == [[False, True, True], None, ["begun", "free", "ran-2"]]
+
+
+@pytest.mark.parametrize("is_remote", [True, False], ids=["remote", "cached"])
+def test_a_call_that_cannot_share_a_writable_memmap_gets_a_copy_and_a_warning(remote, is_remote):
+    address = [remote.environment["TASKSPRINT_COORDINATORS"]] if is_remote else []
+    assert json.loads(remote.python("-c", MEMMAP, *address).stdout) == [[[100, 1], [100, 2]] * 2, True]
+
+
+def test_prints_false_keeps_the_output_of_every_kind_of_call_from_the_script(tmp_path):
+    done = Installation(tmp_path, TASKSPRINT_NO_FALLBACK_WARNING="1").python("-c", PRINTS)
+    assert (done.stdout, done.stderr) == ("shown\n", "")
