@@ -109,7 +109,9 @@ class ClientCore:
         self._side_effects = SideEffects(self.session, self._effects)
         self.slots = Slots(slots, self._effects, self._side_effects, self._start_failed)
         self.checkpoints = Checkpoints(self._effects, self.results, self._report, self.slots.add)
-        self._requests = FetchRequests(self._effects, self.numbers, self.results.get, self.live)
+        self._requests = FetchRequests(
+            self._effects, self.numbers, self.results.get, self.live, lambda: self.session.update_ms
+        )
         self.session.memory = self.slots.memory = memory
         self.session.dial(now_ms)
 

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from tasksprint import limits
-from tasksprint.apps.calls import blobs, user_code
+from tasksprint.apps.calls import user_code
 from tasksprint.apps.calls.context import Blob, Context, Setup, describe_filters
 from tasksprint.apps.calls.user_code import Archive
 from tasksprint.executor import pickling
@@ -179,7 +179,7 @@ class Contexts:
             given |= each.given
         made = plain(context)
         if self._owner.is_temporary:
-            return SentContext(blobs.PATH + self._owner.write(made), given)
+            return SentContext(self._owner.write(made), given)
         if len(made.data) <= INLINE_BYTES:
             return SentContext(made.blob, given)
         shared = self._owner.log(made) if len(made.data) <= LOGGED_PART_BYTES else self._owner.give(made)

@@ -186,10 +186,10 @@ class ExecutorSession:
         return shared
 
     def write(self, pickled: Pickled) -> str:
-        """Write data to a file that the nodes of a temporary local cluster can read, and return its path."""
+        """Write data to a file that the nodes of a temporary local cluster can read, and return its location."""
         path = self._new_file()[1]
         pickled.write(path)
-        return str(path)
+        return blobs.location(str(path), 0, path.stat().st_size, pickled.digest())
 
     def _new_data(self, pickled: Pickled) -> Shared:
         number, path = self._new_file()
