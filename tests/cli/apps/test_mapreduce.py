@@ -44,3 +44,5 @@ def test_greps_pattern_is_text_and_a_users_setting_is_json(tmp_path: Path, text:
     for job, wanted in (("grep", text), (str(tmp_path / "job.py"), json.loads(text))):
         spec = parse_mapreduce_job((job, __file__), (f"pattern={text}",), Path(), DEFAULTS).spec
         assert json.loads(json.loads(spec.args)["job"]["options"]) == {"pattern": wanted}
+    spec = parse_mapreduce_job(("grep", __file__), (f"pattern={text}",), Path(), {**DEFAULTS, "set_as_json": True}).spec
+    assert json.loads(json.loads(spec.args)["job"]["options"]) == {"pattern": json.loads(text)}

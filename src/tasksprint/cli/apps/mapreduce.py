@@ -59,6 +59,11 @@ def job_options(command: Callable[..., Any]) -> Callable[..., Any]:
             help="Set an option of JOB. The value is JSON or plain text.",
         ),
         click.option(
+            "--set-as-json",
+            is_flag=True,
+            help="Parse every --set value as JSON if possible, even grep's pattern, which is otherwise literal.",
+        ),
+        click.option(
             "--env",
             "variables",
             multiple=True,
@@ -135,7 +140,7 @@ def parse_mapreduce_job(
         raise click.UsageError("name a job and its input; the bundled jobs are: " + ", ".join(shipped_jobs.shipped()))
     values = parse_assignments(settings, "--set {}: write NAME=VALUE")
     for name, _, text in (setting.partition("=") for setting in settings):
-        if shipped_jobs.is_text_setting(words[0], name, values[name]):
+        if not options.get("set_as_json") and shipped_jobs.is_text_setting(words[0], name, values[name]):
             values[name] = text
     try:
         job = mapreduce_job(
