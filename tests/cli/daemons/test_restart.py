@@ -85,6 +85,17 @@ def test_damaged_or_forged_options_are_refused(tmp_path: Path, text: str) -> Non
     assert start(tmp_path, "--reset-options") == start(tmp_path) == {}
 
 
+def test_options_have_a_version_and_those_of_a_later_release_are_left_alone(tmp_path: Path) -> None:
+    path = tmp_path / "options.json"
+    path.write_text('{"labels": "old"}')  # Release 0.3 wrote no version.
+    assert start(tmp_path) == {"labels": "old"}
+    assert json.loads(path.read_text()) == {"version": 1, "labels": "old"}
+    path.write_text(later := '{"version": 2, "labels": ["new"]}')
+    with pytest.raises(Failure, match="format version 2"):
+        start(tmp_path)
+    assert path.read_text() == later
+
+
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[TokenCluster]:
     cluster = TokenCluster(tmp_path)
