@@ -2,9 +2,10 @@
 
     python bench/many_maps.py [--maps 10000] [--items 300] [--maps-per-executor 100]
 
-The table shows the resident memory of the daemons, their workers and this script, in MiB. Caches fill up at first, and
-snapshots make a coordinator's memory rise and fall. The check therefore compares the peak of the whole run with the
-peak of its first half. The exit code is 1 if that grew by more than GROWTH_MAX_MIB in any process.
+The table shows the resident memory of the daemons, their workers and this script, in MiB. A coordinator grows at first,
+because it holds the log and the tasks since its last snapshot, and the allocator keeps what the largest such interval
+needed. The check therefore compares the peak of the whole run with the peak of its first half. The exit code is 1 if
+that grew by more than GROWTH_MAX_PERCENT in any process.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ import psutil
 from tasksprint import Cluster, Executor
 from tasksprint.limits import MIB
 
-GROWTH_MAX_MIB = 3
+GROWTH_MAX_PERCENT = 10  # A coordinator's peak depends on the sizes of the ranges, and so varies by 5% with the load.
 ROWS = 10
 SAMPLE_EVERY = 50  # The number of maps between two measurements.
 
@@ -77,9 +78,9 @@ def main() -> int:
                 halfway = peak.copy()
             if done % (options.maps // ROWS) == 0:
                 print_row(done, memory_mib())
-    growth = {name: peak[name] - halfway[name] for name in peak}
-    print_row("growth", growth)
-    growing = sorted(name for name, mib in growth.items() if mib > GROWTH_MAX_MIB)
+    growth = {name: 100 * (peak[name] / halfway[name] - 1) for name in peak}
+    print_row("growth %", growth)
+    growing = sorted(name for name, percent in growth.items() if percent > GROWTH_MAX_PERCENT)
     print(f"FAILED: memory keeps growing in {', '.join(growing)}" if growing else "OK: memory levels off")
     return 1 if growing else 0
 
