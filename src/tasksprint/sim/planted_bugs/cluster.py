@@ -145,9 +145,9 @@ def offered_outlives_session(patch: Patch) -> None:
 def folder_thought_there(patch: Patch) -> None:
     def make(old: Old) -> Old:
         def end_job(self: ProgramCache, folder: Path) -> Path:
-            ready = set(self._ready)
+            ready = list(self._ready)
             gone: Path = old(self, folder)
-            self._ready |= ready
+            self._ready |= {each: {} for each in ready}  # Without a list of its files, a directory looks intact.
             return gone
 
         return end_job
