@@ -76,6 +76,22 @@ class Members(Struct, array_like=True, frozen=True, gc=False, tag="members"):
         """Return whether `id` belongs to a former member."""
         return id < self.next_id and self.get(id) is None
 
+    def is_ahead_of(self, other: Members) -> bool:
+        """Return whether some coordinator has joined, become a voter or been removed in this table, but not in `other`.
+
+        Unlike `number`, this also compares the tables of two histories that have diverged.
+        """
+        return any(self._stage(id) > other._stage(id) for id in range(1, self.next_id))
+
+    @property
+    def progress(self) -> int:
+        """A number that grows whenever a coordinator joins, becomes a voter or is removed."""
+        return sum(map(self._stage, range(1, self.next_id)))
+
+    def _stage(self, id: int) -> int:
+        member = self.get(id)
+        return (3 if id < self.next_id else 0) if member is None else (2 if member.votes else 1)
+
     def changed(self, table: Iterable[Member]) -> Members:
         """Return the next version of the table, with `table` as its members."""
         ordered = tuple(sorted(table, key=lambda member: member.id))

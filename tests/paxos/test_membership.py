@@ -182,7 +182,7 @@ def test_a_removed_replica_learns_of_its_removal_from_a_pre_vote() -> None:
     replica.step(3, asked[0], 1_000)
     output = replica.take()
     assert output.messages == [(3, messages.Removed(2, THREE.without(3)), output.write)]
-    assert output.records == [messages.Decided(2)]
+    assert output.records == [messages.Decided(2, replica.acceptor.acknowledged)]
     for voter, is_removed in ((1, False), (2, True)):
         third.step(voter, output.messages[0][1], 0)
         assert third.membership.is_removed == is_removed

@@ -2,128 +2,18 @@
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from tests.paxos.cluster import REJOIN_TIMEOUT_MS, TIMING, Cluster
 
 from tasksprint.members import Member, founders
-from tasksprint.paxos import Replica, Timing
+from tasksprint.paxos import Replica
 from tasksprint.paxos import messages as messages
 from tasksprint.paxos.membership import removal_step
 from tasksprint.paxos.messages import ZERO, AnyMessage, AnyRecord, Appended, Founded, Owes, Promised
-
-TIMING = Timing(heartbeat_ms=10, election_ms=100)
-REJOIN_TIMEOUT_MS = 2 * TIMING.election_ms
-
-
-class Cluster:
-    """Replicas with instant messages and writes, except on `held` links and `stalled` disks."""
-
-    def __init__(self, count: int = 3) -> None:
-        self.voters = tuple(range(1, count + 1))
-        self.now = 0
-        self.journals: dict[int, list[AnyRecord]] = {voter: [] for voter in self.voters}
-        self.disks = {voter: 100 + voter for voter in self.voters}
-        self.up: dict[int, Replica] = {}
-        self.committed: dict[int, list[bytes]] = {}
-        self.held: set[tuple[int, int]] = set()  # Links that deliver nothing, as (source, target).
-        self.stalled: set[int] = set()
-        self._links: dict[tuple[int, int], deque[AnyMessage]] = defaultdict(deque)
-        self._unsynced: dict[int, list[AnyRecord]] = {}
-        self._outbox: dict[int, list[tuple[int, AnyMessage, int]]] = {}
-        self._chosen: dict[int, bytes] = {}
-
-    def start(self, *voters: int, trusted: bool = True) -> None:
-        for voter in voters:
-            self.committed[voter], self._unsynced[voter], self._outbox[voter] = [], [], []
-            self.up[voter] = Replica(
-                voter, founders(self.voters), TIMING, voter, self.now, records=self.journals[voter],
-                disk=self.disks[voter], trusted=trusted,
-            )  # fmt: skip
-
-    def stop(self, *voters: int) -> None:
-        for voter in voters:
-            del self.up[voter]
-            self.stalled.discard(voter)
-            for pair, queue in self._links.items():
-                if voter in pair:
-                    queue.clear()
-
-    def replace_disk(self, voter: int) -> None:
-        self.stop(voter)
-        self.lose_disk(voter)
-        self.start(voter)
-
-    def lose_disk(self, voter: int) -> None:
-        self.journals[voter], self.disks[voter] = [], self.disks[voter] + 100
-
-    def run(self, length_ms: int) -> None:
-        for _ in range(length_ms):
-            self.now += 1
-            for replica in self.up.values():
-                replica.tick(self.now)
-            while self._turn():
-                pass
-
-    def _turn(self) -> bool:
-        moved = False
-        for voter, replica in self.up.items():
-            moved |= self._perform(voter, replica)
-            moved |= self._deliver()
-        return moved
-
-    def _perform(self, voter: int, replica: Replica) -> bool:
-        output = replica.take()
-        for index, data in output.committed:
-            assert self._chosen.setdefault(index, data) == data, f"two entries were committed at index {index}"
-            self.committed[voter].append(data)
-        self._unsynced[voter] += output.records
-        syncs = bool(self._unsynced[voter]) and voter not in self.stalled
-        if syncs:
-            self.journals[voter] += self._unsynced[voter]
-            self._unsynced[voter] = []
-            replica.written(replica.acceptor.write, self.now)
-        waiting, self._outbox[voter] = self._outbox[voter] + output.messages, []
-        for to, message, after in waiting:
-            if after > replica.acceptor.durable_write:
-                self._outbox[voter].append((to, message, after))
-            elif to in self.up:
-                self._links[voter, to].append(message)
-        return syncs
-
-    def _deliver(self) -> bool:
-        ready = [(pair, queue) for pair, queue in self._links.items() if queue and pair not in self.held]
-        for (source, to), queue in ready:
-            while queue:
-                self.up[to].step(source, queue.popleft(), self.now)
-        return bool(ready)
-
-    def begin(self) -> list[int]:
-        """Start all voters and commit one entry.  Return their ids, the leader's first."""
-        self.start(*self.voters)
-        self.choose(b"first")
-        return sorted(self.voters, key=lambda voter: not self.up[voter].is_leader)
-
-    def leader(self, within_ms: int = 1_000) -> Replica:
-        for _ in range(within_ms):
-            self.run(1)
-            for replica in self.up.values():
-                if replica.is_leader:
-                    return replica
-        raise AssertionError("no leader was elected")
-
-    def assert_no_leader(self, length_ms: int = 20 * REJOIN_TIMEOUT_MS) -> None:
-        with pytest.raises(AssertionError, match="no leader was elected"):
-            self.leader(length_ms)
-
-    def choose(self, *entries: bytes) -> None:
-        leader = self.leader()
-        for data in entries:
-            assert leader.propose(data)
-        self.run(30)
-
+from tasksprint.paxos.rejoin import BALLOTS_BEYOND
 
 # --- The first start ---
 
@@ -284,18 +174,29 @@ def test_a_candidate_rejected_by_a_skipped_ballot_retries_immediately() -> None:
     assert replica.role == "follower", "the candidate must yield to a real rival"
 
 
-def test_with_five_voters_a_lost_disk_waits_for_the_leaders_answer() -> None:
+def test_with_five_voters_a_lost_disk_fences_off_a_leader_that_does_not_answer() -> None:
     cluster = Cluster(5)
-    cluster.start(1, 2, 3, 4, 5)
-    cluster.choose(b"a")
-    leader = cluster.leader()
-    lost = next(voter for voter in cluster.voters if voter != leader.id)
-    replica = Replica(lost, founders(cluster.voters), TIMING, 3, 0, disk=77)
-    reply = replace(answer(replica, leader.ballot, 1, leader.ballot), leader=leader.id)
-    followers = {voter: reply for voter in cluster.voters if voter not in (lost, leader.id)}
-    answer_twice(replica, followers, REJOIN_TIMEOUT_MS)
-    answer_twice(replica, {**followers, leader.id: reply}, REJOIN_TIMEOUT_MS)
-    assert replica.role == "follower"
+    leader, lost, *rest = cluster.begin()
+    old_ballot = cluster.up[leader].ballot
+    cluster.held = {(lost, leader), (leader, lost)}
+    cluster.replace_disk(lost)
+    while cluster.up[lost].role == "rejoining":
+        cluster.run(1)
+    assert all(cluster.up[voter].acceptor.refuses(old_ballot) for voter in rest)
+
+
+def test_a_second_loss_does_not_forget_a_promise_that_followed_the_first() -> None:
+    """The candidate is absent both times, so only the other peers can know that its ballot is above the first skip."""
+    cluster = Cluster(5)
+    _, lost, *_, absent = cluster.begin()
+    cluster.stop(absent)
+    promises = []
+    for _ in range(2):
+        cluster.replace_disk(lost)
+        while cluster.up[lost].role == "rejoining":
+            cluster.run(1)
+        promises.append(cluster.up[lost].promised[0])
+    assert promises[1] > promises[0] + BALLOTS_BEYOND
 
 
 def test_an_old_copy_from_a_single_voter_cluster_does_not_start_a_second_cluster() -> None:
@@ -311,8 +212,7 @@ def test_an_old_copy_from_a_single_voter_cluster_does_not_start_a_second_cluster
     reply = messages.RejoinReply(2, replica.rejoining.incarnation, 1, 8, False, [], 2, (5, 2), (5, 2), 9, [now])
     replica.step(2, reply, REJOIN_TIMEOUT_MS - 1)
     replica.tick(2 * REJOIN_TIMEOUT_MS)
-    replica.step(2, replace(reply, round=2), 2 * REJOIN_TIMEOUT_MS)
-    assert replica.rejoining.waits_for == [3]
+    assert (replica.role, replica.successor) == ("rejoining", now)
 
 
 def test_the_last_remaining_voter_does_not_start_a_second_cluster_after_losing_its_journal() -> None:
@@ -462,7 +362,7 @@ def test_an_old_copy_does_not_vote_until_all_peers_have_answered() -> None:
     assert cluster.committed[3] == [b"chosen by 1 and 2", b"more"]
 
 
-def test_the_debt_of_an_intact_disk_expires_when_there_is_no_leader() -> None:
+def test_an_intact_disk_gives_up_on_a_peer_that_has_a_longer_log_but_is_not_elected() -> None:
     replica = rejoined(Promised((5, 2)), Appended((5, 2), 1, [b"a"]))
     assert replica.take().records == [Promised((6, 3))]
     question = messages.PreVote(1, (7, 3), (5, 2), 8, 0)
@@ -471,6 +371,7 @@ def test_the_debt_of_an_intact_disk_expires_when_there_is_no_leader() -> None:
     for start in (0, 2):  # A long suffix may take several Prepare messages.
         (promise,) = replies(replica, 3, messages.Prepare(1, (7, 3), 0, (5, 2), 8, start), REJOIN_TIMEOUT_MS + 2)
         assert isinstance(promise, messages.Promise)
+    assert "votes without that log" in replica.rejoining.warning
 
 
 # --- What the leader knows about an earlier incarnation ---
@@ -564,7 +465,15 @@ def test_a_peer_that_has_lost_its_own_disk_is_not_a_witness(state: str) -> None:
     whole = replace(answer(replica, (5, 2), 9, (5, 2)), leader=2)
     answers = {2: whole, 3: whole, 4: replace(answer(replica, ZERO, 0, ZERO), **{state: True})}
     answer_twice(replica, answers, REJOIN_TIMEOUT_MS)
-    answer_twice(replica, {**answers, 5: whole}, REJOIN_TIMEOUT_MS)
+    answers[5] = whole
+    answer_twice(replica, answers, REJOIN_TIMEOUT_MS)
+    for step in (1, 2):
+        assert replica.role == "rejoining"
+        replica.tick(now_ms := replica.next_wake())
+        _, request, _ = replica.take().messages[-1]
+        assert request.floor[0] >> 40 == step
+        for voter in (2, 3, 5):
+            replica.step(voter, replace(whole, round=request.round, promised=request.floor), now_ms)
     assert replica.role == "follower"
     assert replica.promised > (1 << 40, 0)
 
@@ -600,3 +509,36 @@ def test_a_voter_that_may_have_removed_the_only_other_one_cannot_refill_its_disk
     cluster.start(kept, removed)
     cluster.assert_no_leader()
     assert "may have been the only voter" in cluster.up[kept].rejoining.why()
+
+
+def test_a_replacement_that_loses_its_disk_while_it_is_promoted_can_refill_it() -> None:
+    cluster = Cluster(2, first=1)
+    cluster.start(1)
+    cluster.choose(b"a")
+    leader = cluster.up[1]
+    assert not leader.change(leader.membership.last.with_member(Member(2, votes=False, disk=102, replaces=1)))
+    cluster.start(2, known=leader.membership.last)
+    while leader.voters == (1,):
+        if cluster.committed[2]:
+            cluster.held = {(1, 2)}
+        cluster.run(1)
+    cluster.stop(2)
+    cluster.lose_disk(2)
+    cluster.held = set()
+    cluster.start(2, known=leader.membership.decided)
+    cluster.choose(b"b")
+    cluster.run(3 * REJOIN_TIMEOUT_MS)
+    assert cluster.up[2].voters == (2,)
+    assert {b"a", b"b"} <= set(cluster.committed[2])
+
+
+def test_a_leader_stores_its_own_removal_before_it_leaves_the_other_voter_alone() -> None:
+    cluster = Cluster(2)
+    removed, kept = cluster.begin()
+    leader = cluster.up[removed]
+    assert not leader.change(removal_step(leader.membership.last, removed))
+    while leader.membership.decided is not leader.membership.last:
+        cluster.run(1)
+    cluster.stalled = {removed}
+    cluster.run(3 * TIMING.heartbeat_ms)
+    assert (leader.voters, cluster.up[kept].voters) == ((kept,), (1, 2))

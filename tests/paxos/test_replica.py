@@ -214,7 +214,9 @@ def test_a_batch_of_proposals_becomes_one_message_and_one_record() -> None:
     assert [replica.propose(data) for data in (b"a", b"b", b"c")] == [1, 2, 3]
     output = replica.take()
     assert output.records == [Appended(replica.ballot, 1, [b"a", b"b", b"c"])]
-    assert output.messages == [(2, messages.Accept(1, replica.ballot, 1, [b"a", b"b", b"c"], 0), 0)]
+    ((to, message, after),) = output.messages
+    assert (to, message) == (2, messages.Accept(1, replica.ballot, 1, [b"a", b"b", b"c"], 0, message.matches))
+    assert after <= replica.acceptor.durable_write
 
 
 def test_the_leader_counts_itself_only_after_its_write_is_durable() -> None:
@@ -230,7 +232,7 @@ def test_the_leader_counts_itself_only_after_its_write_is_durable() -> None:
     assert output.committed == [(1, b"a")]
     assert not output.messages, "a decision alone must not cause a message"
     replica.propose(b"b")
-    assert sent_to(replica.take(), 2) == [messages.Accept(1, replica.ballot, 2, [b"b"], 1)]
+    assert sent_to(replica.take(), 2) == [messages.Accept(1, replica.ballot, 2, [b"b"], 1, ((2, 1), (3, 0), (1, 1)))]
     replica.tick(replica.next_wake())
     assert sent_to(replica.take(), 2) == [messages.Heartbeat(1, replica.ballot, 1, 2)]
 

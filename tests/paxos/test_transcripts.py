@@ -145,6 +145,8 @@ def format_message(message: AnyMessage) -> str:
         value = getattr(message, name)
         if isinstance(value, Members):
             value = f"[{format_members(value)}]"
+        elif name == "matches":
+            value = "[" + " ".join(f"{member}:{length}" for member, length in sorted(value)) + "]"
         elif isinstance(value, tuple):
             value = f"{value[0]}.{value[1]}"
         elif isinstance(value, list):

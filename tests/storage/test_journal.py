@@ -62,19 +62,6 @@ def test_a_journal_survives_many_restarts(tmp_path: Path) -> None:
         harness.die() if restart % 2 else harness.journal.close()
 
 
-def test_unsynced_writes_are_written_in_order_with_the_next_synced_write(tmp_path: Path) -> None:
-    harness = JournalHarness(tmp_path)
-    harness.append(b"lazy 1", sync=False)
-    harness.append(b"lazy 2", sync=False)
-    assert harness.journal.oldest_unsynced_ms() == 0
-    assert harness.journal.syncs == 0
-    harness.put(b"eager")
-    assert harness.durable[-1] == 3
-    harness.append(b"last", sync=False)
-    harness.journal.close()
-    assert recovered(tmp_path)[0] == [b"lazy 1", b"lazy 2", b"eager", b"last"]
-
-
 def test_many_writes_share_a_sync(tmp_path: Path) -> None:
     harness = JournalHarness(tmp_path)
     harness.append(b"holds the disk")

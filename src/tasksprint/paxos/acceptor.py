@@ -40,12 +40,15 @@ from tasksprint.limits import SLOT_BYTES
 from tasksprint.members import NOBODY, Members
 from tasksprint.paxos.log import Log
 from tasksprint.paxos.messages import (
+    NOWHERE,
     ZERO,
     AnyRecord,
     Appended,
     Ballot,
     Decided,
     Founded,
+    LogPosition,
+    Matches,
     Owes,
     Promised,
     Snapshotted,
@@ -89,6 +92,7 @@ class Acceptor:
         "_recorded",
         "_recorded_decided",
         "accepted",
+        "acknowledged",
         "debt",
         "decided",
         "durable",
@@ -113,7 +117,10 @@ class Acceptor:
         self.founders: list[int] = []  # The ids of the disks that the members had at the cluster's first start.
         # The log position (ballot, length) that this replica may have reached on a disk that was lost. The replica must
         # catch up to this position (see rejoin.py).
-        self.debt: tuple[Ballot, int] = (ZERO, 0)
+        self.debt = NOWHERE
+        # The highest log position that each member is known to have had on disk. A member whose disk holds less has
+        # been rolled back (see rejoin.py).
+        self.acknowledged: dict[int, LogPosition] = {}
         self.records: list[AnyRecord] = []  # Journal records that `take_records` has not returned yet.
         self.write = 0  # The sequence number of the last batch of records that `take_records` returned.
         self.durable_write = 0
@@ -172,6 +179,23 @@ class Acceptor:
     def owes(self) -> bool:
         """Whether the log is still behind the position that this replica may have reached on a disk that was lost."""
         return self.debt > (self.accepted, self.log.length)
+
+    @property
+    def reach(self) -> LogPosition:
+        """How far the log reaches, or may have reached on a disk that was lost."""
+        return max((self.accepted, self.log.length), self.debt)
+
+    def note_matches(self, ballot: Ballot, matches: Matches) -> None:
+        """Remember how far members have acknowledged the log of `ballot`. It is journaled with the decided index."""
+        acknowledged = self.acknowledged
+        for member, length in matches:
+            if length and (ballot, length) > acknowledged.get(member, NOWHERE):
+                acknowledged[member] = (ballot, length)
+
+    def record_rollback(self, id: int, position: LogPosition) -> None:
+        """Journal that this replica, whose id is given, has acknowledged a position that its log does not reach."""
+        self.acknowledged[id] = position
+        self.records.append(self._decided_record())
 
     def found(self, disks: list[int]) -> None:
         """Record the ids of the disks that the members had at the cluster's first start."""
@@ -248,8 +272,11 @@ class Acceptor:
         """Journal the decided index immediately, instead of together with the next accepted entries."""
         if self.decided > self._recorded_decided:
             self._flush()
-            self._recorded_decided = self.decided
-            self.records.append(Decided(self.decided))
+            self.records.append(self._decided_record())
+
+    def _decided_record(self) -> Decided:
+        self._recorded_decided = self.decided
+        return Decided(self.decided, dict(self.acknowledged))
 
     def learn_decided(self, decided: int) -> None:
         """Learn the decided index that the leader of the promised ballot has announced."""
@@ -305,7 +332,10 @@ class Acceptor:
         start: list[AnyRecord] = [Founded(self.founders)] if self.founders else []
         if self.owes:
             start.append(Owes(*self.debt, self.promised))
-        return [*start, Snapshotted(self.snapshot_index), *tail, Promised(self.promised), Decided(self.decided)]
+        members = log.configuration_at(index).members
+        self.acknowledged = {id: end for id, end in self.acknowledged.items() if not members.is_former_member(id)}
+        decided = Decided(self.decided, dict(self.acknowledged))
+        return [*start, Snapshotted(self.snapshot_index), *tail, Promised(self.promised), decided]
 
     def _first_kept(self, index: int) -> int:
         log = self.log
@@ -324,8 +354,7 @@ class Acceptor:
         if not records:
             return records
         if self.decided > self._recorded_decided:
-            self._recorded_decided = self.decided
-            records.append(Decided(self.decided))
+            records.append(self._decided_record())
         self.records = []
         self.write += 1
         self._pending_writes.append(PendingWrite(self.write, self.accepted, self.log.length))
@@ -369,6 +398,7 @@ class Acceptor:
                 self.promised = max(self.promised, record.ballot)
             elif isinstance(record, Decided):
                 decided = max(decided, record.index)
+                self.acknowledged.update(record.acknowledged)
             elif isinstance(record, Snapshotted):
                 self._drop_through(record.index)
             elif isinstance(record, Founded):

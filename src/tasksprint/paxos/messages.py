@@ -11,6 +11,11 @@ from tasksprint.members import Members
 
 Ballot = tuple[int, int]  # (counter, replica id). Ballots are compared as tuples, and (0, 0) is below all others.
 ZERO: Ballot = (0, 0)
+# The end of a log as (accepted ballot, length). The highest log in a quorum contains every chosen entry.
+LogPosition = tuple[Ballot, int]
+NOWHERE: LogPosition = (ZERO, 0)
+# For each member that the leader has heard from, (id, the last index that it has on disk in the leader's ballot).
+Matches = tuple[tuple[int, int], ...]
 # A special value for `HeartbeatReply.round`. A follower that finds a gap in its log sends such a reply without waiting
 # for a heartbeat, so that the leader resends the missing entries.
 HOLE = -1
@@ -97,6 +102,7 @@ class Accept(Message, tag="accept", frozen=True, gc=False):
     start: int  # The index of the first entry. It must not leave a gap in the follower's log.
     entries: list[bytes]
     decided: int
+    matches: Matches = ()
 
 
 class Accepted(Message, tag="accepted", frozen=True, gc=False):
@@ -116,6 +122,7 @@ class Heartbeat(Message, tag="heartbeat", frozen=True, gc=False):
     # The number of this heartbeat, which each reply repeats. Before the leader serves a read, it needs replies from a
     # quorum to confirm that it is still the leader.
     round: int
+    matches: Matches = ()
 
 
 class HeartbeatReply(Message, tag="heartbeat_reply", frozen=True, gc=False):
@@ -168,6 +175,8 @@ class Rejoin(Message, tag="rejoin", frozen=True, gc=False):
 
     incarnation: int  # The random number that identifies this run of the sender.
     round: int  # A counter of the Rejoin requests that the sender has made since it started.
+    # A ballot without an owner, which a receiver with an intact disk promises before it answers (see rejoin.py).
+    floor: Ballot = ZERO
 
 
 class RejoinReply(Message, tag="rejoin_reply", frozen=True, gc=False):
@@ -188,6 +197,7 @@ class RejoinReply(Message, tag="rejoin_reply", frozen=True, gc=False):
     members: list[Members]  # The decided membership table, followed by the last one in the log if that differs.
     # True if the sender's disk may be an old copy, and the sender does not know yet what is missing.
     is_copy: bool = False
+    acknowledged: LogPosition = NOWHERE  # How far the sender knows that the receiver has acknowledged the log.
 
 
 class Removed(Message, tag="removed", frozen=True, gc=False):
@@ -241,9 +251,13 @@ class Appended(Record, tag="appended", frozen=True, gc=False):
 
 
 class Decided(Record, tag="decided", frozen=True, gc=False):
-    """Records the decided index. This record only saves work after a restart, so it need not be synced."""
+    """Records the decided index, and how far each member is known to have acknowledged the log.
+
+    It is written together with the next entries, so it may lag behind by one write.
+    """
 
     index: int
+    acknowledged: dict[int, LogPosition] = {}
 
 
 class Snapshotted(Record, tag="snapshotted", frozen=True, gc=False):

@@ -36,6 +36,7 @@ from tasksprint.paxos.messages import (
     Ballot,
     Heartbeat,
     HeartbeatReply,
+    Matches,
     Prepare,
     Promise,
     SnapshotReply,
@@ -138,6 +139,7 @@ class Proposer:
         "followers",
         "id",
         "leading",
+        "matches",
         "out",
         "own_write",
         "reads_in_flight",
@@ -150,7 +152,8 @@ class Proposer:
         self.acceptor = acceptor
         self.id = id
         self.ballot = ballot
-        self.own_write = acceptor.next_write()
+        self.own_write = acceptor.next_write()  # The write that must be durable before a Prepare or an Accept is sent.
+        self.matches: Matches = ()  # What the members had acknowledged when `commit` last counted it.
         self.followers = {other: Follower(other) for other in self.configuration.all if other != id}
         self.leading = False
         self.first_length = 0  # The length of the log that this leader adopted at its election.
@@ -469,9 +472,10 @@ class Proposer:
         shared = self._last_accept
         if shared is None or shared.start != start:
             entries = log.slice(start, log.batch_end(start, MESSAGE_BYTES))
-            shared = self._last_accept = Accept(self._config, self.ballot, start, entries, self.acceptor.decided)
+            decided = self.acceptor.decided
+            shared = self._last_accept = Accept(self._config, self.ballot, start, entries, decided, self.matches)
         follower.next = start + len(shared.entries)
-        self.out.append((follower.id, shared, 0))
+        self.out.append((follower.id, shared, self.own_write))
 
     def _stream_snapshot(self, follower: Follower, snapshot: Snapshot | None) -> None:
         if follower.transfer is None:
@@ -492,7 +496,7 @@ class Proposer:
     def start_round(self) -> None:
         """Send a heartbeat to all followers. Their replies confirm the waiting reads and reveal lost entries."""
         self.round += 1
-        message = Heartbeat(self._config, self.ballot, self.acceptor.decided, self.round)
+        message = Heartbeat(self._config, self.ballot, self.acceptor.decided, self.round, self.matches)
         for follower in self.followers.values():
             self.out.append((follower.id, message, 0))
             if follower.probe_round == 0:
@@ -513,6 +517,8 @@ class Proposer:
         """Decide the entries that a majority has on disk in this ballot, using the voters in force at each entry."""
         matches = {follower.id: follower.match for follower in self.followers.values()}
         matches[self.id] = self.own_match()
+        self.matches = tuple(matches.items())
+        self.acceptor.note_matches(self.ballot, self.matches)
         end = self.acceptor.log.length
         for configuration in reversed(self.acceptor.log.configurations):
             # A follower accepts the log that we adopted at the election only as a whole, so no shorter prefix can be

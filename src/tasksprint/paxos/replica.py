@@ -43,6 +43,7 @@ from tasksprint.paxos.messages import (
     SnapshotChunk,
     SnapshotReply,
 )
+from tasksprint.paxos.only_voter import OnlyVoter
 from tasksprint.paxos.proposer import Proposer
 from tasksprint.paxos.rejoin import Rejoining
 from tasksprint.paxos.snapshot_transfer import Receiver, Snapshot
@@ -149,8 +150,8 @@ class Replica:
         self.rejoining = Rejoining(
             self.acceptor, self.election, id, disk=disk, trusted=trusted, known=known, seed=seed, now_ms=now_ms
         )
-        self.role = FOLLOWER if self.rejoining.is_over else REJOINING
-        if self.voters == (id,) and self.rejoining.is_over:
+        self.role = FOLLOWER if self.rejoining.votes else REJOINING
+        if self.voters == (id,) and self.rejoining.votes:
             self._campaign(now_ms)
 
     # --- Public state ---
@@ -184,6 +185,15 @@ class Replica:
         return self.acceptor.promised
 
     @property
+    def successor(self) -> Members | None:
+        """The members that have continued the cluster, if this replica has started from an old disk as the only voter.
+
+        The caller must then set the journal aside, store this table, and start a new replica (see only_voter.py).
+        """
+        only_voter = self.rejoining.only_voter
+        return None if only_voter is None else only_voter.successor
+
+    @property
     def in_flight(self) -> int:
         """The number of undecided entries in the leader's log, or 0 if this replica is not the leader."""
         return self.proposer.in_flight() if self.proposer is not None and self.role is LEADER else 0
@@ -198,14 +208,17 @@ class Replica:
         self._now_ms = now_ms
         if source == self.id or (isinstance(message, Reply) and not self._has_follower(source)):
             return
-        if isinstance(message, PreVote | Prepare | Rejoin) and self.membership.decided.is_former_member(source):
+        only_voter = self.rejoining.only_voter
+        if only_voter is not None and only_voter.doubts(source):
+            self._on_doubted(only_voter, source, message, now_ms)
+        elif isinstance(message, PreVote | Prepare | Rejoin) and self.membership.decided.is_former_member(source):
             # The removed replica shuts down once a majority has durably confirmed its removal.
             self.acceptor.record_decided()
             self._messages.append((source, Removed(self.config, self.membership.decided), self.durable_after()))
         elif self.role is not REJOINING or isinstance(message, Rejoin | RejoinReply | Removed):
             self._handlers[type(message)](source, message, now_ms)
         else:  # This replica cannot vote yet, so it only remembers the sender as a peer to ask while rejoining.
-            self.rejoining.add_contact(source)
+            self.rejoining.answers.contacts.add(source)
 
     def _has_follower(self, source: int) -> bool:
         """Return whether this replica is a candidate or the leader, and `source` is one of its followers."""
@@ -234,6 +247,9 @@ class Replica:
         reason = self.membership.why_not(members, proposer, self._now_ms - self.timing.election_ms)
         if not reason:
             self.propose(make_entry(members))
+            if len(members.voters) == 1 and self.id not in members.voters:
+                # The other voter will decide alone. If it then loses its disk, our journal must show that.
+                proposer.own_write = self.acceptor.next_write()
             proposer.update_followers()
             proposer.commit()  # With fewer voters, the remaining ones may already form a quorum.
         return reason
@@ -308,6 +324,8 @@ class Replica:
         if self.role is LEADER and proposer is not None:
             self._reads += proposer.confirm_reads()
             proposer.stream(self._snapshot, self._now_ms)
+        if self._messages and self.rejoining.only_voter is not None:
+            self._withhold_from_doubted(self.rejoining.only_voter)
         acceptor = self.acceptor
         role = (self.role is LEADER, self.leader)
         if not (
@@ -363,28 +381,57 @@ class Replica:
         """Become a voting follower if that is safe. Otherwise ask the peers again when the next request is due."""
         if self.rejoining.try_to_join(now_ms):
             self.role, self.ballot = FOLLOWER, self.acceptor.promised
-        elif now_ms >= self.rejoining.next_wake():
+        else:
+            self._ask(self.rejoining.asked, now_ms)
+
+    def _ask(self, peers: list[int], now_ms: int) -> None:
+        if now_ms >= self.rejoining.next_wake():
             request = self.rejoining.next_request(self.config, now_ms)
-            self._messages += [(other, request, 0) for other in self.rejoining.asked]
+            self._messages += [(peer, request, 0) for peer in peers]
 
     def _on_rejoin(self, source: int, message: Rejoin, now_ms: int) -> None:
         if self.proposer is not None and self._has_follower(source):
             self.proposer.fence(source)
+        if message.floor > self.acceptor.promised and self.rejoining.is_witness:
+            self.acceptor.promise(message.floor)
+            self.ballot = message.floor
+            if self.role is not REJOINING:
+                self._follow(now_ms)
+                self.election.hurry(now_ms)  # The ballot has no owner, so there is no leader now.
         leader = self.leader if self.role is LEADER or self.election.hears(now_ms) else 0
-        answer = self.rejoining.answer(message, leader, self.config, self.membership.decided)
+        answer = self.rejoining.answer(source, message, leader, self.config, self.membership.decided)
         self._messages.append((source, answer, self.durable_after()))
 
     def _on_rejoin_reply(self, source: int, message: RejoinReply, now_ms: int) -> None:
-        if self.role is REJOINING:
+        if self.role is REJOINING and message.incarnation == self.rejoining.incarnation:
             self.rejoining.on_answer(source, message, now_ms)
             self._try_to_join(now_ms)
+
+    def _on_doubted(self, only_voter: OnlyVoter, source: int, message: AnyMessage, now_ms: int) -> None:
+        """Process a message from a peer that may know a later history than this replica (see only_voter.py)."""
+        self.rejoining.answers.contacts.add(source)
+        if isinstance(message, RejoinReply) and message.incarnation == self.rejoining.incarnation:
+            only_voter.check(source, message)
+            if only_voter.overruled_by:
+                self._follow(now_ms)
+                self.role = REJOINING
+            else:
+                self._on_rejoin_reply(source, message, now_ms)
+        elif self.role is not REJOINING:
+            self._ask([peer for peer in self.rejoining.asked if only_voter.doubts(peer)], now_ms)
+
+    def _withhold_from_doubted(self, only_voter: OnlyVoter) -> None:
+        """Replace the messages to peers that have not been checked by a request for their state."""
+        sendable = [each for each in self._messages if isinstance(each[1], Rejoin) or not only_voter.doubts(each[0])]
+        if len(sendable) < len(self._messages):
+            self._messages[:] = sendable
+            self._ask([peer for peer in self.rejoining.asked if only_voter.doubts(peer)], self._now_ms)
 
     def _on_removed(self, source: int, message: Removed, now_ms: int) -> None:
         self.membership.on_removed(source, message)
         # The voters listed in the message must confirm this replica's removal. Add them as contacts, because the local
         # membership table may not list them as voters.
-        for voter in message.members.voters:
-            self.rejoining.add_contact(voter)
+        self.rejoining.answers.contacts.update(message.members.voters)
 
     # --- Campaigning ---
     def _campaign(self, now_ms: int) -> None:
@@ -584,6 +631,7 @@ class Replica:
     def _on_heartbeat(self, source: int, message: Heartbeat, now_ms: int) -> None:
         if self._on_leader_message(source, message.ballot, now_ms):
             self.acceptor.learn_decided(message.decided)
+            self.acceptor.note_matches(message.ballot, message.matches)
             self._gap_reported = False
             self._reply(source, message.ballot, message.round)
         elif message.ballot > self.acceptor.promised:
@@ -601,6 +649,7 @@ class Replica:
             self._ack_due_to = source
             self._gap_reported = False
             self.acceptor.learn_decided(message.decided)
+            self.acceptor.note_matches(message.ballot, message.matches)
         else:
             self._report_gap(source, message.ballot)
 

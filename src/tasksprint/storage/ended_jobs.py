@@ -8,6 +8,7 @@ All methods may block on the disk and must be called from a single thread.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import sqlite3
 import time
@@ -137,6 +138,12 @@ class EndedJobs:
         count, size, since_s = self._transact(lambda file: file.execute(query).fetchone(), (0, 0, 0))
         quota = {"quota_bytes": self._quota, "quota_days": ENDED_JOBS_DAYS}
         return {"jobs": count, "bytes": size, "since_s": since_s, **quota}
+
+    def move_aside(self) -> None:
+        """Keep the database under another name, and continue with an empty one."""
+        self.close()
+        with contextlib.suppress(OSError):
+            self._path.replace(self._path.with_name(f"outdated-{NAME}"))
 
     def close(self) -> None:
         if self._file is not None:

@@ -21,7 +21,6 @@ Invariants:
 - A write is contained in one block, so after a crash it is either complete or absent.
 - After a failed write or sync, nothing is reported as durable again. The state of the page cache is unknown after a
   failed sync, so a retry cannot help, and the process must exit (`on_failure`).
-- A write with sync=False is held until the next synced write or `close`, and is written just before it.
 
 Rotation replaces the log with a snapshot and the records that a fresh journal must start with. The snapshot may be
 large, so a separate thread writes it while the old segments stay in use. Records appended meanwhile go to the old
@@ -39,7 +38,7 @@ import asyncio
 import contextlib
 import os
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -154,7 +153,6 @@ class Journal:
         self._lock = lock
         self._rotations = 0  # The number of rotations that were requested and have not finished.
         self._waiting: deque[_Job] = deque()
-        self._held: list[_Write] = []  # Writes with sync=False, held until the next synced write.
         self._unsynced: deque[_Unsynced] = deque()  # The writes that are not durable yet, oldest first.
         self._last = 0  # The number of the last write that was appended.
         self._durable = 0  # The number of the last write that is durable.
@@ -224,14 +222,16 @@ class Journal:
         self._syncer = self._disk.syncer()
         loop.add_reader(self._syncer.fileno(), self._synced)
 
-    def mark_diverged(self) -> None:
+    def mark_diverged(self, jobs: Iterable[str] = ()) -> None:
         """Record that the state in this journal has diverged from the other coordinators, so that the next start moves
         the journal aside.
 
-        This blocks until the marker file is durable or the disk fails.
+        The marker file lists `jobs`, and is moved with the journal. This blocks until it is durable.
+
+        Raises:
+            OSError: The marker cannot be written.
         """
-        with contextlib.suppress(OSError):
-            self._disk.create(self.folder / recovery.CONDEMNED, [])
+        self._disk.create(self.folder / recovery.CONDEMNED, [f"{job}\n".encode() for job in jobs])
 
     def adopt(self) -> Work:
         """Mark a copied directory as the original, so that it is trusted from now on.
@@ -266,14 +266,12 @@ class Journal:
         self,
         write: int,
         records: list[bytes],
-        sync: bool = True,
         snapshot: tuple[int, SnapshotChunks] | None = None,
         quiet: bool = False,
     ) -> None:
         """Queue `records` as write number `write`, which must be higher than all earlier ones.
 
         Parameters:
-            sync: If false, hold the write until the next synced write.
             snapshot: An (index, state) pair. It is made durable before the records and takes effect atomically with
                 them.
             quiet: Allow `on_durable` to be delayed until a later write that is not quiet, or until the next
@@ -281,12 +279,8 @@ class Journal:
         """
         assert write > self._last
         self._last = write
-        job = _Write(write, records, quiet, snapshot)
-        if not sync:
-            self._held.append(job)
-            return
         self._unsynced.append(_Unsynced(write, self._loop.time()))
-        self._push(job)
+        self._push(_Write(write, records, quiet, snapshot))
 
     def rotate(
         self,
@@ -337,7 +331,6 @@ class Journal:
             return
         self._closed = True
         if self._syncer is not None:
-            self._waiting += self._held
             self._finish(self._syncer)
             self._loop.remove_reader(self._syncer.fileno())
             self._syncer.close()
@@ -394,9 +387,6 @@ class Journal:
     # --- The write queue ---
 
     def _push(self, job: _Job) -> None:
-        if self._held:
-            self._waiting += self._held
-            self._held.clear()
         self._waiting.append(job)
         self._enable_wakeup()
         self._start_next()

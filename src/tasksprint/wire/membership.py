@@ -58,6 +58,7 @@ class Coordinators(WireMessage, tag="coordinators", frozen=True, gc=False):
     # The cluster's timing options, or 0 for the defaults (see `transport.timeouts`).
     election_ms: Count = 0
     client_timeout_ms: Count = 0
+    progress: int = 0  # `Members.progress` of the sender's decided table.
 
 
 class JoinRequest(WireMessage, tag="ask_admission", frozen=True, gc=False):

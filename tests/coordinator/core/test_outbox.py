@@ -16,7 +16,7 @@ ACCEPTED = Accepted(1, BALLOT, 1)
 def test_a_message_waits_for_its_write() -> None:
     outbox = Outbox()
     (write,) = outbox.put(Output([ENTRY], 1, [(2, ACCEPTED, 1)]), None, others_decide=False)
-    assert isinstance(write, Write) and (write.write, write.sync, write.quiet) == (1, True, False)
+    assert isinstance(write, Write) and (write.write, write.quiet) == (1, False)
     assert outbox.put(Output(messages=[(2, ACCEPTED, 2), (3, ACCEPT, 0)]), None, others_decide=False) == [
         SendPeer(3, ACCEPT)
     ]
@@ -28,7 +28,7 @@ def test_a_message_waits_for_its_write() -> None:
 def test_a_leaders_own_entry_is_written_quietly_until_an_acknowledgement_arrives() -> None:
     outbox = Outbox()
     write, sent = outbox.put(Output([ENTRY, Decided(0)], 1, [(2, ACCEPT, 0)]), None, others_decide=True)
-    assert isinstance(write, Write) and write.quiet and write.sync
+    assert isinstance(write, Write) and write.quiet
     assert sent == SendPeer(2, ACCEPT)
     assert outbox.wanted() == [Await()]
     assert outbox.wanted() == [], "the notification was already requested"

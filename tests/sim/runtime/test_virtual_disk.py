@@ -120,13 +120,7 @@ class Machine:
             self.length += world.between(1, 20)
             records, snapshot = [entry(number) for number in range(first, self.length + 1)], None
         self.lengths[self.write] = self.length
-        self.journal.append(
-            self.write,
-            records,
-            snapshot=snapshot,
-            sync=snapshot is not None or world.chance(900),
-            quiet=world.chance(200),
-        )
+        self.journal.append(self.write, records, snapshot=snapshot, quiet=world.chance(200))
 
     def rotate(self):
         """Compact all but a random number of the last entries into a snapshot."""
@@ -307,8 +301,9 @@ def test_an_old_copy_replaces_all_files():
     assert not machine.disk.put_copy_back()
     assert machine.disk.keep_copy()
     assert not machine.disk.put_copy_back()
-    records, snapshot, length = list(machine.watched.records), machine.watched.snapshot, machine.reported
+    records, snapshot = list(machine.watched.records), machine.watched.snapshot
     machine.start()
+    length = machine.length
     for _ in range(10):
         machine.loop.run(machine.act)
         machine.later(SECOND_US)

@@ -119,7 +119,15 @@ def coordinator(number: int | None, peers: str | None, join: str | None, **optio
 
     config = replace(config, starting=max(config.starting, available_cores()))
     program_sandbox, _ = confine(sandbox, None, config.folder, options["secret_file"])
-    serve(lambda: CoordinatorServer(config, processes=SystemProcesses(program_sandbox)), announce, stop, owned, probes)
+    server: CoordinatorServer | None = None
+
+    def make() -> CoordinatorServer:
+        """Create the server. After a restart in this process, it gets the members that the previous one knew last."""
+        nonlocal server
+        server = CoordinatorServer(server.config if server else config, processes=SystemProcesses(program_sandbox))
+        return server
+
+    serve(make, announce, stop, owned, probes)
 
 
 def writes_to_journal() -> bool:

@@ -105,7 +105,8 @@ async def _run_with_restarts(
 ) -> tuple[str, int]:
     """Run a daemon, and return why it ended and its exit code.
 
-    If the daemon ends because its disk is full, wait for free space and start it again.
+    If the daemon ends because its disk is full, wait for free space and start it again. A coordinator that has set its
+    journal aside starts again at once.
     """
     loop = asyncio.get_running_loop()
     show_stalls(loop)
@@ -115,10 +116,11 @@ async def _run_with_restarts(
     daemon.ready.add_done_callback(lambda _: print(announce(daemon), flush=True))
     while True:
         reason = await _run_once(daemon, on_term, probes)
-        if not getattr(daemon, "lacks_room", False):
+        if getattr(daemon, "lacks_room", False):
+            if not await wait_for_disk_space(daemon.config.folder):
+                return "stopped", exit_codes.STOPPED
+        elif not getattr(daemon, "starts_over", False):
             return reason, daemon.exit_code
-        if not await wait_for_disk_space(daemon.config.folder):
-            return "stopped", exit_codes.STOPPED
         daemon = make()
 
 

@@ -106,5 +106,5 @@ class Divergence:
         return (
             f"the state of this coordinator is wrong after log entry {self.index}: its digest is {own.hex()}, "
             f"but a majority has {digest.hex()}; restart it, and it will fetch the state from the other "
-            "coordinators; if this happens more than once, check the machine's memory"
+            "coordinators; the cause is faulty memory, or a disk that was rolled back while this coordinator was down"
         )

@@ -29,14 +29,12 @@ class CoordinatorEffect(Struct, frozen=True, gc=False):
 class Write(CoordinatorEffect, frozen=True, gc=False):
     """Append records to the journal, and call `written(write)` when they and all earlier records are durable.
 
-    If `sync` is False, nothing waits for these records, so they may be synced to disk together with later records. If
-    `quiet` is True, the records are written immediately, but the shell need not call `written` until an `Await` effect
-    or a later write requires it.
+    If `quiet` is True, the records are written immediately, but the shell need not call `written` until an `Await`
+    effect or a later write requires it.
     """
 
     write: int
     records: list[bytes]
-    sync: bool
     quiet: bool = False
 
 
@@ -77,6 +75,15 @@ class MeetMembers(CoordinatorEffect, frozen=True, gc=False):
 
 class Leave(CoordinatorEffect, frozen=True, gc=False):
     """End the process, because this coordinator was removed from the cluster."""
+
+
+class StartOver(CoordinatorEffect, frozen=True, gc=False):
+    """Set the journal aside, store `members` as the decided table, and start again with an empty journal.
+
+    This coordinator started from an old disk as the only voter, and `members` have continued the cluster.
+    """
+
+    members: Members
 
 
 class Send(CoordinatorEffect, frozen=True, gc=False):
@@ -208,6 +215,7 @@ Effect = (
     | SendPeer
     | MeetMembers
     | Leave
+    | StartOver
     | Send
     | StartScheduler
     | FeedScheduler

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from tasksprint import codec
 from tasksprint.coordinator.core.divergence import Divergence
-from tasksprint.coordinator.core.effects import Effect, Leave, MeetMembers, Send
+from tasksprint.coordinator.core.effects import Effect, Leave, MeetMembers, Send, StartOver
 from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInstances
 from tasksprint.limits import ELECTION_MS, MEMBERS_WAIT_MS
@@ -60,6 +60,9 @@ class KnownMembers:
         if not self._has_left and membership.is_removed:
             self._has_left = True
             effects.append(Leave())
+        elif not self._has_left and (successor := self._replica.successor) is not None:
+            self._has_left = True
+            effects.append(StartOver(successor))
         return effects
 
     def _announce(self, members: Members, decided: Members) -> list[Effect]:

@@ -56,7 +56,7 @@ class Outbox:
             quiet = others_decide and not waits and kinds <= {Appended, Decided}
             if quiet:
                 self._quiet = out.write
-            effects.append(Write(out.write, encoded(out.records), kinds != {Decided}, quiet))
+            effects.append(Write(out.write, encoded(out.records), quiet))
         for to, message, after in out.messages:
             if after <= self._durable:
                 effects.append(SendPeer(to, message))

@@ -12,6 +12,7 @@ from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.limits import ELECTION_MS
 from tasksprint.paxos.election import NEVER
 from tasksprint.paxos.messages import ZERO
+from tasksprint.paxos.replica import REJOINING
 
 INFO, WARNING = 20, 30  # The levels of the `logging` module.
 NO_MAJORITY = (
@@ -42,6 +43,9 @@ class EventLog:
         leader = replica.leader if replica.promised >= replica.leader_ballot else 0
         if leader != self._leader:
             yield from self._leadership(core, leader)
+        if warning := replica.rejoining.warning:
+            replica.rejoining.warning = ""
+            yield WARNING, "%(warning)s", {"warning": warning}
         if core.divergence.is_unsettled != self._differs:
             self._differs = core.divergence.is_unsettled
             if self._differs:
@@ -80,6 +84,8 @@ class EventLog:
             return f"coordinator {candidate} started an election"
         if candidate == self._leader != replica.id and newest > self._ballot:
             return "it started another election"
+        if replica.role is REJOINING:
+            return "another coordinator has a later state than its disk"
         if self._leader == replica.id:
             return "it lost contact with the majority"
         if replica.election.heard_ms == NEVER:

@@ -173,6 +173,10 @@ class JobFiles:
 
         self._submit(work, done)
 
+    def move_archive(self, done: Callable[[None], None]) -> None:
+        """Keep the archive under another name, because its jobs belong to a history that the cluster does not share."""
+        self._submit(self._ended.move_aside, done)
+
     def expire(self, done: Callable[[dict[str, int]], None]) -> None:
         """Delete expired jobs from the archive. `done` receives the archive's usage statistics."""
 

@@ -9,12 +9,13 @@ files (`job_files`) have their own threads.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import secrets
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import msgspec
@@ -24,6 +25,7 @@ from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.coordinator.requests import authorization
 from tasksprint.coordinator.requests.validation import Refused
+from tasksprint.coordinator.shell import abandoned_jobs
 from tasksprint.coordinator.shell.backups import Backups
 from tasksprint.coordinator.shell.disk_space import DiskSpace, FolderGone
 from tasksprint.coordinator.shell.effect_errors import contain
@@ -100,6 +102,7 @@ class CoordinatorServer:
     makes_cycles = False
     is_idle = False
     lacks_room = False  # True if the server ended because its disk is full. It can restart once there is space.
+    starts_over = False  # True if the server ended to set its journal aside. It must be restarted with `config`.
     make_core = Coordinator  # The simulator substitutes a core that observes each applied entry.
 
     def __init__(
@@ -168,6 +171,7 @@ class CoordinatorServer:
             effects.SendPeer: self._do_send_peer,
             effects.MeetMembers: self._do_set_members,
             effects.Leave: self._do_leave,
+            effects.StartOver: self._do_start_over,
             effects.Send: self._do_send,
             effects.StartScheduler: self._do_start_scheduler,
             effects.FeedScheduler: self._do_feed,
@@ -192,7 +196,8 @@ class CoordinatorServer:
         await self.server.listen(*(self.config.listen or parse_address(self.config.address)))
         records = [_records.decode(record) for record in self.journal.records]
         config, journal = self.config, self.journal
-        members = first_table(config.members, config.decided or config.members, is_original=journal.is_original)
+        is_original = journal.is_original and bool(records)
+        members = first_table(config.members, config.decided or config.members, is_original=is_original)
         try:
             self.core = self.make_core(
                 config.id, members, secrets.randbits(32), self.now_ms(), records=records,
@@ -255,8 +260,7 @@ class CoordinatorServer:
             return
         writes, self._writes = self._writes, []
         records = [record for write in writes for record in write.records]
-        sync, quiet = any(write.sync for write in writes), all(write.quiet for write in writes)
-        self.journal.append(writes[-1].write, records, sync, quiet=quiet)
+        self.journal.append(writes[-1].write, records, quiet=all(write.quiet for write in writes))
 
     def _do_rotate(self, effect: effects.Rotate) -> None:
         """Store a snapshot.
@@ -327,7 +331,7 @@ class CoordinatorServer:
             # A membership table that omits this coordinator is not stored until it is decided, because the removal may
             # never take effect.
             is_listed = effect.members.get(self.config.id) is not None
-            self.config.keep(effect.members if is_listed else effect.decided, effect.decided)
+            self._keep(effect.members if is_listed else effect.decided, effect.decided)
         self.peers.set_members(effect.members)
         self.server.revoke(effect.members.revocations)
         self._announce(effect.members)
@@ -336,11 +340,17 @@ class CoordinatorServer:
         """Adopt the cluster's timing options, and send them and the members to all connections if they have changed."""
         options = members.election_ms, self.core.machine.world.client_timeout_ms
         self._timeouts.learn(*options)
-        message = wire.encode(wire.Coordinators([one.address for one in members.table], members.revocations, *options))
+        addresses, progress = [one.address for one in members.table], self.core.replica.membership.decided.progress
+        message = wire.encode(wire.Coordinators(addresses, members.revocations, *options, progress))
         if message != self._coordinators_message:
             self._coordinators_message = message
             for link in self._links.values():
                 link.send(message)
+
+    def _keep(self, members: Members, decided: Members) -> None:
+        """Store the tables for the next start, whether it is in a new process or in this one."""
+        self.config.keep(members, decided)
+        self.config = replace(self.config, members=members, decided=decided)
 
     def _periodic_check(self) -> None:
         """Check the disk space. On the leader, also add coordinators' new addresses to the replicated log."""
@@ -363,6 +373,33 @@ class CoordinatorServer:
 
     def _do_leave(self, effect: effects.Leave) -> None:
         self._end("this coordinator is no longer a member of the cluster: it was removed", exit_codes.REMOVED)
+
+    def _do_start_over(self, effect: effects.StartOver) -> None:
+        rows = self.core.machine.status_jobs()
+        self._files.ended_rows(
+            0,
+            abandoned_jobs.ARCHIVED_NAMED,
+            lambda archived: self._start_over(effect.members, abandoned_jobs.job_names(rows, archived)),
+        )
+
+    def _start_over(self, members: Members, jobs: list[str]) -> None:
+        self.logger.error(
+            "this coordinator started from an old copy of its data directory, in which it is the only voter, but other "
+            "coordinators have continued the cluster; its journal is set aside; %(jobs)s",
+            {"jobs": abandoned_jobs.summary(jobs)},
+        )
+        try:
+            # The marker comes first. With the new table, the old journal would pass for that of a lagging voter.
+            self.journal.mark_diverged(jobs)
+        except OSError as error:
+            self._end(f"the journal in {self.config.folder} cannot be set aside: {error}")
+            return
+        if members.get(self.config.id) is None:
+            self._do_leave(effects.Leave())
+            return
+        self._keep(members, members)
+        self.starts_over = True
+        self._files.move_archive(lambda _: self._end("its journal was set aside", exit_codes.DIVERGED))
 
     # --- Clients and commands ---
 
@@ -539,5 +576,8 @@ class CoordinatorServer:
     def _do_halt(self, effect: effects.Halt) -> None:
         self.logger.critical("%(reason)s", {"reason": effect.reason})
         if effect.condemns:
-            self.journal.mark_diverged()
+            jobs = abandoned_jobs.job_names(self.core.machine.status_jobs())
+            self.logger.error("the journal will be set aside; %(jobs)s", {"jobs": abandoned_jobs.summary(jobs)})
+            with contextlib.suppress(OSError):
+                self.journal.mark_diverged(jobs)
         os._exit(exit_codes.DIVERGED)  # Exit without cleanup, because this process must not send anything more.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -141,7 +142,8 @@ class WatchedServer(CoordinatorServer):
         if not self.host.is_corrupted:
             self.host.world.violate("halt", f"{self.name}: {effect.reason}")
         self.host.world.counters.hit("halted for corrupted memory")
-        self.journal.mark_diverged()
+        with suppress(OSError):
+            self.journal.mark_diverged()
         self.host.exit(effect.reason)
 
     def _link_up(self, link: Link) -> None:

@@ -10,6 +10,7 @@ from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.configuration import Configuration
 from tasksprint.paxos.election import Election
 from tasksprint.paxos.messages import ZERO, AnyRecord, Promise, Promised, RejoinReply
+from tasksprint.paxos.peer_answers import PeerAnswers
 from tasksprint.paxos.proposer import Follower, Proposer
 from tasksprint.paxos.rejoin import Rejoining
 from tasksprint.sim.planted_bugs.registry import paxos_plant
@@ -242,8 +243,10 @@ def old_copy_trusted(patch: Patch) -> None:
 
 @paxos_plant("rejoins-with-a-majority", "a voter with a new disk rejoins after asking only a majority of its peers")
 def rejoins_with_a_majority(patch: Patch) -> None:
-    patch.set(Rejoining, "_have_all_answered", lambda self: len(self._answers) + 1 > (len(self.others) + 1) // 2)
-    patch.set(Rejoining, "_can_learn", lambda self: True)
+    def knows_all(self: Rejoining, has_waited: bool, now_ms: int) -> bool:
+        return len(self.answers.latest) + 1 > (len(self.answers.others) + 1) // 2
+
+    patch.set(Rejoining, "_knows_all_that_is_lost", knows_all)
 
 
 @paxos_plant(
@@ -268,7 +271,7 @@ def debt_not_recorded(patch: Patch) -> None:
 
 @paxos_plant("lost-promise-stays-lost", "a voter with a new disk does not adopt its peers' highest promise")
 def lost_promise_stays_lost(patch: Patch) -> None:
-    patch.set(Rejoining, "_highest_promise", lambda self, answers: ZERO)
+    patch.set(PeerAnswers, "highest_promise", lambda self: ZERO)
 
 
 @paxos_plant("absent-candidate-ignored", "a voter with a new disk forgets its promise to a candidate that is down")
@@ -294,13 +297,14 @@ def earlier_life_counts(patch: Patch) -> None:
 )
 def rejoin_asks_once(patch: Patch) -> None:
     def make(old: Old) -> Old:
-        def on_answer(self: Rejoining, source: int, answer: RejoinReply, now_ms: int) -> None:
-            old(self, source, answer, now_ms)
+        def add(self: PeerAnswers, source: int, answer: RejoinReply) -> Any:
+            is_first = old(self, source, answer)
             self._fenced_round = 0
+            return is_first
 
-        return on_answer
+        return add
 
-    patch.wrap(Rejoining, "on_answer", make)
+    patch.wrap(PeerAnswers, "add", make)
 
 
 paxos_plant(
@@ -314,4 +318,4 @@ paxos_plant(
     "majority of disks lost",
 )  # fmt: skip
 def answer_hides_debt(patch: Patch) -> None:
-    patch.set(Rejoining, "_reach", lambda self: (self.acceptor.accepted, self.acceptor.log.length))
+    patch.set(Rejoining, "_reported_log", lambda self: (self.acceptor.accepted, self.acceptor.log.length))
