@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import re
 import shutil
+import time
 from pathlib import Path
 from typing import Any
 
+import pytest
 import uvloop
 from tests.cluster import jobs
 from tests.cluster.harness import TIMEOUT_S, ClusterHarness, running_cluster
+from tests.cluster.token_cluster import TokenCluster
 
 
 async def wait_for_status(harness: ClusterHarness, number: int, name: str, value: Any) -> None:
@@ -62,3 +67,50 @@ def test_an_acknowledged_job_survives_a_lost_and_a_corrupt_data_directory(tmp_pa
             assert [row["job"] for row in await harness.status("jobs")] == [job]
 
     uvloop.run(asyncio.wait_for(scenario(), 3 * TIMEOUT_S))
+
+
+@pytest.mark.slow
+def test_an_old_copy_of_the_first_coordinator_yields_and_names_its_jobs(tmp_path: Path) -> None:
+    cluster = TokenCluster(tmp_path)
+    (tmp_path / "words.txt").write_text("one two two\n")
+
+    def kill(*names: str) -> None:
+        for name in names:
+            cluster.processes[name].kill()
+            cluster.processes.pop(name).communicate()
+
+    def wait_for_log(name: str, text: str) -> None:
+        deadline_s = time.monotonic() + TIMEOUT_S
+        while text not in (log := (tmp_path / f"{name}.log").read_text()):
+            assert time.monotonic() < deadline_s, log
+            time.sleep(0.05)  # Poll interval.
+
+    try:
+        token = cluster.coordinator("a")
+        cluster.members()
+        shutil.copytree(tmp_path / "a", tmp_path / "copy")
+        cluster.coordinator("b", "--join", token)
+        cluster.coordinator("c", "--join", token)
+        cluster.wait_for_voters("a", "b", "c")
+        cluster.start("client", "client", "--slots", "1", "--data-dir", "client")
+        cluster.command("submit", "wordcount", "--detach", "--name", "before", "words.txt")
+        cluster.command("fetch", "before", "--output", "first")
+        kill("a", "b", "c")
+        shutil.rmtree(tmp_path / "a")
+        shutil.copytree(tmp_path / "copy", tmp_path / "a")
+        cluster.coordinator("a")
+        cluster.command("submit", "wordcount", "--detach", "--name", "meanwhile", "words.txt")
+        wait_for_log("client", "if its data directory was restored on purpose")
+        cluster.coordinator("b")
+        cluster.coordinator("c")
+        wait_for_log("a", "the lost data will be fetched")
+        assert "(meanwhile)" in (tmp_path / "a" / "damaged-1" / "wrong-state").read_text()
+        assert re.search(r"error .*old copy.*\(meanwhile\)", (tmp_path / "a.log").read_text())
+        cluster.wait_for_voters("a", "b", "c")
+        assert [row["name"] for row in json.loads(cluster.command("jobs", "--json"))] == ["before"]
+        cluster.command("submit", "wordcount", "--output", "later", "words.txt")  # The client is back after this.
+        cluster.command("fetch", "before", "--output", "again")
+        first, again = ([path.read_text() for path in (tmp_path / name).glob("part*")] for name in ("first", "again"))
+        assert first == again != []
+    finally:
+        cluster.close()

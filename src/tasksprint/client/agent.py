@@ -21,6 +21,7 @@ from typing import Any
 from tasksprint import exit_codes, limits
 from tasksprint.client.connection.coordinator_dialer import CoordinatorDialer
 from tasksprint.client.connection.heartbeat_thread import HeartbeatThread
+from tasksprint.client.connection.members_seen import why_outdated
 from tasksprint.client.core import effects
 from tasksprint.client.core.client import ClientCore
 from tasksprint.client.core.records import AttemptId, PieceId
@@ -240,8 +241,16 @@ class Agent:
         self.dialer.dial(effect)
 
     def _coordinator_messages(self, link: Link, payloads: list[bytes]) -> None:
-        for payload in payloads if link is self.dialer.link else ():
+        for payload in payloads:
             message = wire.decode_from_coordinator(payload)
+            # This message comes first, perhaps even before the dialer has adopted the link.
+            if isinstance(message, wire.Coordinators) and (
+                reason := why_outdated(self.config.folder, self.config.cluster, message.progress)
+            ):
+                self.dialer.reject(link, reason)
+                return
+            if link is not self.dialer.link:
+                continue
             if isinstance(message, wire.ProgramPart):
                 self.programs.part(message)
             elif isinstance(message, wire.Permit):

@@ -53,6 +53,7 @@ class CoordinatorDialer:
         self._agent, self._on_messages = agent, on_messages
         self.link: Link | None = None
         self.address = ""  # The address that `link` is connected to.
+        self._dialled = ""  # The address of the latest connection attempt.
         self.wait_warnings = WaitWarnings(coordinators, agent.now_ms())
         self._refusals = Refusals(coordinators)
 
@@ -66,6 +67,11 @@ class CoordinatorDialer:
         session, timeouts = self._agent.core.session, self._agent.identity.timeouts
         session.switch_ms, session.connect_ms = timeouts.switch_ms, timeouts.to_coordinator(CONNECT_MS)
         session.update_ms = timeouts.to_client(FETCH_UNKNOWN_MS)
+
+    def reject(self, link: Link, reason: str) -> None:
+        """Close a connection, because its coordinator must not be used. The core then tries another."""
+        self._failed(self.address if link is self.link else self._dialled, reason)
+        link.abort(reason)
 
     def _is_wanted(self, effect: Dial) -> bool:
         """Return whether this connection attempt is still needed. An earlier one may have succeeded meanwhile."""
@@ -81,7 +87,7 @@ class CoordinatorDialer:
         await asyncio.sleep(effect.delay_ms / 1000)
         if not self._is_wanted(effect):
             return
-        agent = self._agent
+        agent, self._dialled = self._agent, effect.address
         handlers = Handlers(on_messages=self._on_messages, on_closed=lambda link, reason: self._ended(effect, link))
         try:
             link = await connect_once(effect.address, "client", agent.identity, handlers)
