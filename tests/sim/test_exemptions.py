@@ -47,6 +47,10 @@ TESTS = {
         "coordinator/core/test_divergence.py",
         "test_a_state_from_a_snapshot_is_not_an_independent_witness",
     ),
+    Exemption.UNPROVED_ROLLBACK: (
+        "paxos/test_rollback.py",
+        "test_a_rollback_that_nobody_can_prove_loses_the_entry_that_only_an_absent_peer_has",
+    ),
     Exemption.UNKNOWN_ANSWER: (
         "coordinator/core/test_leader_changes.py",
         "test_a_scheduler_that_diverges_on_one_coordinator_is_stopped_there_and_reported",

@@ -31,6 +31,8 @@ PAXOS_EVENTS: dict[str, str] = {
     "restart": "a replica restarted from its disk",
     "disk lost": "a replica restarted with an empty disk",
     "old disk copy restored": "a replica restarted with an old copy of its journal",
+    "disk rolled back": "a replica restarted with an old disk that looks intact",
+    "journal set aside": "a replica that had started as the only voter from an old disk met the real cluster",
     "majority of disks lost": "more disks were lost than the cluster promises to tolerate",
     "snapshot taken": "a log was compacted",
     "snapshot installed": "a replica received a snapshot from another replica",

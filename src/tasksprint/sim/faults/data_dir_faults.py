@@ -59,11 +59,16 @@ class DataDirFaults(DiskFaults):
     def is_behind(self, host: Any) -> bool:
         return host.voter in self._damaged or host.voter in self.corrupted or super().is_behind(host)
 
-    def keep_copy(self, host: Any) -> None:
+    def keep_copy(self, host: Any) -> bool:
         is_good = host.voter not in self._damaged and host.voter not in self.corrupted
         # Copy only a fully synced disk, since the checkers know only what is durable.
-        if is_good and host.disk.is_settled:
-            host.disk.keep_copy()
+        return bool(is_good and host.disk.is_settled and host.disk.keep_copy())
+
+    def may_restore_copy(self, host: Any) -> bool:
+        # A copy that is the only voter runs jobs by itself until it meets a peer, and the checkers know only one
+        # history of jobs. The Paxos-only simulation covers that case.
+        _, decided = self._tables[host.voter]
+        return decided.voters != (host.voter,) and super().may_restore_copy(host)
 
     def hit(self, host: Any) -> None:
         disk, kind = host.disk, self.rng.between(0, 4)
@@ -87,11 +92,16 @@ class DataDirFaults(DiskFaults):
             if disk.flip_bit(prefix):
                 self.world.note(f"bit flipped in {prefix} of {host.name}")
                 self._damaged.add(host.voter)
-        elif (disk.lose, disk.empty, disk.put_copy_back)[kind]():
+        elif kind == 2 or "disk rolled back" in self.world.about:
+            looks_intact = self.looks_intact()
+            if self.may_restore_copy(host) and disk.put_copy_back(looks_intact=looks_intact):
+                self._damaged.discard(host.voter)
+                host.journal.replaced()
+                self.copy_restored(host, list(host.journal.records), looks_intact=looks_intact)
+        elif (disk.lose, disk.empty)[kind]():
             self._damaged.discard(host.voter)
             host.journal.replaced()
-            what = ("disk lost", "data directory emptied", "old disk copy restored")[kind]
-            self.replaced(host, what, list(host.journal.records))
+            self.replaced(host, ("disk lost", "data directory emptied")[kind], list(host.journal.records))
 
     def recovered(self, host: Any, damage: str) -> None:
         """Update the fault bookkeeping after a restarted coordinator has read its data directory."""

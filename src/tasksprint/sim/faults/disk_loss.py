@@ -1,5 +1,8 @@
 """Disks that lose data: they are lost, emptied, corrupted, or replaced by an old copy.
 
+An old copy includes the membership table that is stored beside the journal. Half of the copies are recognizable. The
+others look intact, like a restored snapshot of a virtual machine.
+
 Such a fault changes the disk of a coordinator that is down. `DiskFaults` times the faults so that no chosen entry is
 lost: a majority of the disks always holds everything that their coordinators have promised or accepted. A replaced disk
 counts towards that majority again once its coordinator has caught up.
@@ -11,6 +14,7 @@ import copy
 from collections.abc import Sequence
 from typing import Any
 
+from tasksprint.members import Members
 from tasksprint.sim.checkers.base import CheckerSet
 from tasksprint.sim.faults.faults import Faults, FaultTarget
 from tasksprint.sim.observers.ground_truth import GroundTruth
@@ -21,12 +25,6 @@ from tasksprint.sim.runtime.world import MS_US, World
 def lose(contents: DiskContents, disk: int) -> None:
     """Replace the disk by an empty one. This also models corruption, since unreadable files are moved aside."""
     contents.records, contents.snapshot, contents.disk, contents.trusted = [], None, disk, True
-
-
-def put_back(contents: DiskContents, old: DiskContents) -> None:
-    """Replace the disk's contents by an old copy, which the coordinator can recognize as a copy."""
-    contents.records, contents.snapshot, contents.disk = list(old.records), old.snapshot, old.disk
-    contents.trusted = False
 
 
 # The time between the steps of the fault that `SimpleDiskFaults._replace` injects. Four steps are shorter than an
@@ -43,7 +41,8 @@ class DiskFaults:
     def __init__(self, world: World, faults: Faults, truth: GroundTruth, watch: CheckerSet, hosts: Sequence[Any]):
         self.world, self.faults, self.truth, self.watch, self.hosts = world, faults, truth, watch, list(hosts)
         self.rng = world  # The source of random numbers.
-        self._copied: set[int] = set()
+        # The last and the decided membership table in each coordinator's saved copy.
+        self._tables: dict[int, tuple[Members, Members]] = {}
 
     def add(self, host: Any) -> None:
         """Add a coordinator that has just joined."""
@@ -55,13 +54,31 @@ class DiskFaults:
 
     def _fire(self) -> None:
         host = self.hosts[self.rng.between(0, len(self.hosts) - 1)]
-        if host.voter not in self._copied or self.rng.chance(300):
-            self._copied.add(host.voter)
-            self.keep_copy(host)
+        if host.voter not in self._tables or self.rng.chance(300):
+            self.save_copy(host)
         elif self.is_harmless(host):
             if host.running:
                 self.faults.crash(host)
             self.hit(host)
+
+    def save_copy(self, host: Any) -> None:
+        if self.keep_copy(host) or host.voter not in self._tables:
+            self._tables[host.voter] = (host.members, host.decided)
+
+    def may_restore_copy(self, host: Any) -> bool:
+        """Return whether the host's copy is harmless. Two old copies could be a majority of an earlier table."""
+        _, decided = self._tables[host.voter]
+        others_behind = any(self.is_behind(other) for other in self.hosts if other is not host)
+        return decided.voters == self.truth.voters or not others_behind
+
+    def looks_intact(self) -> bool:
+        """Choose whether the next copy is put back in such a way that its coordinator cannot recognize it."""
+        return self.world.has("disk rolled back", self.rng.chance(500))
+
+    def copy_restored(self, host: Any, records: list[bytes], *, looks_intact: bool) -> None:
+        host.members, host.decided = self._tables[host.voter]
+        what = "disk rolled back" if looks_intact else "old disk copy restored"
+        self.replaced(host, what, records, looks_intact=looks_intact)
 
     def is_behind(self, host: Any) -> bool:
         """Return whether the host's disk is empty, or the host has not yet recovered the lost data from its peers."""
@@ -78,11 +95,11 @@ class DiskFaults:
             return False
         return self.truth.has_majority(whole)
 
-    def replaced(self, host: Any, what: str, records: list[bytes]) -> None:
+    def replaced(self, host: Any, what: str, records: list[bytes], *, looks_intact: bool = False) -> None:
         """Record that the host's disk was replaced and now holds `records`."""
         self.world.note(f"{what} {host.name}")
         self.world.counters.hit(what)
-        self.truth.replace(host.voter, records)
+        self.truth.replace(host.voter, records, looks_intact=looks_intact)
         self.watch.notify("replaced", host)
 
     def heal(self, *, everybody: bool = False) -> list[FaultTarget]:
@@ -98,7 +115,8 @@ class DiskFaults:
     def is_empty(self, host: Any) -> bool:
         raise NotImplementedError
 
-    def keep_copy(self, host: Any) -> None:
+    def keep_copy(self, host: Any) -> bool:
+        """Save a copy of the host's disk, and return whether that was possible."""
         raise NotImplementedError
 
     def hit(self, host: Any) -> None:
@@ -188,13 +206,35 @@ class SimpleDiskFaults(DiskFaults):
     def is_empty(self, host: Any) -> bool:
         return not host.disk.contents.records
 
-    def keep_copy(self, host: Any) -> None:
-        self._copies[host.voter] = copy.deepcopy(host.disk.contents)
+    def keep_copy(self, host: Any) -> bool:
+        if not host.is_astray:
+            self._copies[host.voter] = copy.deepcopy(host.disk.contents)
+        return not host.is_astray
 
     def hit(self, host: Any) -> None:
-        contents = host.disk.contents
-        if self.may_lose_majority or self.world.chance(500):
+        is_lost = self.may_lose_majority or (self.world.chance(500) and "disk rolled back" not in self.world.about)
+        if is_lost or not self.may_restore_copy(host):
             self._lose(host)
         else:
-            put_back(contents, self._copies[host.voter])
-            self.replaced(host, "old disk copy restored", list(contents.records))
+            self._put_back(host)
+
+    def _put_back(self, host: Any) -> None:
+        contents = host.disk.contents = copy.deepcopy(self._copies[host.voter])
+        contents.trusted = looks_intact = contents.trusted and self.looks_intact()
+        self.copy_restored(host, list(contents.records), looks_intact=looks_intact)
+
+    def restore_first_copy(self, host: Any) -> None:
+        """Restart the cluster's first coordinator from a copy that it made while it was the only voter."""
+        if len(self.truth.voters) == 1 or host.is_astray:
+            if not self.truth.is_replaced(host.voter) and self.world.chance(300):
+                self.save_copy(host)
+        elif host.running and self.is_harmless(host) and host.voter in self._copies and self.may_restore_copy(host):
+            self._restart(host)
+            self._put_back(host)
+
+    def set_aside(self, host: Any) -> None:
+        """Restart a replica without its journal, because it has learned that others have continued the cluster."""
+        host.crash()
+        lose(host.disk.contents, self.world.between(1, 1 << 40))
+        self.replaced(host, "journal set aside", [])
+        self.world.after(MS_US, lambda: host.running or host.start())

@@ -22,6 +22,7 @@ class Exemption(Enum):
     MAJORITY_LOST = "no convergence required: a majority of the disks was lost"
     NO_WITNESSES = "no halt required: too few coordinators can judge a wrong digest"
     WRONG_SNAPSHOT = "run ended early: a leader with a wrong digest sent its snapshot"
+    UNPROVED_ROLLBACK = "run ended early: a disk was rolled back, and no peer that answered could tell"
     UNKNOWN_ANSWER = "answer not compared: the job is not deterministic"
     CANCELLED = "answer not compared: the job was cancelled"
     OUTPUTS_OFFLINE = "fetch repeated: all clients with the outputs of an ended job were offline"

@@ -136,6 +136,7 @@ class GroundTruth:
         self._first_logs: dict[Ballot, int] = {}
         # For each voter that is rejoining after its disk was replaced, the records on the new disk.
         self._replaced: dict[int, list[bytes]] = {}
+        self.disguised: set[int] = set()  # Those of them whose disk was rolled back as a whole, and looks intact.
 
     @property
     def voters(self) -> tuple[int, ...]:
@@ -151,12 +152,13 @@ class GroundTruth:
         later = [table for journal in self.journals.values() for table in journal.tables if table[0] > len(self.chosen)]
         return all(len(set(voters) & set(present)) > len(voters) // 2 for _, voters in [self.tables[-1], *later])
 
-    def replace(self, voter: int, records: list[bytes]) -> None:
+    def replace(self, voter: int, records: list[bytes], *, looks_intact: bool = False) -> None:
         """Record that the voter's disk was replaced by one that holds `records`.
 
         From now on, what the voter accepted on its old disk counts towards a quorum only in `confirm`.
         """
         self._replaced[voter] = records
+        (self.disguised.add if looks_intact else self.disguised.discard)(voter)
 
     def confirm(self, index: int) -> None:
         """Extend the chosen log to `index`, which a replica is about to apply, also counting acceptances on lost disks.
@@ -188,6 +190,7 @@ class GroundTruth:
     def _switch_to_new_disk(self, voter: int) -> None:
         journal = JournalModel(map(decode_record, self._replaced.pop(voter)))
         journal.overwritten = 0
+        self.disguised.discard(voter)
         self.journals[voter] = journal
 
     def _check_rejoined(self, voter: int) -> None:

@@ -8,6 +8,8 @@ their faults on messages, and force elections without waiting for timeouts.
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from tasksprint import limits
 from tasksprint.members import founders
 from tasksprint.paxos.election import NEVER
@@ -24,6 +26,7 @@ from tasksprint.sim.checkers.order import IndexOrderChecker
 from tasksprint.sim.checkers.promises import PromiseChecker
 from tasksprint.sim.checkers.quorum import QuorumChecker
 from tasksprint.sim.checkers.reads import ReadChecker
+from tasksprint.sim.checkers.rollbacks import RollbackChecker
 from tasksprint.sim.checkers.synced import SyncChecker
 from tasksprint.sim.faults.disk_loss import SimpleDiskFaults
 from tasksprint.sim.faults.faults import Faults
@@ -34,7 +37,7 @@ from tasksprint.sim.paxos_only.member_changes import MemberChanges
 from tasksprint.sim.paxos_only.replica_host import ReplicaHost
 from tasksprint.sim.runtime.network import Network
 from tasksprint.sim.runtime.patch import Patch
-from tasksprint.sim.runtime.world import MS_US, SECOND_US, Violation, World
+from tasksprint.sim.runtime.world import MS_US, SECOND_US, BeyondTolerance, Violation, World
 
 SAFETY_US = 20 * SECOND_US
 # The length of the fault phase in a run whose faults are triggered by messages (see `Injector.aim`).
@@ -47,6 +50,7 @@ ENTRY_US = 3 * MS_US
 def paxos_checkers() -> list[Checker]:
     """Return new instances of the checkers that apply to Paxos alone."""
     return [
+        RollbackChecker(),  # It comes first, because it ends the runs to which the others do not apply.
         ChosenValueChecker(), QuorumChecker(), LeaderChecker(), PromiseChecker(), AcceptanceChecker(),
         LeaderLogChecker(), IndexOrderChecker(), DigestChecker(), AcknowledgementChecker(), ReadChecker(),
         BoundsChecker(), SyncChecker(), NewMemberChecker(),
@@ -66,6 +70,8 @@ class PaxosSimulation:
         # This test needs four voters, because two concurrent removals from four can leave two disjoint majorities.
         count = 4 if "changes in a split" in world.about else count
         count = 5 if "five voters" in world.about else count
+        self._grows = world.has("grown from one", count == 1 and not world.about and world.chance(500))
+        count = 1 if self._grows else count
         members = founders(range(1, count + 1))
         self.truth = GroundTruth(members.voters)
         self.watch = CheckerSet(paxos_checkers(), world)
@@ -92,7 +98,7 @@ class PaxosSimulation:
 
     def run(self) -> None:
         """Run the simulation, and raise Violation if a check fails."""
-        with Patch() as patch:
+        with Patch() as patch, suppress(BeyondTolerance):
             shrink_paxos(self.world, patch)
             self._run()
 
@@ -101,7 +107,9 @@ class PaxosSimulation:
         self.faults.begin()
         self.disk_faults.begin()
         if not self.disk_faults.may_lose_majority:
-            self.member_changes.begin()
+            self.member_changes.begin(grows=self._grows)
+            if self._grows:
+                world.injector.repeat("first copy", self._restore_first_copy, world.between(200, 1_000) * MS_US)
         if self._is_aimed:
             aimed = {**self.faults.aimed, "disk lost": self.disk_faults.replace_now, "timeouts": self._time_out}
             world.injector.aim(aimed, world.between(1_000, 5_000) * MS_US)
@@ -155,6 +163,15 @@ class PaxosSimulation:
     def left(self, host: ReplicaHost) -> None:
         self.member_changes.left(host)
 
+    def overruled(self, host: ReplicaHost) -> None:
+        if host.decided.get(host.voter) is None:
+            self.left(host)
+        else:
+            self.disk_faults.set_aside(host)
+
+    def _restore_first_copy(self) -> None:
+        self.disk_faults.restore_first_copy(self.hosts[1])
+
     # --- load -----------------------------------------------------------------------------------------------
 
     def _leaders(self) -> list[ReplicaHost]:
@@ -163,7 +180,7 @@ class PaxosSimulation:
     def _propose(self) -> None:
         world = self.world
         leaders = self._leaders()
-        if len({host.replica.ballot for host in leaders}) > 1:
+        if len({host.replica.ballot for host in leaders if host.leads}) > 1:
             world.counters.hit("two leaders")
         if leaders:
             host = leaders[world.between(0, len(leaders) - 1)]

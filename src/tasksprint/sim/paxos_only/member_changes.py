@@ -34,14 +34,18 @@ class MemberChanges:
         self.world = simulation.world
         self.rng = World(~simulation.world.seed)  # A separate generator, so other random draws are unaffected.
         self.happen = False  # Whether this run has membership changes.
+        self._grows = False
         # The hosts of requested new members, by the log entry that adds them. Each host starts when its entry is
         # applied.
         self._requested: dict[bytes, ReplicaHost] = {}
 
-    def begin(self) -> None:
-        self.happen = self.world.has("members change", self.rng.chance(400))
+    def begin(self, *, grows: bool = False) -> None:
+        """Start the changes. With `grows`, the first ones come early and add members, until there are three."""
+        self._grows = grows
+        self.happen = self.world.has("members change", self.rng.chance(400)) or grows
         if self.happen:
-            self.world.injector.repeat("members change", self._ask_leader, self.rng.between(200, 4_000) * MS_US)
+            mean_ms = self.rng.between(200, 600 if grows else 4_000)
+            self.world.injector.repeat("members change", self._ask_leader, mean_ms * MS_US)
 
     def _ask_leader(self) -> None:
         leaders = [host for host in self.simulation.hosts.values() if host.leads]
@@ -93,7 +97,7 @@ class MemberChanges:
     def _ask(self, leader: ReplicaHost) -> None:
         members = leader.replica.membership.last
         some = members.table[self.rng.between(0, len(members.table) - 1)]
-        kind = self.rng.between(0, 2)
+        kind = 2 if self._grows and members.next_id <= 3 else self.rng.between(0, 2)
         if kind == 0:
             self._propose(leader, removal_step(members, some.id))
         elif len(members.table) < MEMBERS_MAX:

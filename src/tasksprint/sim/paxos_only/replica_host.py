@@ -16,12 +16,13 @@ from tasksprint import limits
 from tasksprint.codec import digest, pack
 from tasksprint.members import Members, first_table, read_entry
 from tasksprint.paxos import Output, Replica, Timing
-from tasksprint.paxos.messages import AcceptSync, AnyRecord, Owes, Promise, Snapshotted
+from tasksprint.paxos.messages import AcceptSync, AnyRecord, Owes, Promise, RejoinReply, Snapshotted
 from tasksprint.sim.checkers.base import CheckerSet
+from tasksprint.sim.observers.exemptions import Exemption
 from tasksprint.sim.observers.ground_truth import GroundTruth, JournalModel, decode_record, encode_record
 from tasksprint.sim.paxos_only.simple_disk import DiskWrite, SimpleDisk
 from tasksprint.sim.runtime.network import Network
-from tasksprint.sim.runtime.world import MS_US, PausableProcess, World
+from tasksprint.sim.runtime.world import MS_US, BeyondTolerance, PausableProcess, World
 from tasksprint.snapshot_chunks import SnapshotChunks, as_chunks
 from tasksprint.wire.messages import AnyPeerMessage, InstanceQuery, InstanceStatus, StateDigest
 
@@ -65,6 +66,7 @@ class ReplicaContext(Protocol):
     def elected(self, host: ReplicaHost) -> None: ...
     def acknowledged(self, host: ReplicaHost, data: bytes) -> None: ...
     def left(self, host: ReplicaHost) -> None: ...
+    def overruled(self, host: ReplicaHost) -> None: ...
     def read_served(self, host: ReplicaHost, token: int, index: int) -> None: ...
 
 
@@ -72,7 +74,7 @@ class ReplicaHost(PausableProcess):
     """A minimal coordinator that runs only Paxos."""
 
     def __init__(self, simulation: ReplicaContext, voter: int, members: Members):
-        """Create the host. `members` is its last known membership, which survives the loss of the journal."""
+        """Create the host. `members` is its last known membership, which is stored beside the journal."""
         super().__init__(simulation.world, f"coordinator {voter}")
         self.simulation = simulation
         self.voter = voter
@@ -82,13 +84,16 @@ class ReplicaHost(PausableProcess):
         self.asked = JournalModel()
         self.peers: dict[int, ReplicaHost] = {}
         self._receivers: dict[int, _Receiver] = {}
-        self.members = self._decided = members
+        self.members = self.decided = members
         self._replica: Replica
         self.ledger = Ledger(members)
         self.pending: dict[int, bytes] = {}
         self._held: deque[tuple[int, int, AnyPeerMessage]] = deque()
         self._durable = 0
         self._compacted = 0
+        # True if the replica has started as the only voter from an old disk. Until it meets a peer, it writes a history
+        # of its own, which the checkers do not see. They do see any effect that it has on other replicas.
+        self.is_astray = False
 
     @property
     def replica(self) -> Replica:
@@ -96,11 +101,11 @@ class ReplicaHost(PausableProcess):
 
     @property
     def leads(self) -> bool:
-        return self.running and self.replica.is_leader
+        return self.running and self.replica.is_leader and not self.is_astray
 
     @property
     def applied_index(self) -> int:
-        return self.ledger.index
+        return 0 if self.is_astray else self.ledger.index
 
     # --- the process ----------------------------------------------------------------------------------------
 
@@ -113,7 +118,7 @@ class ReplicaHost(PausableProcess):
         self._durable = 0
         life = self.life
         self.disk.start(lambda number: self.happen(life, self._written, (number,)))
-        first = first_table(self.members, self._decided, is_original=contents.trusted and bool(contents.records))
+        first = first_table(self.members, self.decided, is_original=contents.trusted and bool(contents.records))
         self.ledger = Ledger.restore(contents.snapshot[1]) if contents.snapshot else Ledger(first)
         self._compacted = self.ledger.index
         self._replica = Replica(
@@ -128,6 +133,10 @@ class ReplicaHost(PausableProcess):
             trusted=contents.trusted,
             known=first,
         )
+        self.is_astray = self.truth.is_replaced(self.voter) and self.replica.rejoining.only_voter is not None
+        self.watch = CheckerSet([], self.world) if self.is_astray else self.simulation.watch
+        if self.is_astray:
+            self.world.counters.hit("old copy started as the only voter")
         if contents.snapshot:
             self.watch.notify("restored", self, self.ledger.index, self.ledger.digest)
         self.watch.notify("started", self)
@@ -147,7 +156,7 @@ class ReplicaHost(PausableProcess):
         if self.replica.is_leader and self.disk.oldest_unsynced_us() > limits.DISK_SLOW_MS * MS_US:
             self.world.counters.hit("leader resigned")
             self.replica.resign(self.now_ms())
-        self.members, self._decided = self.replica.membership.last, self.replica.membership.decided
+        self.members, self.decided = self.replica.membership.last, self.replica.membership.decided
         self._perform(self.replica.take())
         age = self.ledger.index - self._compacted
         if age >= self.simulation.compact_every or (age and self.world.chance(self.simulation.compact_anytime)):
@@ -156,6 +165,9 @@ class ReplicaHost(PausableProcess):
         self.wake_at(self.replica.next_wake())
         if self.replica.membership.is_removed:
             self.simulation.left(self)
+        elif (successor := self.replica.successor) is not None:
+            self.members = self.decided = successor
+            self.simulation.overruled(self)
 
     def _perform(self, output: Output) -> None:
         if output.install:
@@ -178,12 +190,14 @@ class ReplicaHost(PausableProcess):
             self._apply(index, data)
         for token, index in output.reads:
             self.simulation.read_served(self, token, index)
-        if output.role_changed and self.replica.is_leader:
+        if output.role_changed and self.leads:
             self.simulation.elected(self)
 
     def _apply(self, index: int, data: bytes) -> None:
-        self.truth.confirm(index)
         self.ledger.apply(index, data)
+        if self.is_astray:
+            return
+        self.truth.confirm(index)
         self.watch.notify("applied", self, index, data, self.ledger.digest)
         if self.pending.pop(index, None) == data:
             self.watch.notify("acknowledged", index, data)
@@ -213,6 +227,8 @@ class ReplicaHost(PausableProcess):
         self.asked = JournalModel(records)
 
     def _stored(self, write: DiskWrite) -> None:
+        if self.is_astray:
+            return
         records = self.truth.stored(self.voter, write)
         self.watch.notify("stored", self, records, write.fresh)
         if any(isinstance(record, Owes) for record in records):
@@ -254,7 +270,16 @@ class ReplicaHost(PausableProcess):
         assert not isinstance(message, InstanceQuery | InstanceStatus | StateDigest), (
             "the Paxos-only simulation received a message that is not a Paxos message"
         )
+        if self.is_astray and isinstance(message, RejoinReply):
+            self._end_unless_peer_knows_more(message.members[0])
         self.replica.step(source, message, self.now_ms())
+
+    def _end_unless_peer_knows_more(self, decided: Members) -> None:
+        """End the run if the peer is so far behind that it has not heard of a later voter either."""
+        own = self.replica.membership.last
+        if all(voter == self.voter or own.is_former_member(voter) for voter in decided.voters):
+            self.world.exempt(Exemption.UNPROVED_ROLLBACK)
+            raise BeyondTolerance
 
 
 class _Receiver:

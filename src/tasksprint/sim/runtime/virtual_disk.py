@@ -12,6 +12,7 @@ thread at any step. If only the process is killed, its successor sees the comple
 from __future__ import annotations
 
 import errno
+import itertools
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -71,6 +72,8 @@ class VirtualDisk(Disk):
         self._fails_sync = False
         self._copy: dict[Path, bytes] | None = None
         self._replaced = 0  # The number of times that a fault has replaced all files.
+        self._replaced_at_copy = 0
+        self._generations = itertools.count(1)
 
     def start(self, loop: VirtualLoop) -> None:
         """Attach the disk to the event loop of a newly started process."""
@@ -325,14 +328,20 @@ class VirtualDisk(Disk):
     def keep_copy(self) -> bool:
         """Copy all files as they are now, as a careless backup of a running process would."""
         self._copy = {path: file.read() for path, file in self._files.items()}
+        self._replaced_at_copy = self._replaced
         return bool(self._copy)
 
-    def put_copy_back(self) -> bool:
-        """Replace all files by the saved copy. The process must be down."""
+    def put_copy_back(self, *, looks_intact: bool = False) -> bool:
+        """Replace all files by the saved copy. The process must be down.
+
+        With `looks_intact`, the whole disk goes back in time, so `is_stamped` cannot tell.
+        """
         if self._copy is None or self._copy == {path: file.read() for path, file in self._files.items()}:
             return False
         files = {path: VirtualFile(data) for path, data in self._copy.items()}
         self._replace(files, {path.parent for path in files})
+        if looks_intact:
+            self._replaced = self._replaced_at_copy
         return True
 
     def flip_bit(self, prefix: str) -> bool:
@@ -382,7 +391,7 @@ class VirtualDisk(Disk):
 
     def _replace(self, files: dict[Path, VirtualFile], folders: set[Path]) -> bool:
         had = bool(self._files)
-        self._replaced += 1
+        self._replaced = next(self._generations)
         self._files, self._durable, self._folders = dict(files), dict(files), set(folders)
         self._renamed.clear()
         return had
