@@ -12,7 +12,7 @@ def test_a_coordinator_that_is_behind_is_refused_until_the_file_is_deleted(tmp_p
 
 def test_an_earlier_release_another_cluster_and_a_damaged_file_refuse_nobody(tmp_path):
     assert not why_outdated(tmp_path, "lab", 6)
-    assert not why_outdated(tmp_path, "lab", 0)
+    assert not why_outdated(tmp_path, "", 0)
     assert not why_outdated(tmp_path, "lab~restored", 2)
     (tmp_path / NAME).write_bytes(b"\xff")
     assert not why_outdated(tmp_path, "lab~restored", 1)

@@ -226,3 +226,19 @@ def test_tables_are_compared_by_their_members_and_not_by_their_numbers():
     for early, one in enumerate(history):
         for late, other in enumerate(history):
             assert other.is_ahead_of(one) == (late > early) == (other.progress > one.progress)
+
+
+def test_an_undecided_promotion_that_an_empty_learner_remembers_does_not_overrule_the_only_voter():
+    cluster = Cluster(2, first=1)
+    cluster.start(1)
+    cluster.choose(b"first")
+    joined = cluster.founders.with_member(Member(2, votes=False))
+    assert not cluster.up[1].change(joined)
+    cluster.run(5)
+    cluster.stop(1)
+    cluster.start(1)
+    cluster.founders = joined.with_member(Member(2))  # The leader had sent this table, and lost it in a crash.
+    cluster.start(2)
+    cluster.run(3 * REJOIN_TIMEOUT_MS)
+    cluster.choose(b"more")
+    assert cluster.up[1].successor is None and cluster.committed[1][-1] == b"more"

@@ -245,7 +245,7 @@ class Agent:
             message = wire.decode_from_coordinator(payload)
             # This message comes first, perhaps even before the dialer has adopted the link.
             if isinstance(message, wire.Coordinators) and (
-                reason := why_outdated(self.config.folder, self.config.cluster, message.progress)
+                reason := why_outdated(self.config.folder, message.lineage, message.progress)
             ):
                 self.dialer.reject(link, reason)
                 return

@@ -35,12 +35,14 @@ class OnlyVoter:
         self._has_company = self._has_company or len(self._acceptor.log.configuration.voters) > 1
         return bool(self.overruled_by) or not (self._has_company or peer in self._checked)
 
-    def check(self, peer: int, answer: RejoinReply) -> None:
-        if self.overruled_by:
-            return
+    def check(self, peer: int, answer: RejoinReply) -> bool:
+        """Return whether the replica may deal with the peer that gave this answer. If not, it is overruled."""
         decided = answer.members[0]
-        if decided.is_ahead_of(self._acceptor.log.configuration.members) or answer.acknowledged > self._started_at:
+        # A peer with an empty journal reports the last table that it has stored, which may never have been decided.
+        is_ahead = not answer.is_new and decided.is_ahead_of(self._acceptor.log.configuration.members)
+        if is_ahead or answer.acknowledged > self._started_at:
             self.overruled_by = peer
             self.successor = None if decided.voters == (self._id,) else decided
         else:
             self._checked.add(peer)
+        return not self.overruled_by

@@ -411,10 +411,12 @@ class Replica:
         """Process a message from a peer that may know a later history than this replica (see only_voter.py)."""
         self.rejoining.answers.contacts.add(source)
         if isinstance(message, RejoinReply) and message.incarnation == self.rejoining.incarnation:
-            only_voter.check(source, message)
             if only_voter.overruled_by:
+                return
+            if not only_voter.check(source, message):
                 self._follow(now_ms)
                 self.role = REJOINING
+                self.rejoining.warning = "" if only_voter.successor else self.rejoining.why()
             else:
                 self._on_rejoin_reply(source, message, now_ms)
         elif self.role is not REJOINING:

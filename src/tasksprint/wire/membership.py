@@ -58,7 +58,10 @@ class Coordinators(WireMessage, tag="coordinators", frozen=True, gc=False):
     # The cluster's timing options, or 0 for the defaults (see `transport.timeouts`).
     election_ms: Count = 0
     client_timeout_ms: Count = 0
-    progress: int = 0  # `Members.progress` of the sender's decided table.
+    # A hash that tells this cluster from another of the same name, and `Members.progress` of the sender's decided
+    # table. The hash is empty if the members are configured by hand.
+    lineage: str = ""
+    progress: int = 0
 
 
 class JoinRequest(WireMessage, tag="ask_admission", frozen=True, gc=False):

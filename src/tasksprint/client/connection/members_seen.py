@@ -13,21 +13,23 @@ from pathlib import Path
 NAME = "members-seen"
 
 
-def why_outdated(folder: Path, cluster: str, progress: int) -> str:
-    """Return why a coordinator that announces this `Members.progress` must not be used, or store it and return "".
+def why_outdated(folder: Path, lineage: str, progress: int) -> str:
+    """Return why a coordinator that announces these values must not be used, or store them and return "".
 
-    Releases before 0.4 announce 0. The file is read every time, so that deleting it needs no restart.
+    `wire.Coordinators` describes the values. The file is read every time, so that deleting it needs no restart.
     """
+    if not lineage:
+        return ""
     path, seen = folder / NAME, 0
     with contextlib.suppress(OSError, ValueError):
-        number, name = path.read_text().split(" ", 1)
-        seen = int(number) if name == f"{cluster}\n" else 0
-    if 0 < progress < seen:
+        stored, number = path.read_text().split()
+        seen = int(number) if stored == lineage else 0
+    if progress < seen:
         return (
             "it lacks changes of the coordinators that this client has seen; if its data directory was restored on "
             f"purpose, delete {path}"
         )
     if progress > seen:
         with contextlib.suppress(OSError):
-            path.write_text(f"{progress} {cluster}\n")
+            path.write_text(f"{lineage} {progress}\n")
     return ""

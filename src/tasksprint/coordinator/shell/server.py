@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hmac
 import logging
 import os
 import secrets
@@ -140,6 +141,7 @@ class CoordinatorServer:
         self.server = Server(identity, kinds)
         self._links: dict[int, Link] = {}
         self._next_link = 0
+        self._lineage = "" if config.owner < 0 else hmac.new(config.secret, b"lineage", "sha256").hexdigest()[:16]
         self._coordinators_message = (
             b""  # The encoded list of coordinator addresses that clients and commands are sent.
         )
@@ -341,7 +343,7 @@ class CoordinatorServer:
         options = members.election_ms, self.core.machine.world.client_timeout_ms
         self._timeouts.learn(*options)
         addresses, progress = [one.address for one in members.table], self.core.replica.membership.decided.progress
-        message = wire.encode(wire.Coordinators(addresses, members.revocations, *options, progress))
+        message = wire.encode(wire.Coordinators(addresses, members.revocations, *options, self._lineage, progress))
         if message != self._coordinators_message:
             self._coordinators_message = message
             for link in self._links.values():
