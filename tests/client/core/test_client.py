@@ -228,6 +228,15 @@ def test_a_recall_of_a_task_at_a_node_is_answered_with_what_is_certain(is_cancel
     assert harness.reported(type(report)) == [report]
 
 
+def test_an_attempt_whose_node_has_exited_is_not_reported_as_unstarted() -> None:
+    harness = ClientHarness(slots=1)
+    harness.join(assign(1))
+    (run,) = harness.run()
+    harness.client.node_gone(run.node, "killed", harness.now)
+    harness.view(GiveBack(JOB, 1, 1, is_recall=True))
+    assert harness.reported(Returned) == [Returned(JOB, 1, 1, is_unstarted=False)]
+
+
 # --- Nodes ---
 
 

@@ -109,6 +109,8 @@ class ClientCore:
         self._side_effects = SideEffects(self.session, self._effects)
         self.slots = Slots(slots, self._effects, self._side_effects, self._start_failed)
         self.checkpoints = Checkpoints(self._effects, self.results, self._report, self.slots.add)
+        # The live attempts that were at a node when it exited. They may have started, even if they wait again now.
+        self._interrupted: set[AttemptId] = set()
         self._requests = FetchRequests(
             self._effects, self.numbers, self.results.get, self.live, lambda: self.session.update_ms
         )
@@ -421,9 +423,10 @@ class ClientCore:
 
     def _return(self, attempt: AttemptRecord, *, at_once: bool = False, is_unstarted: bool = False) -> None:
         """Hand the attempt back to the coordinators without counting it as a failure."""
+        report = Returned(*attempt.id, is_unstarted and attempt.id not in self._interrupted)
         self.checkpoints.flush(attempt.id)
         self._end(attempt, at_once=at_once)
-        self._report(Returned(*attempt.id, is_unstarted))
+        self._report(report)
 
     def _end(self, attempt: AttemptRecord, *, at_once: bool = False) -> None:
         """End the attempt without a result and without notifying the coordinators.
@@ -438,6 +441,7 @@ class ClientCore:
 
     def _close(self, attempt: AttemptRecord, *, at_once: bool = False) -> None:
         del self.jobs[attempt.assign.job].attempts[attempt.id]
+        self._interrupted.discard(attempt.id)
         self.checkpoints.forget(attempt.id)
         self.input_tracker.release(attempt)
         self.slots.remove(attempt, at_once=at_once)
@@ -556,10 +560,12 @@ class ClientCore:
     def node_gone(self, number: int, error: str, now_ms: int) -> None:
         """Handle the exit of a node process.
 
-        If the node was running a task, the caller has already reported how that task ended. The tasks that were queued
-        on the node never started.
+        If the node was running a task, the caller has already reported how that task ended. The other tasks that were
+        sent to the node wait for another one.
         """
         self.now_ms = now_ms
+        for job in self.jobs.values():
+            self._interrupted.update(each.id for each in job.attempts.values() if each.node == number)
         attempt = self.slots.node_gone(number)
         if attempt is not None:
             self.fail(attempt, "start", error)
