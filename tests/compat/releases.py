@@ -53,9 +53,8 @@ def built(version: str) -> Path:
 
     def build(folder: Path) -> None:
         unpack(files, folder)
-        # Optimization would take most of the time, and changes no result.
-        variables = ["env", "TASKSPRINT_REQUIRE_COMPILED=1", "CFLAGS=-O1 -g0"]
-        fetching.run([*variables, sys.executable, "setup.py", "build_ext", "--inplace"], folder, BUILD_TIMEOUT_S)
+        command = ["env", "TASKSPRINT_REQUIRE_COMPILED=1", sys.executable, "setup.py", "build_ext", "--inplace"]
+        fetching.run([*command, f"--parallel={os.cpu_count()}"], folder, BUILD_TIMEOUT_S)
         shutil.rmtree(folder / "build")
         fetching.run([sys.executable, "-m", "compileall", "-q", "-s", str(folder), "src"], folder)
 

@@ -1,0 +1,66 @@
+"""Every case of the corpus gives the same results under a build of the previous release and the working tree."""
+
+from __future__ import annotations
+
+import tomllib
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from tests.compat.oracle import cases
+from tests.compat.oracle.outcomes import Version, differences
+from tests.compat.releases import PREVIOUS, built
+
+CORRECTIONS = tomllib.loads((Path(__file__).parent / "corrections.toml").read_text())
+
+
+@pytest.fixture(scope="module")
+def release():
+    return built(PREVIOUS)
+
+
+@pytest.fixture(scope="module")
+def versions(release, tmp_path_factory):
+    with Version(tmp_path_factory.mktemp("old"), release) as old, Version(tmp_path_factory.mktemp("new")) as new:
+        assert f"version {PREVIOUS}." in old.run("--version").stdout
+        old.start_cluster()
+        new.start_cluster()
+        yield old, new
+
+
+@pytest.mark.cluster
+@pytest.mark.slow
+@pytest.mark.timeout(600)  # The first case also builds the release.
+@pytest.mark.parametrize("case", cases.NAMES)
+def test_a_case_gives_the_results_of_the_previous_release(case, release, versions):
+    steps = cases.steps_of(case, release)
+    with ThreadPoolExecutor() as threads:
+        old, new = threads.map(lambda version: version.outcomes(case, steps, release), versions)
+    corrected = CORRECTIONS.get(case, {})
+    assert old
+    assert corrected.keys() <= old.keys(), "corrections.toml names a step that does not exist"
+    found = {name: differences(old[name], new[name], name) for name in old}
+    unexplained = [line for name in old if name not in corrected for line in found[name]]
+    assert not unexplained, "\n".join([f"these results differ from those of release {PREVIOUS}:", *unexplained])
+    assert [name for name in corrected if not found[name]] == [], "corrections.toml lists steps that do not differ"
+    assert [name for name in new if new[name]["exit code"]] == [], "a step must print the exit codes that it expects"
+
+
+@pytest.mark.slow
+def test_the_corpus_has_every_page_of_the_manual_that_has_examples(release):
+    pages = [str(page.relative_to(release)) for page in release.glob("docs/**/*.md")]
+    assert {page for page in pages if cases.steps_of(page, release)} <= {*cases.PAGES, *cases.ABOUT_THE_INSTALLATION}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "count"),
+    [
+        ({"output": {"json": [{"a": 1}]}}, {"output": {"json": [{"a": 1, "b": 2}]}}, 0),
+        ({"output": {"json": [{"a": 1, "b": None}]}}, {"output": {"json": [{"a": 1}]}}, 1),
+        ({"output": {"json": {"a": 1}}}, {"output": {"json": {"a": 1.0}}}, 1),
+        ({"output": ["a"], "exit code": 0}, {"output": ["a", ""], "exit code": 1}, 2),
+        ({"files": {"a": "x"}}, {"files": {"a": "y", "b": ""}}, 2),
+    ],
+)
+def test_only_a_new_json_field_is_no_difference(old, new, count):
+    assert len(differences(old, new)) == count
