@@ -52,6 +52,7 @@ def main():
     folder = (options.keep or Path(tempfile.mkdtemp(prefix="soak-"))).resolve()
     (folder / "hosts").mkdir(parents=True)
     folder.chmod(0o755)
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # Otherwise, every process would first compile TaskSprint.
     say(f"seed {options.seed}; the history and the logs are in {folder}")
     with Network(folder / "hosts") as network:
         site = Site(network, folder, options.slow)
