@@ -16,7 +16,7 @@ from tasksprint.sdk import machine_faults
     ("number", "path", "is_full", "is_machine"),
     [
         (errno.ENOSPC, "/job/tasks/1.1/out", False, True),
-        (errno.EROFS, "/job/work/out", False, True),
+        (errno.EROFS, "/job/program/out", False, True),
         (errno.EIO, b"/job/fetched/1", False, True),
         (errno.ENOSPC, None, True, True),
         (errno.ENOSPC, None, False, False),

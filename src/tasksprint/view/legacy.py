@@ -32,6 +32,8 @@ Version 6 is that of release 0.3. Compared with version 7:
 
 - A client on which a task met a machine fault stays ruled out for that task, even after a restart.
 - A fault of the disk counts as a try of a task with side effects.
+- An actor whose saved state is unavailable fails after RETURN_MS even if no client could host it.
+- A call that a client has had cannot be withdrawn, and a cached call is not looked up under its key of release 0.2.
 """
 
 from __future__ import annotations

@@ -159,6 +159,20 @@ def test_a_draining_client_gets_no_copy_and_the_next_client_that_joins_gets_one(
     assert other.numbers() == [after]
 
 
+def test_an_actor_outlasts_an_outage_of_all_its_possible_hosts():
+    stage, actor = started("a", "b")
+    saved = actor.save(LARGE)
+    copy(stage.actors["b"])
+    stage.tick("a", "b")
+    leave(stage.actors["a"])
+    leave(stage.actors["b"])
+    (step,) = actor.send()
+    wait(stage, 2 * RETURN_MS)
+    stage.join("b", held=[Held("job", [(saved, 1, digest_of(f"1/{saved}"))])])
+    wait(stage, 2_000, "b")
+    assert actor.host.numbers() == [step]
+
+
 @pytest.mark.parametrize("returns", [True, False])
 def test_an_actor_waits_for_a_lost_state_and_then_fails(returns):
     stage, actor = started("a", "b")

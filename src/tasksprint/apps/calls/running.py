@@ -8,8 +8,6 @@ A task has one checkpoint, but it may run several of the user's functions. Each 
 
 Reports are numbered, and a checkpoint holds the count. The caller can thus tell which reports of a retry are new. A
 checkpoint also repeats the last few reports, in case their client dies before the caller has read them.
-
-Stored pickles refer to the three public functions by name.
 """
 
 from __future__ import annotations

@@ -6,7 +6,8 @@ steps retire.
 - A small state arrives in the step's report, as the arguments of a task that returns it. These replace the step's
   arguments, so the step can be recomputed from the log alone.
 - A large state is copied to a second client, and again whenever a copy is lost. It cannot be recomputed. If it is
-  needed and every copy is gone, the actor waits RETURN_MS for a holder to come back, and then fails.
+  needed and every copy is gone, the actor waits RETURN_MS for a holder to come back, and then fails. That time
+  counts only while some client could host the actor.
 - If there is no second client, a large state counts as safe after ALONE_MS, when the client has written it to disk.
 
 A state is looked after until its step is retired.
@@ -17,6 +18,7 @@ from __future__ import annotations
 from typing import Final
 
 from tasksprint.limits import RETURN_MS
+from tasksprint.view.actors import hosts
 from tasksprint.view.placement import capacity
 from tasksprint.view.results import result_copies, result_locations
 from tasksprint.view.state.cluster_state import ClusterState
@@ -109,6 +111,9 @@ def is_lost(state: ClusterState, actor: Actor, task: Task) -> bool:
     save = actor.saves.get(task.number)
     if save is None or save.is_logged or not save.is_safe:
         return False
+    if state.rules.since_7 and not hosts.could_host(state, actor):
+        save.lost_ms = 0  # Wait as a task waits for clients. The holders may be among those that come back.
+        return True
     save.lost_ms = save.lost_ms or max(state.time_ms, 1)
     if state.time_ms >= save.lost_ms + RETURN_MS:
         actor.error = LOST
