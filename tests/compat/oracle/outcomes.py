@@ -23,8 +23,8 @@ VOLATILE_TEXT = {
     r"\b[0-9a-f]{16,}\b": "ID",
     r"/tasksprint-\w+/client-\d+/": "/CLIENT/",
 }
-# The JSON fields whose values differ between two runs of the same version, and the version of the rules, which may grow.
-# Only their presence is compared.
+# The JSON fields whose values differ between two runs of the same version, and the version of the rules, which may
+# grow. Only their presence is compared.
 VOLATILE_FIELD = re.compile(r".*_(m?s|us)|job|client|pid|applied|ballot|rules")
 
 

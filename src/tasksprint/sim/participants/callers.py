@@ -140,16 +140,16 @@ class SimulatedCaller(Host):
                     calls.release([end.task])
 
     async def _withdraw(self, calls: CallerJob, tasks: list[int]) -> None:
-        """Withdraw the calls in `tasks` that have not been assigned to a client yet.
+        """Withdraw the calls in `tasks` that have not started yet.
 
-        Check that exactly the calls that `withdraw()` returns end as withdrawn, and that none of them was ever
-        assigned.
+        Check that exactly the calls that `withdraw()` returns end as withdrawn, and that no node has begun any of
+        them. The nodes check that they begin none later.
         """
         self.killed.update(tasks)
         withdrawn = await calls.withdraw(tasks)
-        job = self._job(calls.job_id)
-        if any(job is not None and task in job.tasks and job.tasks[task].last_attempt for task in withdrawn):
-            self.world.violate("calls", f"{self.name}: one of the withdrawn calls {withdrawn} had been assigned")
+        self.world.withdrawn_tasks.update((calls.job_id, task) for task in withdrawn)
+        if any((calls.job_id, task) in self.world.begun_tasks for task in withdrawn):
+            self.world.violate("calls", f"{self.name}: one of the withdrawn calls {withdrawn} had started")
         ended = {end.task for end in calls._ends if end.error == WITHDRAWN}
         if not withdrawn <= ended or (self.life == 1 and ended.intersection(tasks) != withdrawn):
             self.world.violate(

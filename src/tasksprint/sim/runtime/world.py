@@ -48,6 +48,9 @@ class World:
         self.random = Random(seed)
         self.now_us = 0
         self.counters = Counters()
+        # The (job id, task) of the tasks that a node has begun, and of those that a caller has withdrawn.
+        self.begun_tasks: set[tuple[str, int]] = set()
+        self.withdrawn_tasks: set[tuple[str, int]] = set()
         self.exemptions: Counter[Exemption] = Counter()
         self.injector = Injector(self, only)
         self.lines: list[str] | None = [] if trace else None

@@ -106,6 +106,7 @@ class _Node:
             if (run.task, run.attempt) in self._cancelled:
                 line = failed(run.task, "cancelled")
             else:
+                self._begin(run)
                 outcome = self._tasks.compute(run)
                 line = outcome.line
                 await self._process.write(outcome.said)
@@ -120,6 +121,12 @@ class _Node:
                     return -signal.SIGKILL
             self._cancelled.discard((run.task, run.attempt))
             await self._process.write(line)
+
+    def _begin(self, run: ClientLine) -> None:
+        world, task = self._process.world, (self._job_id, run.task)
+        world.begun_tasks.add(task)
+        if task in world.withdrawn_tasks:
+            world.violate("calls", f"call {run.task} of job {self._job_id} starts, although it was withdrawn")
 
     def _read_available(self) -> None:
         while self._process.has_line():
