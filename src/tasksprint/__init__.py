@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from tasksprint.api.errors import InvalidJob, JobCancelled, JobFailed, JobNotFound
     from tasksprint.api.job import Job
     from tasksprint.api.records import ClientInfo, JobSummary, LogOutput, MemberInfo
-    from tasksprint.apps.calls.actors import read_only
-    from tasksprint.apps.calls.running import checkpoint, report, restored
     from tasksprint.executor.actors.handles import Actor, ActorPool, Stream
     from tasksprint.executor.executor import Executor
     from tasksprint.executor.futures import Call
@@ -33,6 +31,8 @@ if TYPE_CHECKING:
     from tasksprint.native.pieces import count_words
     from tasksprint.sdk import File, Node, Scheduler, Task, TaskFailed, task
     from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
+    from tasksprint.worker.actors.actors import read_only
+    from tasksprint.worker.running import checkpoint, report, restored
 
 __all__ = [
     "Actor", "ActorFailed", "ActorPool", "Call", "CallFailed", "CallKilled", "CallTimeout", "ClientInfo", "Cluster",
@@ -66,11 +66,11 @@ _HOMES = {  # The module that defines each name. All other names are in the SDK.
     "MemberInfo": "api.records",
     "Pool": "executor.pool.pool",
     "Stream": "executor.actors.handles",
-    "checkpoint": "apps.calls.running",
+    "checkpoint": "worker.running",
     "count_words": "native.pieces",
-    "read_only": "apps.calls.actors",
-    "report": "apps.calls.running",
-    "restored": "apps.calls.running",
+    "read_only": "worker.actors.actors",
+    "report": "worker.running",
+    "restored": "worker.running",
 }
 
 

@@ -20,10 +20,10 @@ from tests.cluster.harness import TIMEOUT_S, running_cluster, wait_until
 from tests.cluster.pool_calls import count_calls, fail, hold, hold_at_150, make_pool, square, square_or_die
 
 from tasksprint import CallFailed, CallKilled
-from tasksprint.apps.calls import running
-from tasksprint.apps.calls.pool_functions import Chunk, StarChunk
 from tasksprint.executor.pool.iterators import CALLS_PER_SLOT, PERIOD_S, ReadAhead
 from tasksprint.executor.pool.pool import Pool
+from tasksprint.worker import running
+from tasksprint.worker.integrations.pool_functions import Chunk, StarChunk
 
 pytestmark = pytest.mark.cluster
 

@@ -203,7 +203,7 @@ def test_an_item_of_a_chunk_gets_only_its_own_checkpoint(executor, tmp_path):
 
 def test_a_task_of_a_joblib_batch_gets_only_its_own_checkpoint(executor, tmp_path):
     joblib = pytest.importorskip("joblib")
-    from tasksprint.apps.calls import joblib_batch
+    from tasksprint.worker.integrations import joblib_batch
 
     work = crashing_once(tmp_path, {2})
     batch = joblib.parallel.BatchedCalls([(work, (n,), {}) for n in range(4)], (joblib.parallel.SequentialBackend(), 1))

@@ -8,12 +8,12 @@ from types import SimpleNamespace
 import pytest
 
 from tasksprint import ActorFailed, Executor, TaskFailed
-from tasksprint.apps.calls import steps
-from tasksprint.apps.calls.actors import ActorNode
 from tasksprint.deploy.slurm import autoscaler
 from tasksprint.executor.actors import definition
 from tasksprint.executor.actors.step_tasks import Setups
 from tasksprint.executor.options import DEFAULTS
+from tasksprint.worker.actors import steps
+from tasksprint.worker.actors.actors import ActorNode
 
 SETTINGS_OF_0_3 = {
     "rules": {"minimum": 0, "maximum": 2, "idle_s": 120.0, "slots": 1, "memory": 0},

@@ -46,7 +46,7 @@ def test_a_stored_name_finds_todays_code(row):
 
 def test_public_names_and_the_exceptions_of_calls_have_stored_names():
     values = [getattr(tasksprint, name) for name in tasksprint.__all__]
-    for package in map(importlib.import_module, ("tasksprint.apps.calls", "tasksprint.executor")):
+    for package in map(importlib.import_module, ("tasksprint.worker", "tasksprint.executor")):
         for found in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
             with suppress(ImportError):  # The module needs an optional library.
                 kinds = [each for each in vars(importlib.import_module(found.name)).values() if isinstance(each, type)]
@@ -62,7 +62,7 @@ def moved(tmp_path_factory):
     source = folder / "src" / "tasksprint"
     shutil.copytree(Path(tasksprint.__file__).parent, source, ignore=shutil.ignore_patterns("__pycache__"))
     renamed = {"MissingModule": "LacksModule", "_itself": "_same_value"}
-    for old, new in (("apps/calls", "moved_calls"), ("executor", "moved_executor")):
+    for old, new in (("worker", "moved_calls"), ("executor", "moved_executor")):
         (source / old).rename(source / new)
         renamed[f"tasksprint.{old.replace('/', '.')}"] = f"tasksprint.{new}"
     for path in source.rglob("*.py"):
@@ -70,7 +70,7 @@ def moved(tmp_path_factory):
         for old, new in renamed.items():
             text = text.replace(old, f"{old}={new}" if path.name == "stored_names.py" and "." not in old else new)
         if path == source / "__init__.py":
-            text = text.replace('"apps.calls.', '"moved_calls.').replace('"executor.', '"moved_executor.')
+            text = text.replace('"worker.', '"moved_calls.').replace('"executor.', '"moved_executor.')
         path.write_text(text)
     return folder
 

@@ -7,10 +7,10 @@ from pathlib import Path
 from hypothesis import strategies as st
 
 from tasksprint import limits
-from tasksprint.apps.calls import blobs, file_memory
 from tasksprint.executor import items, map_iterator, pickling
 from tasksprint.executor.caller_code import context
 from tasksprint.executor.runtime import session
+from tasksprint.worker.pickling import blobs, file_memory
 
 SIZES = [
     blobs.BUFFER_BYTES, blobs.SMALL_BYTES, pickling.LARGE_ARRAY_BYTES, limits.SMALL_PIECE_BYTES,

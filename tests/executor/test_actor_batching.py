@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from tasksprint.apps.calls import steps
 from tasksprint.executor.actors import batching, saving
 from tasksprint.executor.actors.batching import Batcher
 from tasksprint.executor.actors.saving import SaveSchedule
+from tasksprint.worker.actors import steps
 
 
 def call(method="add", op=steps.CHANGE, *, size=10, given=None, is_alone=False):

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from tasksprint.apps.calls.script import dumps_error
 from tasksprint.executor import outcomes
+from tasksprint.worker.caller_code.script import dumps_error
 
 
 class FormatsItsText(Exception):

@@ -12,8 +12,9 @@ from typing import Any
 import cloudpickle
 import pytest
 
-from tasksprint.apps.calls import blobs, given, inner
 from tasksprint.executor.executor import NestedExecutor
+from tasksprint.worker import inner
+from tasksprint.worker.pickling import blobs, given
 
 
 class FakeWork:

@@ -6,9 +6,9 @@ import pickle
 
 import pytest
 
-from tasksprint.apps.calls import range_journal
-from tasksprint.apps.calls.range_journal import Journal
 from tasksprint.executor.range_sizes import FULL, RangeSizer, target_s
+from tasksprint.worker.map import range_journal
+from tasksprint.worker.map.range_journal import Journal
 
 MANY = 10**7
 

@@ -7,14 +7,14 @@ import threading
 import numpy
 import pytest
 
-from tasksprint.apps.calls import running
-from tasksprint.apps.calls.report_values import REPORT_BYTES
 from tasksprint.client.logs import report_buffer
 from tasksprint.client.logs.report_buffer import ReportBuffer
 from tasksprint.executor.reports import ReportHistory, trim_histories
 from tasksprint.sdk.task_context import TaskContext
 from tasksprint.wire import call_reports, node_protocol
 from tasksprint.wire.call_reports import REPORTS_KEPT, CallReport
+from tasksprint.worker import running
+from tasksprint.worker.report_values import REPORT_BYTES
 
 PIPE_BUF = 4096
 

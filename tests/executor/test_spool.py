@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tasksprint.apps.calls import blobs
-from tasksprint.apps.calls.file_memory import MAP_BYTES
 from tasksprint.executor.spool import Spool
+from tasksprint.worker.pickling import blobs
+from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 
 @pytest.fixture

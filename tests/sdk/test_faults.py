@@ -7,8 +7,8 @@ from typing import NoReturn
 
 import pytest
 
-from tasksprint.apps.calls.node import _explained
 from tasksprint.sdk.faults import RECURSION_FRAMES, describe_error
+from tasksprint.worker.node import _explained
 
 
 def deeper(left: int) -> NoReturn:

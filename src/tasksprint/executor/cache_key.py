@@ -13,9 +13,9 @@ import hashlib
 from types import BuiltinFunctionType, FunctionType
 from typing import Any
 
-from tasksprint.apps.calls import given
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.pickling import Pickled, Shared
+from tasksprint.worker.pickling import given
 
 
 def name_of(function: Any) -> str:

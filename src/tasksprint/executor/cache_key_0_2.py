@@ -17,10 +17,10 @@ from typing import Any, NamedTuple
 
 import cloudpickle
 
-from tasksprint.apps.calls import blobs, by_value, given, legacy
 from tasksprint.executor import cache_key
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.pickling import ARRAYS_KEPT, Arrays, Pickled, Shared
+from tasksprint.worker.pickling import blobs, by_value, given, legacy
 
 _array_identities: dict[bytes, str] = {}  # The identities of recent large arrays, by their much faster checksums.
 

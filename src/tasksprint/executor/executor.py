@@ -19,7 +19,6 @@ from pickle import PicklingError
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, Unpack, overload
 
 from tasksprint.api.connect import resolve_address
-from tasksprint.apps.calls import given, inner, running
 from tasksprint.executor import map_iterator
 from tasksprint.executor.actors.creation import Actors
 from tasksprint.executor.actors.handles import Actor, Stream
@@ -37,6 +36,8 @@ from tasksprint.executor.runtime.backends import Backend, LocalBackend, RemoteBa
 from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.programs.cores import available_cores
 from tasksprint.submitter.caller_job import GRACE_S
+from tasksprint.worker import inner, running
+from tasksprint.worker.pickling import given
 
 if TYPE_CHECKING:
     from tasksprint.executor.collection import Collection
@@ -641,7 +642,7 @@ class Executor(ActorMethods, futures.Executor):
 class NestedExecutor(Executor):
     """The Executor that code gets when it creates or unpickles one inside a call on a worker.
 
-    It has no cluster of its own: `apps.calls.inner` runs its calls on demand. It ignores the constructor's arguments
+    It has no cluster of its own: `worker.inner` runs its calls on demand. It ignores the constructor's arguments
     and all call options.
     """
 

@@ -9,7 +9,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NoReturn, Protocol, TypeVar, cast
 
-from tasksprint.apps.calls import blobs, inner
 from tasksprint.executor import outcomes
 from tasksprint.executor.caller_code.context import SentContext
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
@@ -17,6 +16,8 @@ from tasksprint.executor.options import Options
 from tasksprint.executor.pickling import Pickled, Shared
 from tasksprint.executor.reports import ReportHistory
 from tasksprint.wire.messages import CallEnd
+from tasksprint.worker import inner
+from tasksprint.worker.pickling import blobs
 
 # The maximum size of an argument's temporary file that a future keeps, so that a lost result can be recomputed. The
 # limit is the size of a small pickle plus the file's header.

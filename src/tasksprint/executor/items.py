@@ -13,12 +13,12 @@ from pickle import PicklingError
 from sys import getsizeof
 from typing import Any, Protocol
 
-from tasksprint.apps.calls import blobs
 from tasksprint.executor.futures import Call, CallRequest
 from tasksprint.executor.options import DEFAULTS, Options
 from tasksprint.executor.pickling import Arrays, Pickled
 from tasksprint.executor.range_sizes import RangeSizer
 from tasksprint.executor.requests import Function, Requests
+from tasksprint.worker.pickling import blobs
 
 # An item whose arguments take this many bytes or more is submitted as an ordinary call, and does not share a task with
 # other items.

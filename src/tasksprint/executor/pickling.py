@@ -21,12 +21,13 @@ from typing import Any, Protocol
 
 from cloudpickle import cloudpickle as internals
 
-from tasksprint.apps.calls import blobs, by_value, given, script
 from tasksprint.executor.caller_code import bytecode, memmaps
 from tasksprint.executor.caller_code.user_modules import may_be_user_module
 from tasksprint.executor.kept_value import KeptValue
 from tasksprint.executor.spool import Spool, Spooled
 from tasksprint.sdk import machine_faults
+from tasksprint.worker.caller_code import script
+from tasksprint.worker.pickling import blobs, by_value, given
 
 # Pickled arguments larger than this are cheaper to pass to local nodes in a temporary file than through the log.
 SPOOLED_BYTES = 2 << 10

@@ -6,7 +6,7 @@ short enough to keep all workers busy until the end. The choice affects only spe
 
 from __future__ import annotations
 
-from tasksprint.apps.calls.ranges import RESULT_BYTES
+from tasksprint.worker.map.ranges import RESULT_BYTES
 
 TARGET_MIN_S = 0.05
 # The maximum number of tasks per second that the script and the leader should have to handle. On a large cluster, each

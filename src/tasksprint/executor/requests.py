@@ -10,7 +10,6 @@ from functools import partial
 from types import FunctionType
 from typing import Any
 
-from tasksprint.apps.calls.script import name_in
 from tasksprint.executor import cache_key, cache_key_0_2
 from tasksprint.executor.caller_code.context import ContextOwner, Contexts, Preparation, SentContext
 from tasksprint.executor.caller_code.script_globals import Checked, GlobalsTable, ScriptGlobals
@@ -28,6 +27,7 @@ from tasksprint.executor.pickling import (
     unchanging,
 )
 from tasksprint.executor.spool import Spool
+from tasksprint.worker.caller_code.script import name_in
 
 
 @dataclass(slots=True)

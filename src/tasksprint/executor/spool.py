@@ -16,9 +16,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from tasksprint.apps.calls import blobs
-from tasksprint.apps.calls.file_memory import MAP_BYTES
 from tasksprint.sdk import machine_faults
+from tasksprint.worker.pickling import blobs
+from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 
 class SpoolFile:

@@ -19,9 +19,9 @@ import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
-from tasksprint.apps.calls.requirements import user_folder
 from tasksprint.programs.cgroup import Cgroup
 from tasksprint.sdk.inheritance import OWNER
+from tasksprint.worker.caller_code.requirements import user_folder
 
 PROBE_TIMEOUT_S = 20
 NONE, KEYS, BWRAP = KINDS = ("none", "keys", "bwrap")

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from tasksprint.apps.calls import steps
 from tasksprint.executor.actors.method_call import MethodCall
 from tasksprint.executor.futures import Call
+from tasksprint.worker.actors import steps
 
 STEP_S = 0.02  # The intended maximum duration of a step with several calls.
 UNKNOWN_S = STEP_S  # The assumed duration of a method that has not been called yet.

@@ -18,7 +18,6 @@ from itertools import takewhile
 from pickle import PicklingError
 from typing import Any, NamedTuple, Protocol
 
-from tasksprint.apps.calls import blobs, steps
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.batching import Batcher
 from tasksprint.executor.actors.definition import Definition
@@ -32,6 +31,8 @@ from tasksprint.submitter.caller_job import End
 from tasksprint.view.actors.status import ActorState
 from tasksprint.view.operations import ACTOR_FAILED
 from tasksprint.view.tasks.tasks import split_failure
+from tasksprint.worker.actors import steps
+from tasksprint.worker.pickling import blobs
 
 # The number of steps that may be on the cluster at a time. A step that has room for more calls is sent only if fewer
 # than SMALL_AHEAD are there. The steps of a named Executor continue without it, so it sends many more.

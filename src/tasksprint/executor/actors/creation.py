@@ -9,7 +9,6 @@ from functools import partial
 from typing import Any
 
 from tasksprint import limits
-from tasksprint.apps.calls import steps
 from tasksprint.executor.actors import definition as definitions
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.handles import Actor, ActorPool, Stream
@@ -23,6 +22,7 @@ from tasksprint.executor.outcomes import ActorFailed
 from tasksprint.executor.requests import Requests, name_of
 from tasksprint.executor.runtime.actor_session import ActorSession
 from tasksprint.sdk.task_options import whole_number
+from tasksprint.worker.actors import steps
 
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 

@@ -7,12 +7,12 @@ import json
 from dataclasses import dataclass, field
 from typing import Any
 
-from tasksprint.apps.calls import steps
-from tasksprint.apps.calls.actors import READ_ONLY
 from tasksprint.executor.actors.step_tasks import OPTIONS, Setups
 from tasksprint.executor.caller_code.script_globals import Checked
 from tasksprint.executor.options import DEFAULTS, Options
 from tasksprint.executor.outcomes import ActorFailed
+from tasksprint.worker.actors import steps
+from tasksprint.worker.actors.actors import READ_ONLY
 
 
 @dataclass(frozen=True, slots=True)

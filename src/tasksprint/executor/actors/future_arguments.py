@@ -15,8 +15,6 @@ from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
-from tasksprint.apps.calls import blobs
-from tasksprint.apps.calls.file_memory import MAP_BYTES
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.held_outcome import Encoded, HeldOutcome, encoded_piece
 from tasksprint.executor.futures import Call, CallRequest
@@ -25,6 +23,8 @@ from tasksprint.executor.runtime.session import MISSING_INPUT
 from tasksprint.executor.spool import SpoolFile
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.errors import ClusterError
+from tasksprint.worker.pickling import blobs
+from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 # A step carries the outcomes that one call needs in its own arguments, if they are at most this large together.
 INLINE_BYTES = 16 << 10

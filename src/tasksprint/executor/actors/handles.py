@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from pickle import PicklingError
 from typing import Any, Generic, NoReturn, Self, TypeVar
 
-from tasksprint.apps.calls import blobs, steps
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.held_outcome import decoded
@@ -18,6 +17,8 @@ from tasksprint.executor.futures import Call
 from tasksprint.executor.pickling import FunctionCopyingPickler, plain
 from tasksprint.executor.requests import Function, Requests
 from tasksprint.executor.runtime.actor_session import ActorSession
+from tasksprint.worker.actors import steps
+from tasksprint.worker.pickling import blobs
 
 _T = TypeVar("_T")
 

@@ -11,12 +11,13 @@ import pickle
 from pathlib import Path
 from typing import Any
 
-from tasksprint.apps.calls import blobs, steps, unpickling
 from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call
 from tasksprint.executor.spool import SpoolFile
 from tasksprint.sdk import machine_faults
 from tasksprint.wire.results import Piece
+from tasksprint.worker.actors import steps
+from tasksprint.worker.pickling import blobs, unpickling
 
 # An outcome as it arrived: the text of a small blob, the contents or the file of a large one, or one of several
 # outcomes (see `steps.copied`).

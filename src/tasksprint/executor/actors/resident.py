@@ -7,7 +7,6 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from tasksprint.apps.calls.file_memory import MAP_BYTES
 from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.held_outcome import Encoded, encoded_piece
 from tasksprint.executor.actors.method_call import MethodCall
@@ -18,6 +17,7 @@ from tasksprint.executor.outcomes import ActorFailed
 from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.view.operations import EndActor, StartTask
+from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 RELEASE_S = 0.2  # Releases wait this long for a step that they can share a log entry with.
 

@@ -1,4 +1,4 @@
-"""Builds the tasks that are the steps of actors and streams. `apps.calls.steps` defines their format."""
+"""Builds the tasks that are the steps of actors and streams. `worker.actors.steps` defines their format."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from typing import Any
 import msgspec
 
 from tasksprint import limits
-from tasksprint.apps.calls.context import Blob
-from tasksprint.apps.calls.steps import Step
 from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import DEFAULTS, Options, prints_to_log
 from tasksprint.executor.runtime.task_builder import PYTHON
 from tasksprint.view.operations import DefineActor, StartTask
 from tasksprint.wire import option_encoding
+from tasksprint.worker.actors.steps import Step
+from tasksprint.worker.caller_code.context import Blob
 
 PREFIX = "actor "  # The name of every step starts with this.
 CRASH_RETRIES = 3  # How often a step is retried at least, if its process dies.

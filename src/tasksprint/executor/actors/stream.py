@@ -11,7 +11,6 @@ import threading
 from collections import deque
 from concurrent.futures import CancelledError
 
-from tasksprint.apps.calls import blobs, steps
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.held_outcome import decoded
 from tasksprint.executor.actors.resident import Resident, SentStep, Session
@@ -20,6 +19,8 @@ from tasksprint.executor.futures import CallRequest
 from tasksprint.submitter.caller_job import End
 from tasksprint.view.operations import ACTOR_FAILED
 from tasksprint.view.tasks.tasks import split_failure
+from tasksprint.worker.actors import steps
+from tasksprint.worker.pickling import blobs
 
 AHEAD_MIN, AHEAD_MAX, AHEAD_S = 4, 10_000, 0.5
 BUFFER_BYTES = 16 << 20  # No more items are requested while the unread ones are larger than this.

@@ -1,6 +1,6 @@
 """Builds the *context* of calls: the modules, files and settings that a worker process inherits from the caller.
 
-`apps.calls.context` defines its format.
+`worker.caller_code.context` defines its format.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from tasksprint import limits
-from tasksprint.apps.calls import user_code
-from tasksprint.apps.calls.context import Blob, Context, Setup, describe_filters
-from tasksprint.apps.calls.user_code import Archive
 from tasksprint.executor import pickling
 from tasksprint.executor.caller_code import archives, process_settings
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling import Pickled, Shared, plain
 from tasksprint.sdk.task_options import whole_number
+from tasksprint.worker.caller_code import user_code
+from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
+from tasksprint.worker.caller_code.user_code import Archive
 
 # If the pickled context (the modules, files and settings for the workers) is at most this large, it is embedded in
 # every call instead of being uploaded once.

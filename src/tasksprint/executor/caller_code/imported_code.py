@@ -20,8 +20,8 @@ from importlib.util import MAGIC_NUMBER, cache_from_source
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.apps.calls.by_value import CachedFunction
 from tasksprint.executor.caller_code import bytecode
+from tasksprint.worker.pickling.by_value import CachedFunction
 
 
 class SourceFile(NamedTuple):

@@ -7,7 +7,7 @@ import os
 import warnings
 from typing import Any
 
-from tasksprint.apps.calls import given
+from tasksprint.worker.pickling import given
 
 # A read-only view of at most this size is copied into the call, so that the user may delete its file after `submit`.
 COPIED_BYTES = 64 << 20

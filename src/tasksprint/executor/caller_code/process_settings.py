@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from tasksprint.apps.calls.context import ProcessSetting
+from tasksprint.worker.caller_code.context import ProcessSetting
 
 
 class _Setting(NamedTuple):

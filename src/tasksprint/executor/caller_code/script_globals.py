@@ -1,6 +1,6 @@
 """Collects the script's globals that a call needs into a table of pickled definitions.
 
-`apps.calls.script` loads the table in the worker process.
+`worker.caller_code.script` loads the table in the worker process.
 """
 
 from __future__ import annotations
@@ -18,11 +18,12 @@ from typing import Any
 import xxhash
 from cloudpickle import cloudpickle as internals
 
-from tasksprint.apps.calls import blobs, by_value, script
 from tasksprint.executor import pickling
 from tasksprint.executor.caller_code import bytecode
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.pickling import Owner, Pickled, are_same, pickled, plain, travelling
+from tasksprint.worker.caller_code import script
+from tasksprint.worker.pickling import blobs, by_value
 
 # The size limit for an optional global. A global is optional if the call's code does not name it, but may look it up
 # dynamically, for example with `globals()` or `eval`.

@@ -18,10 +18,10 @@ from operator import attrgetter, is_
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.apps.calls.user_code import Module
 from tasksprint.executor.caller_code import bytecode
 from tasksprint.executor.caller_code.constants import Constants
 from tasksprint.executor.caller_code.imported_code import SourceFile, compiled, functions_of, imported_code, read_source
+from tasksprint.worker.caller_code.user_code import Module
 
 # A margin for comparing file timestamps with `time.time()`, needed because the timestamps come from a coarser clock.
 CLOCK_STEP_S = 0.02

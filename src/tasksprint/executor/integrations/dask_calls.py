@@ -17,8 +17,6 @@ from dask.core import toposort
 from dask.sizeof import sizeof
 from dask.utils import key_split
 
-from tasksprint.apps.calls.dask_task import Deferred, NotShared, Runner, concrete
-from tasksprint.apps.calls.task_seeds import derive
 from tasksprint.executor.dask_graph import Graph, Key, function_name, fused_parts
 from tasksprint.executor.futures import Call
 from tasksprint.executor.integrations.dask_annotations import Requirements
@@ -26,6 +24,8 @@ from tasksprint.executor.integrations.dask_placement import Findings, search, st
 from tasksprint.executor.integrations.libraries import CRASH_RETRIES
 from tasksprint.executor.options import CallOptions, Options
 from tasksprint.executor.runtime.full_session import FullSession
+from tasksprint.worker.integrations.dask_task import Deferred, NotShared, Runner, concrete
+from tasksprint.worker.integrations.task_seeds import derive
 
 # The maximum number of Dask tasks that are chained into one call. Pickling a longer chain would recurse too deeply.
 CHAIN_MAX = 50

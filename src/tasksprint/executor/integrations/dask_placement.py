@@ -25,8 +25,8 @@ import cloudpickle
 from dask._task_spec import GraphNode, Task
 from dask.utils import SerializableLock
 
-from tasksprint.apps.calls.dask_task import inode_of
 from tasksprint.executor.dask_graph import Key, function_name, fused_parts, known_value
+from tasksprint.worker.integrations.dask_task import inode_of
 
 # The task function of `dask.array.store`. Its arguments are (chunk, target, ...).
 STORE = "dask.array.core.load_store_chunk"

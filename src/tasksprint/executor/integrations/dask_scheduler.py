@@ -28,9 +28,6 @@ from dask.optimization import cull
 from dask.order import order
 from dask.sizeof import sizeof
 
-from tasksprint.apps.calls import given, running
-from tasksprint.apps.calls.dask_task import NO_CHECKPOINTS, NotShared
-from tasksprint.apps.calls.task_seeds import derive
 from tasksprint.executor.dask_graph import Graph, Key, materialize
 from tasksprint.executor.futures import Call
 from tasksprint.executor.integrations.dask_annotations import Annotations, Requirements
@@ -39,6 +36,10 @@ from tasksprint.executor.integrations.dask_persist import PersistedChunk, kept_v
 from tasksprint.executor.integrations.dask_placement import search
 from tasksprint.executor.integrations.dask_shuffle import replace_disk_shuffles
 from tasksprint.executor.options import keeps_results
+from tasksprint.worker import running
+from tasksprint.worker.integrations.dask_task import NO_CHECKPOINTS, NotShared
+from tasksprint.worker.integrations.task_seeds import derive
+from tasksprint.worker.pickling import given
 
 # The scheduler submits about this many seconds' worth of extra tasks in advance, so that workers do not sit idle during
 # the round trip between short tasks.

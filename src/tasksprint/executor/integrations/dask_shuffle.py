@@ -20,8 +20,8 @@ from typing import Any
 from dask._task_spec import Task, TaskRef
 from dask.tokenize import tokenize
 
-from tasksprint.apps.calls import dask_exchange
 from tasksprint.executor.dask_graph import Graph, Key, function_name, known_value, referenced_key, steps
+from tasksprint.worker.integrations import dask_exchange
 
 FAN_OUT = 8
 

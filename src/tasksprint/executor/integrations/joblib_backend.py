@@ -15,8 +15,6 @@ from joblib import cpu_count
 from joblib.externals.loky.process_executor import TerminatedWorkerError
 from joblib.parallel import AutoBatchingMixin, FallbackToBackend, ParallelBackendBase, SequentialBackend
 
-from tasksprint.apps.calls.joblib_batch import run
-from tasksprint.apps.calls.task_seeds import derive
 from tasksprint.executor.executor import Executor
 from tasksprint.executor.integrations.libraries import CRASH_RETRIES
 from tasksprint.executor.integrations.shared_executors import executor_for
@@ -25,6 +23,8 @@ from tasksprint.executor.outcomes import CallFailed
 from tasksprint.executor.pickling import Arrays
 from tasksprint.executor.range_sizes import TARGET_MIN_S
 from tasksprint.sdk.sizes import in_bytes
+from tasksprint.worker.integrations.joblib_batch import run
+from tasksprint.worker.integrations.task_seeds import derive
 
 # The keywords that configure joblib's built-in process pools. They are not passed on to the Executor.
 POOL_KEYWORDS = {"max_nbytes", "mmap_mode", "temp_folder", "verbose", "idle_worker_timeout", "context"}

@@ -10,8 +10,8 @@ from typing import Any
 
 import cloudpickle
 
-from tasksprint.apps.calls import given
 from tasksprint.executor.executor import Executor
+from tasksprint.worker.pickling import given
 
 CACHED_MAX = 2
 _executors: dict[bytes, Executor] = {}

@@ -7,9 +7,9 @@ import multiprocessing.pool
 from pickle import PicklingError
 from typing import Any
 
-from tasksprint.apps.calls.exceptions import set_cause
-from tasksprint.apps.calls.pool_functions import FROM_FUNCTION
 from tasksprint.executor.outcomes import CallKilled, RemoteTraceback
+from tasksprint.worker.integrations.pool_functions import FROM_FUNCTION
+from tasksprint.worker.pickling.exceptions import set_cause
 
 _standard: Any = multiprocessing.pool  # Typed as Any because the type stub lacks its exception classes.
 

@@ -8,11 +8,11 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Self, TypeVar
 
-from tasksprint.apps.calls.pool_functions import Chunk, Plain
 from tasksprint.executor.items import Outcome, Submitter
 from tasksprint.executor.pickling import Arrays
 from tasksprint.executor.pool import errors
 from tasksprint.executor.pool.dispatcher import Dispatcher
+from tasksprint.worker.integrations.pool_functions import Chunk, Plain
 
 CALLS_PER_SLOT = 8  # This many calls for each slot may always be unfinished.
 PERIOD_S = 0.5  # The length of the periods in which ended calls are counted.

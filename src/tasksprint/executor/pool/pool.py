@@ -10,13 +10,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from types import MappingProxyType
 from typing import Any, NoReturn, Self, TypeVar
 
-from tasksprint.apps.calls import given
-from tasksprint.apps.calls.pool_functions import Chunk, Plain, StarChunk
 from tasksprint.executor.executor import Executor
 from tasksprint.executor.pool.dispatcher import Dispatcher
 from tasksprint.executor.pool.iterators import ResultIterator
 from tasksprint.executor.pool.results import ApplyResult, AsyncResult, ErrorCallback, MapResult
 from tasksprint.executor.requests import name_of
+from tasksprint.worker.integrations.pool_functions import Chunk, Plain, StarChunk
+from tasksprint.worker.pickling import given
 
 CHUNKS_PER_SLOT = 4  # The standard pool divides a map into this many chunks for each worker.
 # The arguments of `Executor` that a Pool passes on.

@@ -7,11 +7,11 @@ import threading
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Generic, TypeVar
 
-from tasksprint.apps.calls.pool_functions import Plain
 from tasksprint.executor.items import Outcome
 from tasksprint.executor.pickling import LARGE_ARRAY_BYTES, Arrays
 from tasksprint.executor.pool import errors
 from tasksprint.executor.pool.dispatcher import Dispatcher
+from tasksprint.worker.integrations.pool_functions import Plain
 
 _T = TypeVar("_T")
 ErrorCallback = Callable[[BaseException], object]

@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint import codec
-from tasksprint.apps.calls import steps
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors import definition
 from tasksprint.executor.actors.chain import ActorChain
@@ -36,6 +35,7 @@ from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.operations import StartTask
+from tasksprint.worker.actors import steps
 
 # A new cluster switches to the current rules as soon as all its coordinators are up. An actor waits this long for that.
 RULES_S, RULES_POLL_S = 5.0, 0.1

@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from tasksprint.api.connect import ClusterAddress, start_local
-from tasksprint.apps.calls import given
 from tasksprint.executor.runtime.local_nodes import LocalNodes
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.native.installation import fallback_warning
@@ -23,6 +22,7 @@ from tasksprint.sdk import inheritance
 from tasksprint.stored_names import CALLS_NODE
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport.background_loop import new_background_loop
+from tasksprint.worker.pickling import given
 
 NODE_MODULE = CALLS_NODE
 

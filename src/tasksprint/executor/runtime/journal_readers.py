@@ -1,7 +1,7 @@
 """Reads the files in which tasks record the outcomes of `map` items, on this machine or on a remote cluster.
 
 A task that runs several items of a `map` (a *range*) records their outcomes in such a file, its *journal*. See
-`apps.calls.range_journal`.
+`worker.map.range_journal`.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any, Protocol
 
-from tasksprint.apps.calls import range_journal
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.wire import queries
+from tasksprint.worker.map import range_journal
 
 # How long the machines of a remote cluster may take to send their journals (the files with the outcomes of `map`
 # items).

@@ -1,6 +1,6 @@
 """The script's end of the files and sockets that it shares with the nodes of a local cluster.
 
-`apps.calls.local_caller` is the nodes' end.
+`worker.local_caller` is the nodes' end.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ import secrets
 import socket
 import tempfile
 
-from tasksprint.apps.calls import local_caller
-from tasksprint.apps.calls.lifecycle import EXIT_MS
-from tasksprint.apps.calls.local_caller import CANCELLED, NAME_BYTES, RECORD_BYTES, STARTED, Descriptors
+from tasksprint.worker import local_caller
+from tasksprint.worker.lifecycle import EXIT_MS
+from tasksprint.worker.local_caller import CANCELLED, NAME_BYTES, RECORD_BYTES, STARTED, Descriptors
 
 POLL_S = 0.002
 

@@ -1,4 +1,4 @@
-"""Runs nested calls (calls that another call submits) as tasks on the cluster. See `apps.calls.inner`.
+"""Runs nested calls (calls that another call submits) as tasks on the cluster. See `worker.inner`.
 
 A call that submits calls of its own can abort, and hand these nested calls over to the cluster in groups. Each group
 becomes a task. When all groups have finished, the outer call restarts with their outcomes. A nested call may hand over

@@ -20,8 +20,6 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from tasksprint import limits
-from tasksprint.apps.calls import blobs
-from tasksprint.apps.calls.file_memory import MAP_BYTES
 from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call, CallRequest, settle
 from tasksprint.executor.pickling import Pickled, Shared
@@ -45,6 +43,8 @@ from tasksprint.view.operations import GIVEN, WITHDRAWN, JobSpec, StartTask
 from tasksprint.view.tasks.tasks import split_failure
 from tasksprint.wire import queries
 from tasksprint.wire.messages import CancelRequest
+from tasksprint.worker.pickling import blobs
+from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 NODE = ["@python", "-m", "tasksprint.sdk", NODE_MODULE, "node"]
 DATA_TASK_NAMES = (GIVEN, task_builder.MODULES)  # The names of tasks that hold data instead of running a call.

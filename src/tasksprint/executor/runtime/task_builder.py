@@ -1,4 +1,4 @@
-"""Convert a call into a task for the node program `apps.calls`."""
+"""Convert a call into a task for the node program `worker`."""
 
 from __future__ import annotations
 

@@ -16,8 +16,8 @@ from tasksprint.sim.lockstep.turns import turns
 from tasksprint.sim.runtime.patch import Patch
 
 # The fork server imports these modules, which a node would otherwise import during its first call.
-import tasksprint.apps.calls.node  # isort: skip
-import tasksprint.apps.calls.requirements  # noqa: F401  # isort: skip
+import tasksprint.worker.node  # isort: skip
+import tasksprint.worker.caller_code.requirements  # noqa: F401  # isort: skip
 
 
 def main(arguments: list[str], state: str | None) -> int:

@@ -19,7 +19,6 @@ from types import ModuleType
 from typing import Any
 
 import tasksprint
-from tasksprint.apps.calls import lifecycle
 from tasksprint.executor import executor
 from tasksprint.executor.caller_code.context import Contexts
 from tasksprint.executor.runtime import output_relay
@@ -33,6 +32,7 @@ from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.world import World
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport import link
+from tasksprint.worker import lifecycle
 
 # The initial error of a wrong clock, about 400 days and 13 hours. It changes every part of a printed date.
 CLOCK_ERROR_US = 34_607_071_234_567

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tasksprint.apps.calls import streams
-from tasksprint.apps.calls.actors import ActorNode
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.sim.planted_bugs.registry import EXECUTOR, plant
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.view.actors import replay, saved_states
 from tasksprint.view.results import result_locations
+from tasksprint.worker.actors import streams
+from tasksprint.worker.actors.actors import ActorNode
 
 Method = Callable[..., Any]
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from tasksprint.apps.calls import range_journal
 from tasksprint.executor.runtime import nested_calls, range_calls
 from tasksprint.executor.runtime.cancellation import Cancellation
 from tasksprint.executor.runtime.range_session import RangeSession
@@ -15,6 +14,7 @@ from tasksprint.sim.runtime.patch import Patch
 from tasksprint.submitter.caller_job import CallerJob
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.wire import node_protocol
+from tasksprint.worker.map import range_journal
 
 
 @plant("range-seeds-shifted", "an item of a map gets another seed in a range than alone", EXECUTOR, "maps")

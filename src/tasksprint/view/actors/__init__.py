@@ -9,5 +9,5 @@ replicated state adds three things to that:
 - **Saved states.** A step may return the pickled object. Once that result is safe, the step loses its inputs, so that
   the earlier steps are never replayed and can be retired (`saved_states`).
 
-`apps/calls/actors.py` is the node's side, and `executor/actors/` is the caller's.
+`worker/actors/actors.py` is the node's side, and `executor/actors/` is the caller's.
 """

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pickle
 from typing import Any
 
-from tasksprint.apps.calls.actors import read_only
 from tasksprint.sim.workloads.executor.functions import crash, draw, inflate, mix
+from tasksprint.worker.actors.actors import read_only
 
 
 class Ledger:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tasksprint.apps.calls.running import checkpoint, report, restored
 from tasksprint.sim.workloads.executor.calls import SIZES
 from tasksprint.sim.workloads.executor.functions import checksum, inflate, mix
 from tasksprint.sim.workloads.executor.program import Program, step
+from tasksprint.worker.running import checkpoint, report, restored
 
 
 def train(total: int, epochs: int, ballast_bytes: int, pause_s: float) -> int:

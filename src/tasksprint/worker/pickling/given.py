@@ -9,8 +9,8 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from tasksprint.apps.calls import blobs
 from tasksprint.sdk.files import File
+from tasksprint.worker.pickling import blobs
 
 # The environment variable that holds the `sys.path` of the script that started a local cluster.
 PATH = "TASKSPRINT_CALLER_PATH"

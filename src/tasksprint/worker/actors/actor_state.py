@@ -17,8 +17,9 @@ from functools import lru_cache, partial
 from types import CodeType, FunctionType
 from typing import Any
 
-from tasksprint.apps.calls import array_views, blobs, by_value
-from tasksprint.apps.calls.script import NAMED, ResultPickler, changed_globals
+from tasksprint.worker.actors import array_views
+from tasksprint.worker.caller_code.script import NAMED, ResultPickler, changed_globals
+from tasksprint.worker.pickling import blobs, by_value
 
 _OWN_PICKLING = ("__getstate__", "__setstate__", "__reduce__", "__reduce_ex__")
 # For each type of dictionary view, the method that creates it.

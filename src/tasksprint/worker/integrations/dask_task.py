@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from tasksprint.apps.calls import running
-from tasksprint.apps.calls.task_seeds import reseed
+from tasksprint.worker import running
+from tasksprint.worker.integrations.task_seeds import reseed
 
 NO_CHECKPOINTS = "Dask merges tasks, so they cannot have their own checkpoints; use Executor.submit for this function"
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import cloudpickle
 
-from tasksprint.apps.calls import blobs, by_value
+from tasksprint.worker.pickling import blobs, by_value
 
 _set_by_initializer: dict[str, dict[str, Any]] = {}  # Module name → the globals that the initializer has changed.
 _globals: dict[str, dict[str, Any]] = {}  # Module name → the globals of the functions that were loaded last.

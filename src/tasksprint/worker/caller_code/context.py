@@ -10,7 +10,7 @@ import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from tasksprint.apps.calls.user_code import Archive, Module
+from tasksprint.worker.caller_code.user_code import Archive, Module
 
 Blob = str | int  # Either a pickle encoded as text, or the number of the task input that holds the pickle.
 Filter = tuple[str, Any, str, Any, int]  # An entry of `warnings.filters`, with the full name of its category.

@@ -7,8 +7,8 @@ from typing import Any
 
 from joblib.parallel import BACKENDS, ParallelBackendBase, SequentialBackend, register_parallel_backend
 
-from tasksprint.apps.calls import running
-from tasksprint.apps.calls.task_seeds import derive, reseed
+from tasksprint.worker import running
+from tasksprint.worker.integrations.task_seeds import derive, reseed
 
 NAME = "tasksprint"
 

@@ -21,9 +21,9 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
-from tasksprint.apps.calls import unpickling
-from tasksprint.apps.calls.file_memory import MAP_BYTES, contents
 from tasksprint.limits import FILE_FRESH_MS, REHASHED_BYTES_PER_MS
+from tasksprint.worker.pickling import unpickling
+from tasksprint.worker.pickling.file_memory import MAP_BYTES, contents
 
 # The kinds of blob: a return value, an exception of the function, and an exception of the initializer.
 VALUE, ERROR, BROKEN = "v", "e", "b"

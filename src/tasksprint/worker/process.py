@@ -15,11 +15,13 @@ from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from tasksprint.apps.calls import blobs, context, exceptions, given, legacy, lifecycle, script
-from tasksprint.apps.calls.context import Blob, Context, Setup
-from tasksprint.apps.calls.local_caller import LocalCaller
-from tasksprint.apps.calls.user_code import UserCode
 from tasksprint.sdk import inheritance
+from tasksprint.worker import lifecycle
+from tasksprint.worker.caller_code import context, script
+from tasksprint.worker.caller_code.context import Blob, Context, Setup
+from tasksprint.worker.caller_code.user_code import UserCode
+from tasksprint.worker.local_caller import LocalCaller
+from tasksprint.worker.pickling import blobs, exceptions, given, legacy
 
 if TYPE_CHECKING:
     from tasksprint.sdk.task_context import TaskContext
@@ -104,7 +106,7 @@ class Worker:
 
     def prepare_legacy(self, modules: int, preparation: Mapping[str, Any], authkey: str) -> None:
         """Prepare the process for a call in the format of release 0.2. This may restart the process."""
-        from tasksprint.apps.calls.modules import sent_modules
+        from tasksprint.worker.caller_code.modules import sent_modules
 
         if self._caller:
             self._restart({})
@@ -244,7 +246,7 @@ class Worker:
 
     def _install(self, requirements: Sequence[str]) -> None:
         if requirements:
-            from tasksprint.apps.calls.requirements import NotInstalled, provide, user_folder
+            from tasksprint.worker.caller_code.requirements import NotInstalled, provide, user_folder
 
             try:
                 self._packages = [provide(requirements, [user_folder(self._base_environment), Path(self._folder)])]

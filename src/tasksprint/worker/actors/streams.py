@@ -19,9 +19,10 @@ from typing import Any, NamedTuple
 
 from xxhash import xxh3_64
 
-from tasksprint.apps.calls import blobs, fingerprints, given, steps
-from tasksprint.apps.calls.steps import NodeServices, Step
 from tasksprint.sdk.faults import describe_error
+from tasksprint.worker.actors import fingerprints, steps
+from tasksprint.worker.actors.steps import NodeServices, Step
+from tasksprint.worker.pickling import blobs, given
 
 BUFFER_BYTES = 16 << 20  # The generator pauses while the items in its buffer are larger than this.
 CANCEL_POLL_S = 0.05

@@ -17,11 +17,13 @@ from typing import Any, TypeVar
 
 from xxhash import xxh3_64, xxh3_128
 
-from tasksprint.apps.calls import actor_state, blobs, fingerprints, given, running, steps, unpickling
-from tasksprint.apps.calls.steps import NodeServices, Step
-from tasksprint.apps.calls.worker import InitializerFailed
 from tasksprint.sdk.faults import TaskFailed, describe_error
 from tasksprint.sdk.files import File
+from tasksprint.worker import running
+from tasksprint.worker.actors import actor_state, fingerprints, steps
+from tasksprint.worker.actors.steps import NodeServices, Step
+from tasksprint.worker.pickling import blobs, given, unpickling
+from tasksprint.worker.process import InitializerFailed
 
 READ_ONLY = "__tasksprint_read_only__"
 BROKEN = "!"  # A token starts with this, followed by the reason, if the constructor has raised an exception.

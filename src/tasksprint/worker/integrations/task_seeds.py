@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 
-from tasksprint.apps.calls import given
+from tasksprint.worker.pickling import given
 
 
 def derive(*parts: object) -> int:

@@ -17,7 +17,7 @@ from functools import reduce
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.apps.calls import blobs, by_value, exceptions, unpickling
+from tasksprint.worker.pickling import blobs, by_value, exceptions, unpickling
 
 # The maximum size of the copy of a function or class that is attached to a result, in case the script that reads the
 # result does not define it.

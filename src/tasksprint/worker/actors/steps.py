@@ -10,11 +10,11 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, TypedDict
 
-from tasksprint.apps.calls import blobs
-from tasksprint.apps.calls.context import Blob
-from tasksprint.apps.calls.worker import Worker
 from tasksprint.sdk.files import File
 from tasksprint.sdk.task_context import TaskContext
+from tasksprint.worker.caller_code.context import Blob
+from tasksprint.worker.pickling import blobs
+from tasksprint.worker.process import Worker
 
 # The operations of a step. CHANGE and READ call methods, RESTORE returns a small saved state that is part of its
 # arguments, and TAKE returns the next items of a stream.

@@ -19,10 +19,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from tasksprint.apps.calls import blobs, by_value, given, report_values
-from tasksprint.apps.calls.script import ResultPickler
 from tasksprint.sdk import machine_faults
 from tasksprint.sdk.files import File
+from tasksprint.worker import report_values
+from tasksprint.worker.caller_code.script import ResultPickler
+from tasksprint.worker.pickling import blobs, by_value, given
 
 if TYPE_CHECKING:
     from tasksprint.sdk.task_context import TaskContext

@@ -25,8 +25,10 @@ from math import ceil
 from types import FunctionType, SimpleNamespace
 from typing import Any, NamedTuple
 
-from tasksprint.apps.calls import blobs, by_value, given, running, script, unpickling
 from tasksprint.sdk.faults import describe_error
+from tasksprint.worker import running
+from tasksprint.worker.caller_code import script
+from tasksprint.worker.pickling import blobs, by_value, given, unpickling
 
 GROUP_S = 0.05  # Short nested calls are grouped into tasks that each take about this many seconds.
 GROUPS_MAX = 1_000

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pickle import PicklingError
 from typing import Any
 
-from tasksprint.apps.calls import running
+from tasksprint.worker import running
 
 # The attribute that marks a `PicklingError` as raised by the user's function. A `PicklingError` that comes from a
 # worker without this mark means that the function's result could not be pickled.

@@ -20,8 +20,8 @@ from typing import Any
 import cloudpickle
 from cloudpickle import cloudpickle as internals
 
-from tasksprint.apps.calls import blobs, exceptions
 from tasksprint.stored_names import has_stored_name
+from tasksprint.worker.pickling import blobs, exceptions
 
 CachedFunction = type(functools.lru_cache(id))
 _DISPATCHER_CODE = functools.singledispatch(id).__code__  # type: ignore[attr-defined]

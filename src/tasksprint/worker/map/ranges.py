@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable
 from types import BuiltinFunctionType, FunctionType
 from typing import Any
 
-from tasksprint.apps.calls import blobs
-from tasksprint.apps.calls.range_journal import Journal
+from tasksprint.worker.map.range_journal import Journal
+from tasksprint.worker.pickling import blobs
 
 # Three further ways in which a call of a batch can end, besides `blobs.VALUE` and `blobs.ERROR`. UNFIT means that the
 # call raised an exception that another machine might not raise. MOVED means that the call has handed its nested calls

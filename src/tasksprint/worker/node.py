@@ -11,28 +11,20 @@ from functools import cached_property, partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from tasksprint.apps.calls import (
-    blobs,
-    by_value,
-    file_memory,
-    given,
-    inner,
-    legacy,
-    range_journal,
-    ranges,
-    running,
-    steps,
-)
-from tasksprint.apps.calls.context import Blob
-from tasksprint.apps.calls.script import ResultPickler, dumps_error
-from tasksprint.apps.calls.worker import InitializerFailed, Worker
 from tasksprint.sdk import File, Node, task
 from tasksprint.sdk.faults import RECURSION_FRAMES, TaskFailed, describe_error, truncate_recursion
 from tasksprint.sdk.machine_faults import Unfit, is_unfit
+from tasksprint.worker import inner, running
+from tasksprint.worker.actors import steps
+from tasksprint.worker.caller_code.context import Blob
+from tasksprint.worker.caller_code.script import ResultPickler, dumps_error
+from tasksprint.worker.map import range_journal, ranges
+from tasksprint.worker.pickling import blobs, by_value, file_memory, given, legacy
+from tasksprint.worker.process import InitializerFailed, Worker
 
 if TYPE_CHECKING:
-    from tasksprint.apps.calls.actors import ActorNode
-    from tasksprint.apps.calls.streams import StreamNode
+    from tasksprint.worker.actors.actors import ActorNode
+    from tasksprint.worker.actors.streams import StreamNode
 
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 NO_CHECKPOINTS = "the call has a quorum, and one wrong checkpoint would corrupt the votes of all its replicas"
@@ -228,13 +220,13 @@ class Calls(Node):
 
     @cached_property
     def _actor(self) -> ActorNode:
-        from tasksprint.apps.calls.actors import ActorNode
+        from tasksprint.worker.actors.actors import ActorNode
 
         return ActorNode(self._services())
 
     @cached_property
     def _stream(self) -> StreamNode:
-        from tasksprint.apps.calls.streams import StreamNode
+        from tasksprint.worker.actors.streams import StreamNode
 
         return StreamNode(self._services())
 

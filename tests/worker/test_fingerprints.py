@@ -14,7 +14,7 @@ import numpy
 import pytest
 from xxhash import xxh3_64
 
-from tasksprint.apps.calls import fingerprints
+from tasksprint.worker.actors import fingerprints
 
 
 @dataclass
@@ -106,7 +106,7 @@ def test_different_values_differ_and_their_copies_agree(make):
 
 
 def test_fingerprints_do_not_depend_on_the_hash_seed():
-    code = "from tests.apps.test_fingerprints import of, plain_values; print(*map(of, plain_values()))"
+    code = "from tests.worker.test_fingerprints import of, plain_values; print(*map(of, plain_values()))"
     environment = os.environ | {"PYTHONHASHSEED": "1", "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
     found = subprocess.check_output([sys.executable, "-c", code], env=environment, text=True)
     assert found.split() == [of(value) for value in plain_values()]
