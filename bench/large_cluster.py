@@ -15,7 +15,7 @@ import argparse
 import logging
 
 from tasksprint import limits
-from tasksprint.executor.range_sizes import target_s
+from tasksprint.executor.map.range_sizes import target_s
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.scenarios.many_clients import Load, ManyClients, Size
 from tasksprint.transport import link

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tasksprint.executor.executor import Executor
-from tasksprint.executor.integrations.libraries import require
+from tasksprint.executor.libraries import require
 
 _graph_numbers = itertools.count()
 
@@ -32,7 +32,7 @@ def scheduler(executor: Executor) -> Callable[..., Any]:
         ImportError: Dask is missing or too old.
     """
     require("dask")
-    from tasksprint.executor.integrations.dask_scheduler import compute
+    from tasksprint.executor.dask.scheduler import compute
 
     def get(dsk: Any, keys: Any, **options: Any) -> Any:
         return compute(executor, dsk, keys, **options)
@@ -70,7 +70,7 @@ def get(dsk: Any, keys: Any, **options: Any) -> Any:
 
 def _persist(collections: Any, **options: Any) -> Any:
     require("dask")
-    from tasksprint.executor.integrations.dask_persist import persist
+    from tasksprint.executor.dask.persist import persist
 
     return persist(get, collections, **options)
 

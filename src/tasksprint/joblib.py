@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tasksprint.executor.integrations.libraries import require
+from tasksprint.executor.libraries import require
 
 
 def register(*, make_default: bool = False) -> None:

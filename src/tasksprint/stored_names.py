@@ -63,7 +63,7 @@ TABLE = [
     ("executor.actors.handles", "tasksprint.executor.actors.handles", "Actor ActorPool Stream"),
     ("executor.collection", "tasksprint.executor.collection", "Group Join Sort Top"),
     ("executor.collection", "tasksprint.executor.collection", "flattened mapped reduced returned written"),
-    ("executor.dask_graph", "tasksprint.executor.dask_graph", "call"),
+    ("executor.dask_graph", "tasksprint.executor.dask.graph", "call"),
     ("executor.executor", "tasksprint.executor.executor", "Chunk Executor NestedExecutor"),
     ("executor.futures", "tasksprint.executor.futures", "Call InnerCall"),
     ("executor.integrations.joblib_backend", "tasksprint.executor.integrations.joblib_backend", "TasksprintBackend"),

@@ -199,8 +199,8 @@ def test_bag_groupby_keeps_all_items(inputs, outputs):
 
 
 def test_a_shuffle_is_right_when_each_task_runs_twice():
-    from tasksprint.executor.dask_graph import materialize
-    from tasksprint.executor.integrations.dask_shuffle import replace_disk_shuffles
+    from tasksprint.executor.dask.graph import materialize
+    from tasksprint.executor.dask.shuffle import replace_disk_shuffles
 
     frame = dd.from_pandas(table(60), npartitions=3).shuffle("key").value.optimize()
     for collection in (frame, db.range(60, npartitions=3).groupby(lambda n: n % 7).pluck(1).flatten()):
@@ -289,7 +289,7 @@ def test_files_are_written_where_the_caller_sees_them(tmp_path):
 
 
 def test_the_tasks_of_to_hdf_run_in_the_caller():
-    from tasksprint.executor.integrations.dask_placement import search
+    from tasksprint.executor.dask.placement import search
 
     graphs = []
     dd.from_pandas(table(30), npartitions=3).to_hdf("unused", key="t", scheduler=lambda dsk, keys: graphs.append(dsk))
@@ -391,7 +391,7 @@ def test_resources_choose_the_machine():
 def test_resources_become_options():
     from dask.task_spec import Task
 
-    from tasksprint.executor.integrations.dask_annotations import Annotations
+    from tasksprint.executor.dask.annotations import Annotations
 
     resources = {"GPU": 0.5, "MEMORY": 2e9, "cores": 4, "database": 1, "unused": 0}
     _, requirements = Annotations({}, {"resources": resources}).of("key", Task("key", int))

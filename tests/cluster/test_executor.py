@@ -18,7 +18,7 @@ from tests.cluster.remote_functions import Point, remember, remembered, shifted
 
 from tasksprint import Executor
 from tasksprint.executor.outcomes import CallFailed, CallKilled, CallTimeout
-from tasksprint.executor.runtime import session
+from tasksprint.executor.runtime import stored_data
 from tasksprint.submitter.caller_job import CallerJob
 
 pytestmark = pytest.mark.cluster
@@ -68,7 +68,7 @@ def test_a_few_dropped_futures_with_large_arguments_trigger_a_release(executor, 
     released, release = [], CallerJob.release
     monkeypatch.setattr(CallerJob, "release", lambda calls, tasks: (released.extend(tasks), release(calls, tasks)))
     size, count = 1_500, 200  # Larger arguments would go through files instead of the log.
-    monkeypatch.setattr(session, "DROPPED_BYTES", size * count // 2)
+    monkeypatch.setattr(stored_data, "DROPPED_BYTES", size * count // 2)
     assert sum(executor.submit(len, bytes(size)).result() for _ in range(count)) == size * count
     executor.submit(int).result()  # This call makes the event loop run after the last future was dropped.
     assert len(released) > count // 4

@@ -39,7 +39,7 @@ def executor(request):
 
 
 def folder_of(executor):
-    return executor._session._backend_opened.result().folder
+    return executor._session.folder
 
 
 def test_changing_an_argument_or_a_result_changes_no_other_copy(executor):

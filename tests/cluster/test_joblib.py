@@ -12,7 +12,8 @@ import pytest
 from tests.cluster.harness import TIMEOUT_S
 
 import tasksprint.joblib
-from tasksprint.executor.integrations import libraries, shared_executors
+from tasksprint.executor import libraries
+from tasksprint.executor.integrations import shared_executors
 
 joblib = pytest.importorskip("joblib")
 Parallel, delayed, parallel_config = joblib.Parallel, joblib.delayed, joblib.parallel_config

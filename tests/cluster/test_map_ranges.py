@@ -24,9 +24,8 @@ from tests.compat.releases import Installation, checkout
 
 from tasksprint import Executor
 from tasksprint.executor import executor as executor_module
-from tasksprint.executor import range_sizes
+from tasksprint.executor.map import range_calls, range_sizes
 from tasksprint.executor.outcomes import CallFailed
-from tasksprint.executor.runtime import range_calls
 
 pytestmark = pytest.mark.cluster
 COUNT = 60
@@ -112,7 +111,7 @@ def draw(number):
     return random.random(), random.gauss(0, 1), numpy.random.rand(), numpy.random.default_rng().random(), nested
 
 if sys.argv[1:]:
-    from tasksprint.executor.range_sizes import RangeSizer
+    from tasksprint.executor.map.range_sizes import RangeSizer
     RangeSizer.size = lambda *_: random.choice([1, 2, 9, 40])
 with Executor(2, seed=2**63 + 5) as ex:
     print(list(ex.map(draw, range(150))), ex.submit(draw, 0).result(), list(ex.map(draw, iter(range(150)))))
@@ -291,7 +290,7 @@ def test_one_worker_runs_and_prints_in_the_order_of_submission(tmp_path):
     script = """
 import os, time
 from tasksprint import Executor
-from tasksprint.executor.range_sizes import RangeSizer
+from tasksprint.executor.map.range_sizes import RangeSizer
 RangeSizer.size = lambda *_: 20
 
 def show(number):

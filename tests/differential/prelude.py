@@ -315,9 +315,9 @@ def outcome(take):
 
 def in_ranges(executor, function, values):
     """Return something like a future for each value. They go through `map`'s ranges, whatever the timing is."""
-    from tasksprint.executor.pickling import LARGE_ARRAY_BYTES, Arrays
-    from tasksprint.executor.range_sizes import RangeSizer
-    from tasksprint.executor.runtime import range_calls
+    from tasksprint.executor.map import range_calls
+    from tasksprint.executor.map.range_sizes import RangeSizer
+    from tasksprint.executor.pickling.pickles import LARGE_ARRAY_BYTES, Arrays
 
     sizes = itertools.cycle([5, 1, 2, 30])
     with (

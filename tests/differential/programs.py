@@ -7,18 +7,19 @@ from pathlib import Path
 from hypothesis import strategies as st
 
 from tasksprint import limits
-from tasksprint.executor import items, map_iterator, pickling
 from tasksprint.executor.caller_code import context
-from tasksprint.executor.runtime import session
+from tasksprint.executor.map import items, map_iterator
+from tasksprint.executor.pickling import pickles
+from tasksprint.executor.runtime import call_runner
 from tasksprint.worker.pickling import blobs, file_memory
 
 SIZES = [
-    blobs.BUFFER_BYTES, blobs.SMALL_BYTES, pickling.LARGE_ARRAY_BYTES, limits.SMALL_PIECE_BYTES,
+    blobs.BUFFER_BYTES, blobs.SMALL_BYTES, pickles.LARGE_ARRAY_BYTES, limits.SMALL_PIECE_BYTES,
     limits.INLINE_HASH_BYTES, limits.CHUNK_BYTES, file_memory.MAP_BYTES,
 ]  # fmt: skip
 LARGE_SIZES = [limits.FRAME_BYTES, limits.BLOCK_BYTES]
 PACKAGE_SIZES = [context.INLINE_ARCHIVE_BYTES, context.LOGGED_PART_BYTES, context.LOGGED_BYTES]
-COUNTS = [session.FETCHES, pickling.ARRAYS_KEPT]
+COUNTS = [call_runner.FETCHES, pickles.ARRAYS_KEPT]
 RANGE_ITEMS = 30
 LARGE_COUNTS = [map_iterator.AHEAD, 3_000]
 DTYPES = [
@@ -118,7 +119,7 @@ def cases(draw, is_large, in_ranges=False):
     count = max(min(count, (64 if is_large else 4) * limits.MIB // (size + 1)), 1)
     how = draw(st.sampled_from(["submit", "map", "same", "generator", "chunks", "put", "future"]))
     if in_ranges:
-        how, size, count = "ranges", draw(sizes([pickling.SPOOLED_BYTES, items.ITEM_BYTES])), RANGE_ITEMS
+        how, size, count = "ranges", draw(sizes([pickles.SPOOLED_BYTES, items.ITEM_BYTES])), RANGE_ITEMS
     load = draw(values(draw(sizes(SIZES if count < 10 else SIZES[:2]))))
     functions = [
         # With "put" and "chunks", calls share their arguments, so they must not mutate them.

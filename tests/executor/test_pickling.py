@@ -9,10 +9,10 @@ from functools import partial
 import numpy
 import pytest
 
-from tasksprint.executor import cache_key
+from tasksprint.executor.caching import cache_key
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.caller_code.user_modules import UserModules
-from tasksprint.executor.pickling import Shared, pickled, pickled_arguments, unchanging
+from tasksprint.executor.pickling.pickles import Shared, pickled, pickled_arguments, unchanging
 
 RATE = 1
 ROWS = [1]

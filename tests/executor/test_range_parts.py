@@ -6,7 +6,7 @@ import pickle
 
 import pytest
 
-from tasksprint.executor.range_sizes import FULL, RangeSizer, target_s
+from tasksprint.executor.map.range_sizes import FULL, RangeSizer, target_s
 from tasksprint.worker.map import range_journal
 from tasksprint.worker.map.range_journal import Journal
 

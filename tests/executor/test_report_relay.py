@@ -9,8 +9,8 @@ import pytest
 from tasksprint.client.logs import report_buffer
 from tasksprint.client.logs.report_buffer import ReportBuffer
 from tasksprint.executor.futures import Call
-from tasksprint.executor.runtime import report_relay
-from tasksprint.executor.runtime.report_relay import ReportRelay
+from tasksprint.executor.reports import report_relay
+from tasksprint.executor.reports.report_relay import ReportRelay
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.wire.call_reports import CallReport
 from tasksprint.wire.messages import CallEnd

@@ -9,7 +9,7 @@ import pytest
 
 from tasksprint.client.logs import report_buffer
 from tasksprint.client.logs.report_buffer import ReportBuffer
-from tasksprint.executor.reports import ReportHistory, trim_histories
+from tasksprint.executor.reports.history import ReportHistory, trim_histories
 from tasksprint.sdk.task_context import TaskContext
 from tasksprint.wire import call_reports, node_protocol
 from tasksprint.wire.call_reports import REPORTS_KEPT, CallReport

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tasksprint.executor.spool import Spool
+from tasksprint.executor.pickling.spool import Spool
 from tasksprint.worker.pickling import blobs
 from tasksprint.worker.pickling.file_memory import MAP_BYTES
 

@@ -27,7 +27,7 @@ def _recording(function):
 
 def _install():
     from tasksprint import Executor
-    from tasksprint.executor.items import ItemSubmitter
+    from tasksprint.executor.map.items import ItemSubmitter
 
     mapped = Executor._mapped
     Executor.submit = _recording(Executor.submit)

@@ -19,19 +19,19 @@ from pickle import PicklingError
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, Unpack, overload
 
 from tasksprint.api.connect import resolve_address
-from tasksprint.executor import map_iterator
 from tasksprint.executor.actors.creation import Actors
 from tasksprint.executor.actors.handles import Actor, Stream
 from tasksprint.executor.actors.interface import NO_NESTED_ACTORS, ActorMethods
+from tasksprint.executor.actors.residents import ActorSession
 from tasksprint.executor.caller_code.context import Preparation
 from tasksprint.executor.futures import NO_NESTED_REPORTS, Call, InnerCall
-from tasksprint.executor.integrations.libraries import require
-from tasksprint.executor.items import CallSubmitter, ItemSubmitter, OnDone, Submitter, allow_ranges
+from tasksprint.executor.libraries import require
+from tasksprint.executor.map import map_iterator
+from tasksprint.executor.map.items import CallSubmitter, ItemSubmitter, OnDone, Submitter, allow_ranges
+from tasksprint.executor.map.progress import ItemCounter, bar_for
 from tasksprint.executor.options import DEFAULTS, CallOptions, keeps_results, updated
-from tasksprint.executor.pickling import LARGE_ARRAY_BYTES, Arrays, pickled
-from tasksprint.executor.progress import ItemCounter, bar_for
+from tasksprint.executor.pickling.pickles import LARGE_ARRAY_BYTES, Arrays, pickled
 from tasksprint.executor.requests import Function, Requests, name_of
-from tasksprint.executor.runtime.actor_session import ActorSession
 from tasksprint.executor.runtime.backends import Backend, LocalBackend, RemoteBackend
 from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.programs.cores import available_cores
@@ -490,7 +490,7 @@ class Executor(ActorMethods, futures.Executor):
             Exception: The first exception that a task raised.
         """
         require("dask")
-        from tasksprint.executor.integrations.dask_scheduler import compute
+        from tasksprint.executor.dask.scheduler import compute
 
         return compute(self, graph, keys, **options)
 
@@ -512,7 +512,7 @@ class Executor(ActorMethods, futures.Executor):
             Exception: The first exception that a task raised.
         """
         require("dask")
-        from tasksprint.executor.integrations.dask_persist import persist
+        from tasksprint.executor.dask.persist import persist
 
         return persist(self, collections, **options)
 

@@ -13,8 +13,8 @@ from tasksprint.executor import outcomes
 from tasksprint.executor.caller_code.context import SentContext
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.options import Options
-from tasksprint.executor.pickling import Pickled, Shared
-from tasksprint.executor.reports import ReportHistory
+from tasksprint.executor.pickling.pickles import Pickled, Shared
+from tasksprint.executor.reports.history import ReportHistory
 from tasksprint.wire.messages import CallEnd
 from tasksprint.worker import inner
 from tasksprint.worker.pickling import blobs

@@ -18,7 +18,7 @@ from tasksprint.api.jobs.submission import submitted
 from tasksprint.apps.inputs.options import check_choice
 from tasksprint.apps.mapreduce.writing import OUTPUT_FORMATS
 from tasksprint.executor.caller_code.context import standalone_source
-from tasksprint.executor.pickling import pickled
+from tasksprint.executor.pickling.pickles import pickled
 from tasksprint.executor.runtime.backends import OpenBackend
 from tasksprint.native.extensions import unpacker
 from tasksprint.storage.publish import check_target

@@ -10,12 +10,12 @@ from functools import partial
 from types import FunctionType
 from typing import Any
 
-from tasksprint.executor import cache_key, cache_key_0_2
+from tasksprint.executor.caching import cache_key, cache_key_0_2
 from tasksprint.executor.caller_code.context import ContextOwner, Contexts, Preparation, SentContext
 from tasksprint.executor.caller_code.script_globals import Checked, GlobalsTable, ScriptGlobals
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import Options
-from tasksprint.executor.pickling import (
+from tasksprint.executor.pickling.pickles import (
     Arrays,
     Pickled,
     Pickler,
@@ -26,7 +26,7 @@ from tasksprint.executor.pickling import (
     travelling,
     unchanging,
 )
-from tasksprint.executor.spool import Spool
+from tasksprint.executor.pickling.spool import Spool
 from tasksprint.worker.caller_code.script import name_in
 
 

@@ -13,6 +13,7 @@ from tasksprint.executor.actors import definition as definitions
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.handles import Actor, ActorPool, Stream
 from tasksprint.executor.actors.pool import PoolQueue
+from tasksprint.executor.actors.residents import ActorSession
 from tasksprint.executor.actors.step_tasks import check_options
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.executor.caller_code.script_globals import Checked
@@ -20,7 +21,6 @@ from tasksprint.executor.futures import Call, CallRequest
 from tasksprint.executor.options import Options
 from tasksprint.executor.outcomes import ActorFailed
 from tasksprint.executor.requests import Requests, name_of
-from tasksprint.executor.runtime.actor_session import ActorSession
 from tasksprint.sdk.task_options import whole_number
 from tasksprint.worker.actors import steps
 

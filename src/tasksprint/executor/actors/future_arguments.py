@@ -18,9 +18,9 @@ from msgspec.structs import replace
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.held_outcome import Encoded, HeldOutcome, encoded_piece
 from tasksprint.executor.futures import Call, CallRequest
+from tasksprint.executor.pickling.spool import SpoolFile
 from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.session import MISSING_INPUT
-from tasksprint.executor.spool import SpoolFile
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.worker.pickling import blobs

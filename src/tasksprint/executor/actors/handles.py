@@ -11,12 +11,12 @@ from tasksprint.executor import outcomes
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.held_outcome import decoded
 from tasksprint.executor.actors.pool import PoolQueue
+from tasksprint.executor.actors.residents import ActorSession
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.executor.caller_code.script_globals import GlobalsTable, redefined_classes
 from tasksprint.executor.futures import Call
-from tasksprint.executor.pickling import FunctionCopyingPickler, plain
+from tasksprint.executor.pickling.pickles import FunctionCopyingPickler, plain
 from tasksprint.executor.requests import Function, Requests
-from tasksprint.executor.runtime.actor_session import ActorSession
 from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling import blobs
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call
-from tasksprint.executor.spool import SpoolFile
+from tasksprint.executor.pickling.spool import SpoolFile
 from tasksprint.sdk import machine_faults
 from tasksprint.wire.results import Piece
 from tasksprint.worker.actors import steps

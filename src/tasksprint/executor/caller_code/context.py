@@ -18,11 +18,11 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from tasksprint import limits
-from tasksprint.executor import pickling
 from tasksprint.executor.caller_code import archives, process_settings
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.caller_code.user_modules import UserModules
-from tasksprint.executor.pickling import Pickled, Shared, plain
+from tasksprint.executor.pickling import pickles
+from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
 from tasksprint.sdk.task_options import whole_number
 from tasksprint.worker.caller_code import user_code
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
@@ -41,7 +41,7 @@ LOGGED_BYTES = 4 * limits.MIB
 STANDALONE_PACKAGE_BYTES = 4 * limits.MIB  # The size limit for a package that is embedded in a MapReduce job's file.
 
 
-class ContextOwner(pickling.Owner, Protocol):
+class ContextOwner(pickles.Owner, Protocol):
     """The methods of the Executor's session that `Contexts` uses to send a context to the cluster."""
 
     is_temporary: bool  # Whether the cluster and its files are removed when the Executor shuts down.

@@ -20,7 +20,7 @@ from importlib.util import MAGIC_NUMBER, cache_from_source
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.executor.caller_code import bytecode
+from tasksprint.executor.pickling import bytecode
 from tasksprint.worker.pickling.by_value import CachedFunction
 
 

@@ -18,10 +18,9 @@ from typing import Any
 import xxhash
 from cloudpickle import cloudpickle as internals
 
-from tasksprint.executor import pickling
-from tasksprint.executor.caller_code import bytecode
 from tasksprint.executor.caller_code.imported_code import functions_of
-from tasksprint.executor.pickling import Owner, Pickled, are_same, pickled, plain, travelling
+from tasksprint.executor.pickling import bytecode, pickles
+from tasksprint.executor.pickling.pickles import Owner, Pickled, are_same, pickled, plain, travelling
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.pickling import blobs, by_value
 
@@ -266,7 +265,7 @@ class ScriptGlobals:
         return pickled(value, self._owner, lambda: what, pickler=pickler)
 
 
-class _DefinitionPickler(pickling.Pickler):
+class _DefinitionPickler(pickles.Pickler):
     """Pickles one global by value. The script's other functions and classes are pickled as references."""
 
     def __init__(self, *arguments: Any, root: tuple[str, Any], version: int, alias: Any) -> None:
@@ -355,7 +354,7 @@ def _stamp(value: Any) -> tuple[Any, ...] | None:
     if type(value) in blobs.SIMPLE or isinstance(value, ModuleType):
         return (value,)
     if type(value) is FunctionType and value.__globals__ is _namespace():
-        return pickling.unchanging(value, shares_globals=True)
+        return pickles.unchanging(value, shares_globals=True)
     return None
 
 

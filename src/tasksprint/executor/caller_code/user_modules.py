@@ -2,94 +2,25 @@
 
 from __future__ import annotations
 
-import importlib.util
 import marshal
-import os
-import site
 import sys
-import sysconfig
 import time
 from collections.abc import Iterable
-from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import cache
-from importlib.machinery import PathFinder, SourceFileLoader
+from importlib.machinery import SourceFileLoader
 from operator import attrgetter, is_
 from types import CodeType, FunctionType, ModuleType
-from typing import Any, NamedTuple
+from typing import Any
 
-from tasksprint.executor.caller_code import bytecode
 from tasksprint.executor.caller_code.constants import Constants
 from tasksprint.executor.caller_code.imported_code import SourceFile, compiled, functions_of, imported_code, read_source
+from tasksprint.executor.pickling import bytecode
+from tasksprint.executor.pickling.module_locations import Location, is_user_module, location_of, may_be_user_module
 from tasksprint.worker.caller_code.user_code import Module
 
 # A margin for comparing file timestamps with `time.time()`, needed because the timestamps come from a coarser clock.
 CLOCK_STEP_S = 0.02
-_NEVER_USER_MODULES = frozenset(["__main__", "__mp_main__", "tasksprint", *sys.builtin_module_names])
 _code_of = attrgetter("__code__")
-
-
-class _Location(NamedTuple):
-    file: str  # The module's file, or "" for a namespace package.
-    folders: tuple[str, ...] | None  # The directories of a package, or None for a plain module.
-
-
-def may_be_user_module(name: str) -> bool:
-    """Return False if the module is known to be installed, and True otherwise."""
-    if name.partition(".")[0] in _NEVER_USER_MODULES:
-        return False
-    return name not in sys.modules or _is_user_module(name, _location(name))
-
-
-def _is_user_module(name: str, location: _Location | None) -> bool:
-    if location is None or name.partition(".")[0] in _NEVER_USER_MODULES:
-        return False
-    if location.file:
-        return _is_user_path(location.file, name.count(".") + (location.folders is not None))
-    return location.folders is not None and all(_is_user_path(each, name.count(".")) for each in location.folders)
-
-
-@cache
-def _is_user_path(path: str, depth: int) -> bool:
-    """Return whether a path is outside all installation directories.
-
-    `depth` is the number of package directories between the path and its entry in `sys.path`.
-    """
-    if "/site-packages/" in path or "/dist-packages/" in path or path.startswith(_installed()):
-        return False
-    try:  # A directory with a .dist-info entry was filled by `pip install --target`, so it counts as installed.
-        return not any(entry.endswith(".dist-info") for entry in os.listdir(path.rsplit("/", depth + 1)[0] or "/"))
-    except OSError:
-        return True
-
-
-@cache
-def _installed() -> tuple[str, ...]:
-    """Return the directories of the standard library and installed packages, which every machine should have."""
-    names = ("stdlib", "platstdlib", "purelib", "platlib")
-    folders = {sysconfig.get_path(name) for name in names} | {*site.getsitepackages(), site.getusersitepackages()}
-    return tuple(f"{folder.rstrip('/')}/" for folder in folders if folder)
-
-
-def _location(name: str) -> _Location | None:
-    """Find a module without importing it or its parents."""
-    with suppress(Exception):  # `sys.modules` and import hooks may contain arbitrary objects that raise.
-        if name in sys.modules:
-            # Bypass the module's attribute hooks, because they would load a lazily imported module.
-            attributes = object.__getattribute__(sys.modules[name], "__dict__")
-            file, folders = attributes.get("__file__"), attributes.get("__path__")
-        else:
-            parent = name.rpartition(".")[0]
-            if not parent:
-                spec = importlib.util.find_spec(name)
-            elif (above := _location(parent)) and above.folders:
-                spec = PathFinder.find_spec(name.rpartition(".")[2], list(above.folders))
-            else:
-                return None
-            assert spec is not None
-            file, folders = spec.origin if spec.has_location else None, spec.submodule_search_locations
-        return _Location((file and os.path.abspath(file)) or "", None if folders is None else tuple(folders))
-    return None
 
 
 @dataclass(slots=True)
@@ -137,7 +68,7 @@ class UserModules:
         # Read the sources now, because the files may be edited before the first call needs them.
         self._sources: dict[str, tuple[Any, SourceFile | None]] = {}
         for name, module in list(sys.modules.items()):
-            if (location := _location(name)) and location.file.endswith(".py") and _is_user_module(name, location):
+            if (location := location_of(name)) and location.file.endswith(".py") and is_user_module(name, location):
                 self._sources[name] = (getattr(module, "__spec__", None), read_source(location.file))
 
     def update(self, names: set[str]) -> bool:
@@ -168,8 +99,8 @@ class UserModules:
             if not name or name in seen:
                 continue
             seen.add(name)
-            location = _location(name) if may_be_user_module(name) else None
-            if location is None or not _is_user_module(name, location):
+            location = location_of(name) if may_be_user_module(name) else None
+            if location is None or not is_user_module(name, location):
                 continue
             # Skip a namespace package that is not imported, because any directory with a matching name would look like
             # one.
@@ -190,7 +121,7 @@ class UserModules:
 
     def _add_package(self, top: str) -> Iterable[str]:
         """Record a top-level package. Return its imported submodules, which a call may import dynamically."""
-        location = _location(top) if top not in self.packages else None
+        location = location_of(top) if top not in self.packages else None
         if location is None:
             return ()
         paths = location.folders if location.folders is not None else (location.file,)
@@ -198,7 +129,7 @@ class UserModules:
         inside = ((name, module) for name, module in list(sys.modules.items()) if name.startswith(f"{top}."))
         return [name for name, module in inside if type(getattr(module, "__loader__", None)) is SourceFileLoader]
 
-    def _current(self, name: str, location: _Location, known: _Imported | None) -> _Imported:
+    def _current(self, name: str, location: Location, known: _Imported | None) -> _Imported:
         if known is not None and not known.is_reloaded(name) and not known.is_patched():
             if known.has_new_constants():
                 known.take_constants()

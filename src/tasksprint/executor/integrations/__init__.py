@@ -1,1 +1,1 @@
-"""The joblib backend and the Dask scheduler, both built on the Executor."""
+"""The joblib backend, and the Executors that it shares with `tasksprint.dask.get`."""

@@ -16,12 +16,12 @@ from joblib.externals.loky.process_executor import TerminatedWorkerError
 from joblib.parallel import AutoBatchingMixin, FallbackToBackend, ParallelBackendBase, SequentialBackend
 
 from tasksprint.executor.executor import Executor
-from tasksprint.executor.integrations.libraries import CRASH_RETRIES
 from tasksprint.executor.integrations.shared_executors import executor_for
+from tasksprint.executor.libraries import CRASH_RETRIES
+from tasksprint.executor.map.range_sizes import TARGET_MIN_S
 from tasksprint.executor.options import DEFAULTS
 from tasksprint.executor.outcomes import CallFailed
-from tasksprint.executor.pickling import Arrays
-from tasksprint.executor.range_sizes import TARGET_MIN_S
+from tasksprint.executor.pickling.pickles import Arrays
 from tasksprint.sdk.sizes import in_bytes
 from tasksprint.worker.integrations.joblib_batch import run
 from tasksprint.worker.integrations.task_seeds import derive

@@ -13,8 +13,8 @@ from queue import SimpleQueue
 from typing import Any, Protocol
 
 from tasksprint.executor.executor import Executor
-from tasksprint.executor.items import OnDone, Submitter
-from tasksprint.executor.pickling import Arrays
+from tasksprint.executor.map.items import OnDone, Submitter
+from tasksprint.executor.pickling.pickles import Arrays
 
 _logger = logging.getLogger("tasksprint.pool")
 

@@ -8,8 +8,8 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Self, TypeVar
 
-from tasksprint.executor.items import Outcome, Submitter
-from tasksprint.executor.pickling import Arrays
+from tasksprint.executor.map.items import Outcome, Submitter
+from tasksprint.executor.pickling.pickles import Arrays
 from tasksprint.executor.pool import errors
 from tasksprint.executor.pool.dispatcher import Dispatcher
 from tasksprint.worker.integrations.pool_functions import Chunk, Plain

@@ -7,8 +7,8 @@ import threading
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Generic, TypeVar
 
-from tasksprint.executor.items import Outcome
-from tasksprint.executor.pickling import LARGE_ARRAY_BYTES, Arrays
+from tasksprint.executor.map.items import Outcome
+from tasksprint.executor.pickling.pickles import LARGE_ARRAY_BYTES, Arrays
 from tasksprint.executor.pool import errors
 from tasksprint.executor.pool.dispatcher import Dispatcher
 from tasksprint.worker.integrations.pool_functions import Plain

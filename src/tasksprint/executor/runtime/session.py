@@ -19,11 +19,11 @@ from concurrent.futures.process import BrokenProcessPool
 from pathlib import Path
 from typing import Any, TypeVar
 
-from tasksprint import limits
 from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call, CallRequest, settle
-from tasksprint.executor.pickling import Pickled, Shared
-from tasksprint.executor.runtime import task_builder
+from tasksprint.executor.pickling.pickles import Pickled, Shared
+from tasksprint.executor.pickling.spool import Spool
+from tasksprint.executor.runtime import call_runner, stored_data, task_builder
 from tasksprint.executor.runtime.backends import NODE_MODULE, Backend, OpenBackend
 from tasksprint.executor.runtime.callbacks import Callbacks
 from tasksprint.executor.runtime.cancellation import Cancellation
@@ -33,7 +33,6 @@ from tasksprint.executor.runtime.spare_uploads import SpareUploads, remove_file
 from tasksprint.executor.runtime.stall_warnings import report_stalls
 from tasksprint.executor.script_name import script_name
 from tasksprint.executor.settings import ExecutorSettings
-from tasksprint.executor.spool import Spool
 from tasksprint.local.errors import LocalError
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.errors import ClusterError
@@ -48,10 +47,6 @@ from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 NODE = ["@python", "-m", "tasksprint.sdk", NODE_MODULE, "node"]
 DATA_TASK_NAMES = (GIVEN, task_builder.MODULES)  # The names of tasks that hold data instead of running a call.
-# Each release of results costs a log entry, so the results of garbage-collected futures are released in batches, once
-# their number exceeds DROPPED or their size exceeds DROPPED_BYTES.
-DROPPED, DROPPED_BYTES = 20_000, 4 * limits.MIB
-FETCHES = 64  # The maximum number of concurrent result fetches. Each needs a request to the leader and an open file.
 SLOTS_S = 3.0  # How often a remote cluster's slots are recounted while calls are unfinished.
 # The number of retries for a call that failed because its client runs release 0.2. Each retry prefers another client.
 OLDER_NODE_RETRIES = 8
@@ -108,7 +103,7 @@ class ExecutorSession:
         self._receiver: asyncio.Task[None] | None = None
         self._upload: asyncio.Task[None] | None = None
         self._fetching: set[asyncio.Task[None]] = set()
-        self._fetch_slots = asyncio.Semaphore(FETCHES)
+        self._fetch_slots = asyncio.Semaphore(call_runner.FETCHES)
         self._main_task: asyncio.Task[None]
         self._loop = backend.new_loop()
         self._is_stopped = False  # Whether the loop has stopped accepting coroutines.
@@ -116,6 +111,10 @@ class ExecutorSession:
         self._thread.start()
 
     # --- Methods for the user's threads ---
+
+    @property
+    def folder(self) -> Path:
+        return self._backend_opened.result().folder
 
     def check_open(self) -> None:
         """Raise an exception if the Executor cannot accept calls."""
@@ -558,7 +557,7 @@ class ExecutorSession:
 
     def _release(self) -> None:
         """Release the results of garbage-collected futures, if enough have accumulated."""
-        if self._dropped_bytes > DROPPED_BYTES or len(self._dropped) > DROPPED:
+        if self._dropped_bytes > stored_data.DROPPED_BYTES or len(self._dropped) > stored_data.DROPPED:
             self._dropped_bytes = 0
             self.calls.release([self._dropped.popleft() for _ in range(len(self._dropped))])
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from tasksprint.executor.runtime import nested_calls, range_calls
+from tasksprint.executor.map import range_calls
+from tasksprint.executor.map.range_sender import RangeSession
+from tasksprint.executor.runtime import nested_calls
 from tasksprint.executor.runtime.cancellation import Cancellation
-from tasksprint.executor.runtime.range_session import RangeSession
 from tasksprint.executor.runtime.session import ExecutorSession
 from tasksprint.sim.planted_bugs.registry import EXECUTOR, plant
 from tasksprint.sim.runtime.patch import Patch

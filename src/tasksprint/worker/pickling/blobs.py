@@ -5,7 +5,7 @@ buffers such as arrays are stored after the pickle and aligned, so that the file
 
     kind (8 bytes)  count of buffers (8)  size of the pickle and of each buffer (8 each)  pickle  buffers
 
-A node on the caller's machine may instead get the location of a large blob in a file (see `executor.spool`).
+A node on the caller's machine may instead get the location of a large blob in a file (see `executor.pickling.spool`).
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ from typing import Any
 
 import dask
 
-import tasksprint.executor.integrations.dask_scheduler  # noqa: F401  # The fork server imports it in advance.
+import tasksprint.executor.dask.scheduler  # noqa: F401  # The fork server imports it in advance.
 from tasksprint.sim.workloads.executor.functions import checksum, inflate, mix, refuse
 from tasksprint.sim.workloads.executor.program import Program, outcome, step
 

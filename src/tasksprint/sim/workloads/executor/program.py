@@ -15,7 +15,7 @@ from random import Random
 from typing import Any, NoReturn
 
 from tasksprint.executor.executor import Executor
-from tasksprint.executor.runtime import session
+from tasksprint.executor.runtime import stored_data
 from tasksprint.sim.lockstep.guest import simulator
 from tasksprint.sim.workloads.executor.generator import NAMED
 
@@ -126,7 +126,7 @@ def run(seed: int, kinds: Sequence[str], scaled: Callable[[int], int]) -> None:
     """Run the program of this seed, and report the first wrong outcome to the simulator."""
     rng = Random(f"program {seed}")
     logging.getLogger("concurrent.futures").addHandler(_FailOnErrors(logging.ERROR))
-    session.DROPPED = rng.choice((0, 3, session.DROPPED))
+    stored_data.DROPPED = rng.choice((0, 3, stored_data.DROPPED))
     options: dict[str, Any] = {
         "max_workers": rng.choice((None, None, None, 1, 4)),
         "environment": rng.choice(({}, {}, {}, {"SIMULATED": "1"})),  # A node restarts itself to set a variable.

@@ -22,7 +22,7 @@ from weakref import WeakKeyDictionary, WeakSet, WeakValueDictionary
 import msgspec
 
 from tasksprint.executor.futures import Call
-from tasksprint.executor.reports import ReportHistory, trim_histories
+from tasksprint.executor.reports.history import ReportHistory, trim_histories
 from tasksprint.limits import MIB
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.connection import ClusterConnection

@@ -13,11 +13,11 @@ from weakref import WeakSet
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call
+from tasksprint.executor.map.range_calls import ItemsCall
+from tasksprint.executor.map.range_sender import RangeSession
+from tasksprint.executor.reports.report_relay import ReportRelay
+from tasksprint.executor.runtime import stored_data
 from tasksprint.executor.runtime.backends import Backend
-from tasksprint.executor.runtime.range_calls import ItemsCall
-from tasksprint.executor.runtime.range_session import RangeSession
-from tasksprint.executor.runtime.report_relay import ReportRelay
-from tasksprint.executor.runtime.session import DROPPED_BYTES
 from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.connection import ClusterConnection
@@ -68,7 +68,7 @@ class FullSession(RangeSession):
     def dropped(self, task: int, size: int) -> None:
         super().dropped(task, size)
         # Release large results even if the Executor is idle. The session does so after it has run posted actions.
-        if self._dropped_bytes > DROPPED_BYTES and not self._posting and os.getpid() == self._process:
+        if self._dropped_bytes > stored_data.DROPPED_BYTES and not self._posting and os.getpid() == self._process:
             self._post(lambda _: None, None)
 
     def _fetch_of(self, call: Call[Any]) -> Future[Any]:

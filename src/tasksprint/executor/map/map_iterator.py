@@ -12,7 +12,7 @@ from concurrent.futures import CancelledError
 from contextlib import suppress
 from typing import Any
 
-from tasksprint.executor.items import OnDone, Outcome, Submitter
+from tasksprint.executor.map.items import OnDone, Outcome, Submitter
 
 # The maximum number of calls that are submitted ahead of the consumed results, if the number of inputs is unknown.
 AHEAD = 1_000

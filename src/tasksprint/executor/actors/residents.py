@@ -29,8 +29,8 @@ from tasksprint.executor.actors.resident import Resident, SentStep
 from tasksprint.executor.actors.step_tasks import PREFIX
 from tasksprint.executor.actors.watcher import Watcher
 from tasksprint.executor.futures import Call, CallRequest
+from tasksprint.executor.kept_results import FullSession
 from tasksprint.executor.runtime.backends import Backend
-from tasksprint.executor.runtime.full_session import FullSession
 from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from importlib import import_module
 from typing import Any
 
-from tasksprint.executor.items import Outcome
+from tasksprint.executor.map.items import Outcome
 
 NOTEBOOK_DELAY_S = 1.0  # A map that finishes sooner shows no bar, unless `progress=True` was passed.
 NOTEBOOK_UPDATE_S = 0.2

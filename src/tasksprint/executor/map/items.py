@@ -14,9 +14,9 @@ from sys import getsizeof
 from typing import Any, Protocol
 
 from tasksprint.executor.futures import Call, CallRequest
+from tasksprint.executor.map.range_sizes import RangeSizer
 from tasksprint.executor.options import DEFAULTS, Options
-from tasksprint.executor.pickling import Arrays, Pickled
-from tasksprint.executor.range_sizes import RangeSizer
+from tasksprint.executor.pickling.pickles import Arrays, Pickled
 from tasksprint.executor.requests import Function, Requests
 from tasksprint.worker.pickling import blobs
 

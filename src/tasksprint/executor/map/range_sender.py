@@ -27,13 +27,13 @@ from functools import cached_property, partial
 from operator import attrgetter
 from typing import Any
 
-from tasksprint.executor import range_sizes
 from tasksprint.executor.futures import Call
-from tasksprint.executor.items import PENDING, Item, ItemGroup
-from tasksprint.executor.runtime import range_calls, task_builder
+from tasksprint.executor.map import range_calls, range_sizes
+from tasksprint.executor.map.items import PENDING, Item, ItemGroup
+from tasksprint.executor.map.journal_readers import JournalReader, LocalJournals, RemoteJournals, Wanted
+from tasksprint.executor.map.range_calls import ItemsCall
+from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.backends import Backend
-from tasksprint.executor.runtime.journal_readers import JournalReader, LocalJournals, RemoteJournals, Wanted
-from tasksprint.executor.runtime.range_calls import ItemsCall
 from tasksprint.executor.runtime.session import ExecutorSession
 from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.submitter.caller_job import End

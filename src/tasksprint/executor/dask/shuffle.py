@@ -20,7 +20,7 @@ from typing import Any
 from dask._task_spec import Task, TaskRef
 from dask.tokenize import tokenize
 
-from tasksprint.executor.dask_graph import Graph, Key, function_name, known_value, referenced_key, steps
+from tasksprint.executor.dask.graph import Graph, Key, function_name, known_value, referenced_key, steps
 from tasksprint.worker.integrations import dask_exchange
 
 FAN_OUT = 8

@@ -12,9 +12,9 @@ from typing import Any
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call, CallOwner, CallRequest
-from tasksprint.executor.items import Item
+from tasksprint.executor.map.items import Item
 from tasksprint.executor.options import DEFAULTS
-from tasksprint.executor.pickling import Pickled, plain
+from tasksprint.executor.pickling.pickles import Pickled, plain
 from tasksprint.executor.runtime.task_builder import seed_of
 from tasksprint.worker.map import ranges
 from tasksprint.worker.pickling import blobs, unpickling

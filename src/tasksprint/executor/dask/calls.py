@@ -17,13 +17,13 @@ from dask.core import toposort
 from dask.sizeof import sizeof
 from dask.utils import key_split
 
-from tasksprint.executor.dask_graph import Graph, Key, function_name, fused_parts
+from tasksprint.executor.dask.annotations import Requirements
+from tasksprint.executor.dask.graph import Graph, Key, function_name, fused_parts
+from tasksprint.executor.dask.placement import Findings, search, stores_into_caller
 from tasksprint.executor.futures import Call
-from tasksprint.executor.integrations.dask_annotations import Requirements
-from tasksprint.executor.integrations.dask_placement import Findings, search, stores_into_caller
-from tasksprint.executor.integrations.libraries import CRASH_RETRIES
+from tasksprint.executor.kept_results import FullSession
+from tasksprint.executor.libraries import CRASH_RETRIES
 from tasksprint.executor.options import CallOptions, Options
-from tasksprint.executor.runtime.full_session import FullSession
 from tasksprint.worker.integrations.dask_task import Deferred, NotShared, Runner, concrete
 from tasksprint.worker.integrations.task_seeds import derive
 

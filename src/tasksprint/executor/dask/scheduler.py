@@ -28,13 +28,13 @@ from dask.optimization import cull
 from dask.order import order
 from dask.sizeof import sizeof
 
-from tasksprint.executor.dask_graph import Graph, Key, materialize
+from tasksprint.executor.dask.annotations import Annotations, Requirements
+from tasksprint.executor.dask.calls import UPLOAD_BYTES, GraphExecutor, ReadyTask, RemoteResult, TaskCalls
+from tasksprint.executor.dask.graph import Graph, Key, materialize
+from tasksprint.executor.dask.persist import PersistedChunk, kept_value
+from tasksprint.executor.dask.placement import search
+from tasksprint.executor.dask.shuffle import replace_disk_shuffles
 from tasksprint.executor.futures import Call
-from tasksprint.executor.integrations.dask_annotations import Annotations, Requirements
-from tasksprint.executor.integrations.dask_calls import UPLOAD_BYTES, GraphExecutor, ReadyTask, RemoteResult, TaskCalls
-from tasksprint.executor.integrations.dask_persist import PersistedChunk, kept_value
-from tasksprint.executor.integrations.dask_placement import search
-from tasksprint.executor.integrations.dask_shuffle import replace_disk_shuffles
 from tasksprint.executor.options import keeps_results
 from tasksprint.worker import running
 from tasksprint.worker.integrations.dask_task import NO_CHECKPOINTS, NotShared
@@ -63,7 +63,7 @@ def compute(
 
     `options` are the keyword arguments of `dask.compute`. The tasks' seeds are derived from `graph_number`, which
     defaults to the number of graphs that the Executor has computed before. With `keeps`, the values stay on the
-    cluster, and tasks that stand for them are returned instead (see `dask_persist`).
+    cluster, and tasks that stand for them are returned instead (see `persist`).
     """
     if given.is_node:  # Inside a call, compute in this process: waiting for other calls could deadlock the cluster.
         with running.without_checkpoints(NO_CHECKPOINTS):

@@ -14,8 +14,8 @@ from typing import Any
 import dask.base
 from dask._task_spec import GraphNode, Task
 
-from tasksprint.executor.dask_graph import Key
-from tasksprint.executor.kept_value import KeptValue
+from tasksprint.executor.dask.graph import Key
+from tasksprint.executor.pickling.kept_value import KeptValue
 
 
 def persist(get: Callable[..., Any], collections: Any, **options: Any) -> Any:
@@ -24,7 +24,7 @@ def persist(get: Callable[..., Any], collections: Any, **options: Any) -> Any:
     # The partial object has no attribute `persist`, so Dask computes the graph instead of calling this function again.
     scheduler = partial(get, keeps=True)
     several = [collections] if is_single else collections
-    persisted = dask.base.persist(*several, scheduler=scheduler, **options)  # type: ignore[no-untyped-call]
+    persisted = dask.base.persist(*several, scheduler=scheduler, **options)
     return persisted[0] if is_single else list(persisted)
 
 

@@ -14,7 +14,7 @@ from types import BuiltinFunctionType, FunctionType
 from typing import Any
 
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
-from tasksprint.executor.pickling import Pickled, Shared
+from tasksprint.executor.pickling.pickles import Pickled, Shared
 from tasksprint.worker.pickling import given
 
 

@@ -17,9 +17,9 @@ from typing import Any, NamedTuple
 
 import cloudpickle
 
-from tasksprint.executor import cache_key
+from tasksprint.executor.caching import cache_key
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
-from tasksprint.executor.pickling import ARRAYS_KEPT, Arrays, Pickled, Shared
+from tasksprint.executor.pickling.pickles import ARRAYS_KEPT, Arrays, Pickled, Shared
 from tasksprint.worker.pickling import blobs, by_value, given, legacy
 
 _array_identities: dict[bytes, str] = {}  # The identities of recent large arrays, by their much faster checksums.

@@ -21,10 +21,10 @@ from typing import Any, Protocol
 
 from cloudpickle import cloudpickle as internals
 
-from tasksprint.executor.caller_code import bytecode, memmaps
-from tasksprint.executor.caller_code.user_modules import may_be_user_module
-from tasksprint.executor.kept_value import KeptValue
-from tasksprint.executor.spool import Spool, Spooled
+from tasksprint.executor.pickling import bytecode, memmaps
+from tasksprint.executor.pickling.kept_value import KeptValue
+from tasksprint.executor.pickling.module_locations import may_be_user_module
+from tasksprint.executor.pickling.spool import Spool, Spooled
 from tasksprint.sdk import machine_faults
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.pickling import blobs, by_value, given
@@ -59,7 +59,7 @@ class Pickled:
     assigned: set[str] = field(default_factory=set)  # The subset of `names` that the code assigns to.
     maps_files: bool = False  # Whether the pickle refers to a `numpy.memmap` by file name.
     shared: Shared | None = None  # The uploaded copy of the pickle, if the pickle was too large for the log.
-    # The pickle's location in a temporary file, if it was written to one for local nodes (`executor.spool`).
+    # The pickle's location in a temporary file, if it was written to one for local nodes (`executor.pickling.spool`).
     location: str = ""
     # References to the temporary files that hold this pickle or its arrays. They keep the files from being deleted
     # while a call needs them.

@@ -17,7 +17,7 @@ from dask._task_spec import GraphNode
 from dask.highlevelgraph import HighLevelGraph
 from dask.utils import parse_bytes
 
-from tasksprint.executor.dask_graph import Key, steps
+from tasksprint.executor.dask.graph import Key, steps
 
 NAMES = ("retries", "priority", "resources")
 # The call option for each Dask resource name.

@@ -1,0 +1,1 @@
+"""The keys under which the results of calls are cached."""

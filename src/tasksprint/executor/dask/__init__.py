@@ -1,0 +1,1 @@
+"""Runs Dask graphs as the calls of an Executor."""

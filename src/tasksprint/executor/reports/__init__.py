@@ -1,0 +1,1 @@
+"""Collects the values that calls pass to `tasksprint.report`."""
