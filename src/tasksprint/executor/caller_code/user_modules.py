@@ -15,7 +15,13 @@ from typing import Any
 from tasksprint.executor.caller_code.constants import Constants
 from tasksprint.executor.caller_code.imported_code import SourceFile, compiled, functions_of, imported_code, read_source
 from tasksprint.executor.pickling import bytecode
-from tasksprint.executor.pickling.module_locations import Location, is_user_module, location_of, may_be_user_module
+from tasksprint.executor.pickling.module_locations import (
+    Location,
+    is_user_module,
+    is_user_path,
+    location_of,
+    may_be_user_module,
+)
 from tasksprint.worker.caller_code.user_code import Module
 
 # A margin for comparing file timestamps with `time.time()`, needed because the timestamps come from a coarser clock.
@@ -125,7 +131,7 @@ class UserModules:
         if location is None:
             return ()
         paths = location.folders if location.folders is not None else (location.file,)
-        self.packages[top] = tuple(path for path in paths if _is_user_path(path, 0))
+        self.packages[top] = tuple(path for path in paths if is_user_path(path, 0))
         inside = ((name, module) for name, module in list(sys.modules.items()) if name.startswith(f"{top}."))
         return [name for name, module in inside if type(getattr(module, "__loader__", None)) is SourceFileLoader]
 

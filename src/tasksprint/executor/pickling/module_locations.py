@@ -31,12 +31,12 @@ def is_user_module(name: str, location: Location | None) -> bool:
     if location is None or name.partition(".")[0] in _NEVER_USER_MODULES:
         return False
     if location.file:
-        return _is_user_path(location.file, name.count(".") + (location.folders is not None))
-    return location.folders is not None and all(_is_user_path(each, name.count(".")) for each in location.folders)
+        return is_user_path(location.file, name.count(".") + (location.folders is not None))
+    return location.folders is not None and all(is_user_path(each, name.count(".")) for each in location.folders)
 
 
 @cache
-def _is_user_path(path: str, depth: int) -> bool:
+def is_user_path(path: str, depth: int) -> bool:
     """Return whether a path is outside all installation directories.
 
     `depth` is the number of package directories between the path and its entry in `sys.path`.

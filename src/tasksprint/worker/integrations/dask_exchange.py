@@ -1,4 +1,4 @@
-"""The tasks that replace Dask's disk shuffle. `executor.integrations.dask_shuffle` inserts them into the task graph.
+"""The tasks that replace Dask's disk shuffle. `executor.dask.shuffle` inserts them into the task graph.
 
 Each kind of Dask collection (bag or data frame) has a `select_*` function, which keeps the data for a range of output
 partitions, and a `merge_*` function, which concatenates data in order. All of these functions are pure.
