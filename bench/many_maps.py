@@ -23,6 +23,7 @@ from tasksprint import Cluster, Executor
 from tasksprint.limits import MIB
 
 GROWTH_MAX_PERCENT = 10  # A coordinator's peak depends on the sizes of the ranges, and so varies by 5% with the load.
+WARM_UP_MAPS = 4_000  # A coordinator may take this long to reach its level, which the first half must include.
 ROWS = 10
 SAMPLE_EVERY = 50  # The number of maps between two measurements.
 
@@ -64,8 +65,8 @@ def main() -> int:
     parser.add_argument("--items", type=int, default=300, help="the number of items in each map")
     parser.add_argument("--maps-per-executor", type=int, help="by default, one Executor runs all the maps")
     options = parser.parse_args()
-    if options.maps < ROWS * SAMPLE_EVERY:
-        parser.error(f"--maps must be at least {ROWS * SAMPLE_EVERY}")
+    if options.maps < 2 * WARM_UP_MAPS:
+        parser.error(f"--maps must be at least {2 * WARM_UP_MAPS}")
     peak: Counter[str] = Counter()
     halfway: Counter[str] = Counter()
     with Cluster.local(coordinators=3, clients=2, slots=1) as cluster:
