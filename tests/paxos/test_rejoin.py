@@ -542,3 +542,17 @@ def test_a_leader_stores_its_own_removal_before_it_leaves_the_other_voter_alone(
     cluster.stalled = {removed}
     cluster.run(3 * TIMING.heartbeat_ms)
     assert (leader.voters, cluster.up[kept].voters) == ((kept,), (1, 2))
+
+
+def test_two_lost_disks_of_five_are_refilled_although_a_removal_has_just_been_proposed() -> None:
+    cluster = Cluster(5)
+    leader, removed, _, *lost = cluster.begin()
+    cluster.stop(*lost)
+    assert not cluster.up[leader].change(cluster.up[leader].membership.last.without(removed))
+    cluster.run(1)
+    for voter in lost:
+        cluster.lose_disk(voter)
+    cluster.start(*lost)
+    cluster.run(5 * REJOIN_TIMEOUT_MS)
+    cluster.choose(b"more")
+    assert all(cluster.committed[voter][-1] == b"more" for voter in lost)

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 from tasksprint.members import Members
 from tasksprint.paxos.acceptor import Acceptor
-from tasksprint.paxos.configuration import Configuration
 from tasksprint.paxos.messages import NOWHERE, ZERO, Ballot, LogPosition, RejoinReply
 
 
@@ -81,9 +80,18 @@ class PeerAnswers:
         return {peer: answer for peer, answer in self.current().items() if not (answer.is_new or answer.is_copy)}
 
     def promised_by_majority(self) -> int:
-        """Return the highest ballot counter that witnesses have promised who form a majority in every table, or -1."""
+        """Return the highest ballot counter that a majority of witnesses has promised in every table, or -1.
+
+        Once all peers have answered, half of an undecided table is enough, since it overlaps every majority. A leader
+        may have proposed that table just before it learned of the lost disks.
+        """
         counters = {peer: answer.promised[0] for peer, answer in self.witnesses().items()}
-        return min(Configuration(0, members).reached(counters) for members in self.tables())
+        tables, reached = self.tables(), []
+        for members in tables:
+            highest = sorted((counters.get(voter, -1) for voter in members.voters), reverse=True)
+            needs_majority = members is tables[0] or self.missing
+            reached.append(highest[len(highest) // 2 if needs_majority else (len(highest) - 1) // 2])
+        return min(reached)
 
     def highest_promise(self) -> Ballot:
         return max([answer.promised for answer in self.latest.values()], default=ZERO)
