@@ -29,10 +29,9 @@ from typing import Any
 
 import uvloop
 from growth_cluster import GrowthBench, MonitoredCluster, ResourceUsage, spec_of
-from many_clients import TASK_MS
+from simulated.many_clients import ManyClients, Size
 
 from tasksprint.limits import KIB
-from tasksprint.sim.scenarios.many_clients import ManyClients, Size
 from tasksprint.submitter.job_follower import new_job_id, submit
 from tasksprint.wire import queries
 from tasksprint.wire.messages import CancelRequest
@@ -192,8 +191,11 @@ def has_recovered(before: dict[str, Any], now: dict[str, Any]) -> bool:
     return bool(now["incarnation"] > before["incarnation"] and now["holds"] >= before["holds"])
 
 
+TASK_MS = 100  # The duration of a task in the run with the most simulated clients.
+
+
 def many_clients(scenario: GrowthScenario) -> dict[str, Any]:
-    """Run the simulation of `many_clients.py` in virtual time, with a thousand tasks per client at the large size."""
+    """Run `simulated.many_clients` in virtual time, with a thousand tasks per client at the large size."""
     short_ms = max(1, TASK_MS * scenario.small // scenario.large)
     few = ManyClients(Size(scenario.small, 20_000, task_ms=short_ms)).run()
     began = time.monotonic()

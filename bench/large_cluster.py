@@ -6,7 +6,7 @@
 
 The leader is the real one, and its CPU time passes in virtual time, so an overloaded leader leaves cores idle. A task
 stands for a range of 100 ms items, of the length that `map` chooses for the cluster's size. See
-`tasksprint.sim.scenarios.many_clients`.
+`simulated.many_clients`.
 """
 
 from __future__ import annotations
@@ -14,10 +14,11 @@ from __future__ import annotations
 import argparse
 import logging
 
+from simulated.many_clients import Load, ManyClients, Size
+
 from tasksprint import limits
 from tasksprint.executor.map.range_sizes import target_s
 from tasksprint.sim.runtime.patch import Patch
-from tasksprint.sim.scenarios.many_clients import Load, ManyClients, Size
 from tasksprint.transport import link
 from tasksprint.view.clients.pacing import stretch_for
 

@@ -20,11 +20,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import uvloop
+from simulated.light_clients import LightAgent
 
 from tasksprint import limits
 from tasksprint.cli.process_exit import raise_files_limit
 from tasksprint.local.cluster import free_ports
-from tasksprint.sim.participants.light_clients import LightAgent
 from tasksprint.submitter.connection import session
 from tasksprint.transport import Identity
 from tasksprint.transport.secret import read_secret

@@ -30,6 +30,7 @@ from pathlib import Path
 from typing import Any
 
 import uvloop
+from simulated.root_nodes import Nodes, efficiency
 
 from tasksprint.api.jobs.definition import from_app
 from tasksprint.apps import find
@@ -37,7 +38,6 @@ from tasksprint.apps.roots import command
 from tasksprint.apps.roots.node import RootNode
 from tasksprint.apps.roots.problem import Problem
 from tasksprint.apps.roots.scheduler import RootFinder
-from tasksprint.apps.roots.virtual import Nodes, efficiency
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.sim.scenarios.user_job import Job, Shape, undisturbed_run
 from tasksprint.sim.workloads.sdk_programs import SdkPrograms

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from simulated.many_clients import StartAll, TimedLoop
 
 from tasksprint import limits
 from tasksprint.client.agent import Agent
@@ -38,7 +39,6 @@ from tasksprint.sim.runtime.network import Link, Network
 from tasksprint.sim.runtime.processes import Process, VirtualProcesses
 from tasksprint.sim.runtime.virtual_disk import VirtualDisk
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
-from tasksprint.sim.scenarios.many_clients import StartAll, TimedLoop
 from tasksprint.transport import link as links
 from tasksprint.view.operations import JobSpec
 

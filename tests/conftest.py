@@ -16,6 +16,9 @@ from tasksprint.programs.sandbox import NONE, NoSandbox, Sandbox
 
 __all__ = ["play"]
 
+# Some tests import the scripts in bench/, which import their neighbours.
+sys.path.append(str(Path(__file__).parent.parent / "bench"))
+
 # The default number of examples for each Hypothesis property.
 EXAMPLES = 100 if os.environ.get(SWITCH) == "1" else 25
 settings.register_profile("tasksprint", deadline=None, derandomize=True, print_blob=True, max_examples=EXAMPLES)

@@ -17,8 +17,8 @@ from tasksprint.apps.inputs.ranges import InputChanged
 from tasksprint.apps.mapreduce import collecting, command, functions, scheduler
 from tasksprint.apps.mapreduce.node import MapReduceNode, loaded
 from tasksprint.apps.mapreduce.scheduler import MapReduce
-from tasksprint.sim.campaign import run_seeds
 from tasksprint.sim.scenarios.user_job import Job, undisturbed_run, with_faults
+from tasksprint.sim.selftest.campaign import run_seeds
 from tasksprint.sim.workloads.sdk_programs import SdkPrograms
 from tasksprint.view.operations import JobSpec
 

@@ -10,9 +10,9 @@ from tests.apps.test_mapreduce import run  # noqa: F401
 from tasksprint.apps.mapreduce.node import MapReduceNode
 from tasksprint.apps.mapreduce.scheduler import MapReduce
 from tasksprint.client.data import integrity
-from tasksprint.sim.campaign import run_seed
 from tasksprint.sim.participants.clients import SimulatedClient
 from tasksprint.sim.scenarios.user_job import undisturbed_run, with_faults
+from tasksprint.sim.selftest.campaign import run_seed
 from tasksprint.sim.workloads.sdk_programs import SdkPrograms
 
 SEEDS = 300  # The maximum number of seeds to try.

@@ -1,11 +1,11 @@
 """Tests of node utilization in virtual time, which matters for functions that are expensive to evaluate."""
 
 import pytest
+from bench.simulated.root_nodes import Nodes, efficiency
 
 from tasksprint.apps.roots.local import search
 from tasksprint.apps.roots.problem import Problem
 from tasksprint.apps.roots.search import Search
-from tasksprint.apps.roots.virtual import Nodes, efficiency
 
 pytestmark = pytest.mark.slow
 

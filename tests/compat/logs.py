@@ -48,9 +48,12 @@ def simulated(seed: int) -> list[bytes]:
     """Return the log of one simulated cluster that runs with the production limits."""
     from unittest import mock
 
-    from tasksprint.sim import campaign
     from tasksprint.view import Machine
 
+    try:
+        from tasksprint.sim.selftest import campaign
+    except ImportError:  # This also runs with releases up to 0.3.
+        from tasksprint.sim import campaign
     try:
         from tasksprint.sim.scenarios import cluster
     except ImportError:  # This also runs with releases 0.1 and 0.2.

@@ -315,9 +315,20 @@ inline try_to_found(v) {
     fi
 }
 
+/* A full search for PRIVATE_SKIP takes hours. So ballot 1 leads from the start, the other elections follow a loss, and
+ * no voter crashes otherwise. */
+#ifdef PRIVATE_SKIP
+#define IS_GUIDED true
+#else
+#define IS_GUIDED false
+#endif
+
 active proctype cluster() {
     byte v, p, b;
     d_step { EACH(k) { voter[k].disk = (FOUNDING -> UNUSED : VOTES) } skip }
+#ifdef PRIVATE_SKIP
+    d_step { number[1] = 1; proposal[1] = 1; voter[0].ballot = 1; EACH(k) { voter[k].promised = 1 } skip }
+#endif
 end:
     do
     :: atomic {
@@ -327,7 +338,8 @@ end:
         :: voter[v].disk == VOTES ->
             select(b : 1 .. BALLOTS);
             if
-            :: !number[b] && !voter[v].debt -> /* Voter v starts an election, above a promise that it has seen. */
+            :: !number[b] && !voter[v].debt && (!IS_GUIDED || losses + b == 4) ->
+                /* Voter v starts an election, above a promise that it has seen. */
                 select(p : 0 .. VOTERS - 1); skip;
                 d_step {
                     era = ERA(voter[p].promised);
@@ -338,7 +350,7 @@ end:
                     fi
                 }
             :: d_step { /* Voter v accepts the proposal of ballot b. */
-                proposal[b] && number[b] >= voter[v].promised ->
+                proposal[b] && number[b] >= voter[v].promised && !(IS_GUIDED && b == 1) ->
                 if
                 :: voter[v].ballot != b -> step_down(v)
                 :: else
@@ -357,7 +369,7 @@ end:
             }
             :: else
             fi
-        :: d_step { voter[v].ballot -> step_down(v); skip } /* Voter v crashes. */
+        :: d_step { voter[v].ballot && !IS_GUIDED -> step_down(v); skip } /* Voter v crashes. */
         :: d_step { FOUNDING && (voter[v].disk == UNUSED || voter[v].disk == LOST) -> try_to_found(v); skip }
         :: losses < LOSSES && !(SERIAL && voter[VOTERS - 1].disk != VOTES) -> /* Rejoining voters are sorted last. */
             select(b : 0 .. BALLOTS);

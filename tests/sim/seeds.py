@@ -11,9 +11,9 @@ import sys
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from pathlib import Path
 
-from tasksprint.sim.campaign import Build, SeedOutcome, found_by, run_seed
 from tasksprint.sim.counters import Counters
-from tasksprint.sim.planted_bugs.registry import ABOUT, AGREEMENT, PLANTS
+from tasksprint.sim.runtime.plant_registry import ABOUT, AGREEMENT, PLANTS
+from tasksprint.sim.selftest.campaign import Build, SeedOutcome, found_by, run_seed
 
 MORE = 100  # The number of seeds to try if the recorded one misses the bug. Paxos-only bugs get four times as many.
 FILE = Path(__file__).with_suffix(".txt")

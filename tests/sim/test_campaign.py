@@ -10,8 +10,8 @@ from tests.peers.fetching import SWITCH
 
 from tasksprint.client.core import effects as client_effects
 from tasksprint.coordinator.core import effects as coordinator_effects
-from tasksprint.sim.campaign import SCENARIOS, run_seed, run_seeds
 from tasksprint.sim.runtime.hosts import folder_of
+from tasksprint.sim.selftest.campaign import SCENARIOS, run_seed, run_seeds
 
 SEEDS = 30 if os.environ.get(SWITCH) == "1" else 12  # The number of seeds, across all scenarios.
 
@@ -28,7 +28,8 @@ def test_the_first_seeds_pass_all_checks() -> None:
 
 def test_the_same_seed_gives_the_same_trace_in_every_process() -> None:
     """The trace depends neither on PYTHONHASHSEED nor on whether its lines are recorded."""
-    code = "from tasksprint.sim.campaign import *\nfor world in SCENARIOS: print(run_seed(6, build=world).trace_hash)"
+    code = "from tasksprint.sim.selftest.campaign import *\n"
+    code += "for world in SCENARIOS: print(run_seed(6, build=world).trace_hash)"
     elsewhere = subprocess.run(
         [sys.executable, "-c", code],
         env={**os.environ, "PYTHONHASHSEED": "1", "PYTHONPATH": os.pathsep.join(sys.path)},

@@ -22,7 +22,7 @@ from tasksprint.sim.checkers.reads import ReadChecker
 from tasksprint.sim.checkers.slow_leaders import SlowLeaderChecker
 from tasksprint.sim.checkers.synced import SyncChecker
 from tasksprint.sim.observers.ground_truth import GroundTruth, JournalModel, encode_record
-from tasksprint.sim.paxos_only.simple_disk import DiskWrite
+from tasksprint.sim.runtime.simple_disk import DiskWrite
 from tasksprint.sim.runtime.world import SECOND_US, Violation
 
 BALLOT = (3, 1)

@@ -6,8 +6,8 @@ import pytest
 from click.testing import CliRunner
 
 from tasksprint.cli.debug.simulate import sim
-from tasksprint.sim.campaign import run_seed
 from tasksprint.sim.observers.exemptions import Exemption
+from tasksprint.sim.selftest.campaign import run_seed
 
 TESTS = {
     Exemption.OLD_HEARTBEAT: (

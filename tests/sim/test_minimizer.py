@@ -6,9 +6,9 @@ import pytest
 from click.testing import CliRunner
 
 from tasksprint.cli.debug.simulate import sim
-from tasksprint.sim.campaign import found_by, run_seed
-from tasksprint.sim.minimizer import minimize
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
+from tasksprint.sim.selftest.campaign import found_by, run_seed
+from tasksprint.sim.selftest.minimizer import minimize
 
 
 class TwoFaults:

@@ -7,8 +7,8 @@ If a bug needs more than 100 other seeds (see `seeds.py`), list the faults that 
 import pytest
 from tests.sim.seeds import find, known
 
-from tasksprint.sim.planted_bugs.registry import planted
-from tasksprint.sim.plants import PLANTS
+from tasksprint.sim.runtime.plant_registry import planted
+from tasksprint.sim.selftest.plants import PLANTS
 
 
 @pytest.mark.slow

@@ -5,8 +5,8 @@ import pytest
 from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.only_voter import OnlyVoter
 from tasksprint.paxos.rejoin import Rejoining
-from tasksprint.sim.campaign import run_seed
-from tasksprint.sim.paxos_only.agreement import PaxosSimulation
+from tasksprint.sim.selftest.campaign import run_seed
+from tasksprint.sim.selftest.paxos_only.agreement import PaxosSimulation
 
 ROLLED_BACK = ("disks forget", "disk rolled back")
 BUGS = {

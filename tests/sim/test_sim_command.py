@@ -11,8 +11,8 @@ import pytest
 
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.debug.simulate_job import JobOptions, failure_printer, print_summary
-from tasksprint.sim.campaign import SeedOutcome, Totals
 from tasksprint.sim.counters import Counters
+from tasksprint.sim.selftest.campaign import SeedOutcome, Totals
 
 ROOT = Path(__file__).parent.parent.parent
 

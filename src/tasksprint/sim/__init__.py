@@ -7,23 +7,19 @@ A *run* is the simulation of one seed. It injects faults for a while, then *heal
 requires it to recover. Checkers verify invariants throughout.
 
 - `runtime/` provides the event queue (`World`), an asyncio event loop, the network, disks and processes.
-- `scenarios/` builds whole clusters: `cluster` has all faults, `busy_cluster` has short runs with busy clients,
-  `executor_cluster` runs an Executor's script, and `user_job` runs a user's own job.
+- `scenarios/` builds whole clusters: `cluster` has all faults, `user_job` runs a user's job, and `user_script` a user's
+  script.
 - `user_scripts/` tests whether faults change the output of a user's script.
 - `executors/` connects an Executor's script and its nodes to the cluster, and `lockstep/` runs them as real processes
   in virtual time.
-- `paxos_only/` runs Paxos replicas alone, over a datagram network that is worse than any real one.
-- `batch_system/` runs the autoscaling policy alone, against a batch system with faults.
 - `participants/` has the simulated coordinators, clients, submitters, callers and operators.
-- `workloads/` has the jobs: scripts whose answers are known in advance, generated programs for an Executor, or a
-  user's SDK programs.
+- `workloads/` has the jobs: scripts whose answers are known in advance, or a user's SDK programs.
 - `faults/` decides what goes wrong, and when.
 - `observers/` derives the ground truth, such as the chosen log entries, independently of the code under test.
 - `checkers/` has one invariant per file.
-- `planted_bugs/` has deliberate bugs, which `plants` lists by name.
-- `campaign` runs seeds, `counters` counts rare events, and `minimizer` reduces a failing run to a few faults.
+- `campaign` runs seeds, and `counters` counts rare events.
+- `selftest/` has the scenarios and the planted bugs with which TaskSprint tests itself.
 
 The same seed gives the same trace on every machine and with every PYTHONHASHSEED, so a failure can be replayed. A run
-with an Executor sends pickles, so it also needs the same versions of Python and Dask. The checkers find every planted
-bug.
+with an Executor sends pickles, so it also needs the same versions of Python and Dask.
 """

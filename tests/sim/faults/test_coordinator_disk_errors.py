@@ -5,10 +5,10 @@ from tests.sim.seeds import run_until
 
 from tasksprint import limits
 from tasksprint.coordinator.core.coordinator import Coordinator
-from tasksprint.sim.campaign import run_seed
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.world import World
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
+from tasksprint.sim.selftest.campaign import run_seed
 
 pytestmark = pytest.mark.slow
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tasksprint.sim.campaign import run_seed
 from tasksprint.sim.counters import Counters
+from tasksprint.sim.selftest.campaign import run_seed
 
 
 def test_retained_outputs_backups_and_access_control_work_under_faults() -> None:

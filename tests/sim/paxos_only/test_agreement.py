@@ -2,9 +2,9 @@
 
 import pytest
 
-from tasksprint.sim.campaign import run_seed
 from tasksprint.sim.counters import PAXOS_EVENTS, Counters
-from tasksprint.sim.paxos_only.agreement import PaxosSimulation
+from tasksprint.sim.selftest.campaign import run_seed
+from tasksprint.sim.selftest.paxos_only.agreement import PaxosSimulation
 
 pytestmark = pytest.mark.slow
 

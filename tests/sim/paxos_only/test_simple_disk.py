@@ -1,6 +1,6 @@
 """Tests of the simple simulated disk, on which a crash keeps the synced writes and a random prefix of the others."""
 
-from tasksprint.sim.paxos_only.simple_disk import DiskWrite, SimpleDisk
+from tasksprint.sim.runtime.simple_disk import DiskWrite, SimpleDisk
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
 from tasksprint.snapshot_chunks import as_chunks
 

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from tasksprint import autoscaling_policy
 from tasksprint.autoscaling_policy import Memory, Phase, decide
-from tasksprint.sim.batch_system.scenario import AutoscaledCluster
-from tasksprint.sim.campaign import run_seed, run_seeds
+from tasksprint.sim.selftest.batch_system.scenario import AutoscaledCluster
+from tasksprint.sim.selftest.campaign import run_seed, run_seeds
 
 
 def test_the_policy_passes_its_checks_under_faults() -> None:

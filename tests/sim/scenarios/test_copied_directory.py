@@ -1,8 +1,8 @@
 """Tests that a coordinator that started from a copy of its data directory comes to trust that directory."""
 
-from tasksprint.sim.campaign import run_seed
 from tasksprint.sim.runtime.world import SECOND_US
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
+from tasksprint.sim.selftest.campaign import run_seed
 from tasksprint.storage.recovery import STAMP
 
 

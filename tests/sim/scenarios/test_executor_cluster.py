@@ -3,10 +3,10 @@
 import psutil
 import pytest
 
-from tasksprint.sim.campaign import run_seed
 from tasksprint.sim.lockstep.guest_process import SERVER
-from tasksprint.sim.planted_bugs.registry import EXECUTOR
-from tasksprint.sim.workloads.executor.generator import KINDS, NAMED
+from tasksprint.sim.runtime.plant_registry import EXECUTOR
+from tasksprint.sim.selftest.campaign import run_seed
+from tasksprint.sim.selftest.executor_programs.generator import KINDS, NAMED
 
 
 @pytest.mark.parametrize("kind", [*KINDS, NAMED])

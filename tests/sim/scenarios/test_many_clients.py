@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import pytest
-
-from tasksprint.sim.scenarios.many_clients import ManyClients, Size
+from bench.simulated.many_clients import ManyClients, Size
 
 
 @pytest.mark.slow

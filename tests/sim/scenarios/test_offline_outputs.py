@@ -1,9 +1,9 @@
 """Tests what a submitter sees if all clients that retain its job's outputs are down."""
 
-from tasksprint.sim.campaign import run_seed
 from tasksprint.sim.observers.exemptions import Exemption
 from tasksprint.sim.runtime.world import SECOND_US
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
+from tasksprint.sim.selftest.campaign import run_seed
 from tasksprint.sim.workloads.job_plans import plan_script
 
 

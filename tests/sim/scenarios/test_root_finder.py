@@ -12,9 +12,9 @@ from tasksprint.apps import find
 from tasksprint.apps.roots import command
 from tasksprint.apps.roots.node import RootNode
 from tasksprint.apps.roots.scheduler import RootFinder
-from tasksprint.sim.campaign import run_seed
 from tasksprint.sim.runtime.world import MS_US, World
 from tasksprint.sim.scenarios.user_job import Fleet, Job, JobCluster, Result, Shape, undisturbed_run, with_faults
+from tasksprint.sim.selftest.campaign import run_seed
 from tasksprint.sim.workloads.sdk_programs import SdkPrograms
 from tasksprint.view.client_changes import Assign
 from tasksprint.wire.results import Piece

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.sim.seeds import run_until
 
-from tasksprint.sim.campaign import run_seed, world_of
-from tasksprint.sim.scenarios.upgrade import NEXT, UpgradedCluster
+from tasksprint.sim.selftest.campaign import run_seed, world_of
+from tasksprint.sim.selftest.upgrade import NEXT, UpgradedCluster
 from tasksprint.view import Rulebook
 
 # Applies the new rule without waiting for all coordinators to upgrade.

@@ -14,10 +14,10 @@ import pytest
 from tasksprint.cli.jobs.job_arguments import parse_job
 from tasksprint.sdk import Node, Scheduler
 from tasksprint.sdk.loading import load
-from tasksprint.sim.campaign import SeedOutcome, run_seed
 from tasksprint.sim.counters import Counters
 from tasksprint.sim.runtime.world import SECOND_US, Violation
 from tasksprint.sim.scenarios.user_job import Job, Result, Shape, undisturbed_run, with_faults
+from tasksprint.sim.selftest.campaign import SeedOutcome, run_seed
 from tasksprint.sim.workloads.sdk_programs import SdkPrograms
 from tasksprint.view.tasks import speculation
 

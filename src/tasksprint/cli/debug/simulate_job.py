@@ -62,11 +62,11 @@ class JobOptions:
 
 def simulate_job(job_options: JobOptions, start: int, count: int) -> None:
     """Run `count` seeds, and raise Failure if any seed gives a different answer than the run without faults."""
-    from tasksprint.sim.campaign import run_seeds
+    from tasksprint.sim.campaign import run_seed, run_seeds
 
     with scenario_builder(job_options) as build:
         began = time.monotonic()
-        totals = run_seeds(start, count, report=failure_printer(job_options), build=build)
+        totals = run_seeds(lambda seed: run_seed(seed, build), start, count, report=failure_printer(job_options))
         print_summary(totals, time.monotonic() - began)
 
 
@@ -111,7 +111,7 @@ def replay_job(job_options: JobOptions, seed: int, *, trace: bool) -> None:
     from tasksprint.sim.campaign import run_seed
 
     with scenario_builder(job_options) as build:
-        outcome = run_seed(seed, trace=trace, build=build)
+        outcome = run_seed(seed, build, trace=trace)
     for line in outcome.trace:
         click.echo(line)
     click.echo(f"seed {seed}: {outcome.virtual_ms / 1000:.1f} s of virtual time, trace hash {outcome.trace_hash}")

@@ -8,7 +8,7 @@ from typing import Any
 
 from tasksprint.sim.lockstep.guest_process import GuestProcess, fork_server
 from tasksprint.sim.lockstep.messages import Launch
-from tasksprint.sim.planted_bugs import registry
+from tasksprint.sim.runtime import plant_registry as registry
 from tasksprint.sim.runtime.world import World
 
 SCRIPT, NODE = "tasksprint.sim.executors.script_guest", "tasksprint.sim.executors.node_guest"
@@ -21,7 +21,8 @@ class Guests:
         """Prepare to start guests that have the given limits and have already imported the modules `preloaded`."""
         self._world, self._folder, self._constants = world, folder, tuple(constants)
         self._plant = registry.active()
-        self._server = fork_server([SCRIPT, NODE, *preloaded, *(["tasksprint.sim.plants"] if self._plant else [])])
+        plants = ["tasksprint.sim.selftest.plants"] if self._plant else []
+        self._server = fork_server([SCRIPT, NODE, *preloaded, *plants])
         self._started: list[GuestProcess] = []
         self._launches = 0
 

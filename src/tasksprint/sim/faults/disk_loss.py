@@ -18,7 +18,7 @@ from tasksprint.members import Members
 from tasksprint.sim.checkers.base import CheckerSet
 from tasksprint.sim.faults.faults import Faults, FaultTarget
 from tasksprint.sim.observers.ground_truth import GroundTruth
-from tasksprint.sim.paxos_only.simple_disk import DiskContents
+from tasksprint.sim.runtime.simple_disk import DiskContents
 from tasksprint.sim.runtime.world import MS_US, World
 
 

@@ -24,7 +24,7 @@ from tasksprint.paxos.messages import (
     Promised,
     Snapshotted,
 )
-from tasksprint.sim.paxos_only.simple_disk import DiskWrite
+from tasksprint.sim.runtime.simple_disk import DiskWrite
 from tasksprint.sim.runtime.world import Violation
 
 decode_record = msgspec.msgpack.Decoder(AnyRecord).decode

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from tasksprint.sim.paxos_only.simple_disk import DiskWrite
+from tasksprint.sim.runtime.simple_disk import DiskWrite
 from tasksprint.sim.runtime.virtual_disk import VirtualDisk
 from tasksprint.sim.runtime.virtual_file import VirtualFile
 from tasksprint.sim.runtime.world import Violation

@@ -22,9 +22,9 @@ from tasksprint.sim.faults.program_faults import Behaviour
 from tasksprint.sim.observers.exemptions import Exemption
 from tasksprint.sim.observers.ground_truth import GroundTruth, JournalModel, decode_record, encode_record
 from tasksprint.sim.observers.watched_journal import WatchedJournal
-from tasksprint.sim.paxos_only.simple_disk import DiskWrite
 from tasksprint.sim.runtime.hosts import Host
 from tasksprint.sim.runtime.network import Network
+from tasksprint.sim.runtime.simple_disk import DiskWrite
 from tasksprint.sim.runtime.virtual_disk import VirtualDisk
 from tasksprint.sim.runtime.world import BeyondTolerance, World
 from tasksprint.snapshot_chunks import SnapshotChunks

@@ -19,7 +19,7 @@ from tasksprint.sim.executors.script_host import ScriptHost
 from tasksprint.sim.observers.failure_report import waits
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
-from tasksprint.sim.scenarios.executor_cluster import ScriptCluster
+from tasksprint.sim.scenarios.script_cluster import ScriptCluster
 from tasksprint.view.placement import gpu_labels
 from tasksprint.view.tasks import tasks
 

@@ -1,0 +1,1 @@
+"""Simulated clients and nodes, which the benchmarks and a few tests use to measure clusters of any size."""
