@@ -43,7 +43,7 @@ class Reader(Node):
 @pytest.fixture(scope="module")
 def isolated(tmp_path_factory):
     with isolated_cluster(tmp_path_factory.mktemp("cluster"), clients=1, hidden=[tmp_path_factory.getbasetemp()]) as it:
-        if not it.hides_files:
+        if not it.isolation.hides_files:
             pytest.skip("hiding files from the clients needs mount namespaces")
         yield it
 
@@ -72,7 +72,7 @@ def test_executor_mapreduce_sends_its_input_files(isolated):
 
 def test_the_submit_mapreduce_command_sends_its_input_files(isolated):
     command = [sys.executable, "-m", "tasksprint", "submit", "mapreduce", "count.py", "text"]
-    environment = os.environ | isolated.environment | {"TASKSPRINT_COORDINATORS": isolated.address}
+    environment = os.environ | isolated.variables | {"TASKSPRINT_COORDINATORS": isolated.address}
     ended = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=LIMIT_S)
     assert ended.returncode == 0, ended.stderr
     assert Path("count-out/part-00000.txt").read_text() == "a\t1\nb\t2\n"

@@ -1,9 +1,7 @@
 """Warnings about files that are probably not read as their user expects."""
-# ruff: noqa: F811
 
 import pytest
 from tests.apps.reading import saved
-from tests.apps.test_mapreduce import run  # noqa: F401
 
 from tasksprint.apps.inputs.headers import Headers
 from tasksprint.apps.mapreduce import command

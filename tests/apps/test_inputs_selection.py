@@ -1,5 +1,4 @@
 """Which files a job reads: hidden names, overlapping inputs, partition directories, very many files, and URLs."""
-# ruff: noqa: F811
 
 import gzip
 import http.server
@@ -8,8 +7,8 @@ import random
 import threading
 
 import pytest
+from tests.apps.mapreduce_jobs import lines_of
 from tests.apps.reading import read, read_listing, saved
-from tests.apps.test_mapreduce import lines_of, run  # noqa: F401
 
 from tasksprint.apps.inputs import stored_arguments, web
 from tasksprint.apps.inputs.listing import InputError

@@ -1,13 +1,15 @@
 """Tests that run whole MapReduce jobs in a simulated cluster and compare them with an independent computation."""
+# ruff: noqa: F811
 
 import gzip
-import json
 import os
 import random
 from collections import Counter, defaultdict
 
 import msgpack
 import pytest
+from tests.apps.conftest import run, texts  # noqa: F401
+from tests.apps.mapreduce_jobs import BY_COLUMN, WORDS, failure, lines_of
 
 from tasksprint.apps.inputs import segments
 from tasksprint.apps.inputs.items import item_blocks
@@ -15,75 +17,8 @@ from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.apps.inputs.plan import Range
 from tasksprint.apps.inputs.ranges import InputChanged
 from tasksprint.apps.mapreduce import collecting, command, functions, scheduler
-from tasksprint.apps.mapreduce.node import MapReduceNode, loaded
-from tasksprint.apps.mapreduce.scheduler import MapReduce
-from tasksprint.sim.scenarios.user_job import Job, undisturbed_run, with_faults
-from tasksprint.sim.selftest.campaign import run_seeds
-from tasksprint.sim.workloads.sdk_programs import SdkPrograms
-from tasksprint.view.operations import JobSpec
 
-WORDS = """
-def map(line):
-    for word in line.split():
-        yield word, 1
-
-def reduce(word, counts):
-    yield word, sum(counts)
-"""
-BY_COLUMN = "def map(row):\n    yield row['id'], row['name']\n"
 COMBINED = WORDS + "\ncombine = reduce\n"
-
-
-@pytest.fixture
-def texts(tmp_path):
-    """Write ten text files, some without a final newline, and return their directory and their lines."""
-    source = random.Random(3)
-    vocabulary = ["the", "of", "a", "naïve", "word", "list", "x" * 20, "\udcff"]
-    folder = tmp_path / "texts"
-    folder.mkdir()
-    lines = []
-    for number in range(10):
-        found = [" ".join(source.choices(vocabulary, k=source.randint(0, 9))) for _ in range(60)]
-        end = source.choice(["", "\n"])
-        (folder / f"text-{number}").write_bytes(("\n".join(found) + end).encode("utf-8", "surrogateescape"))
-        lines += found if end or found[-1] else found[:-1]
-    return folder, lines
-
-
-@pytest.fixture
-def run(tmp_path, monkeypatch):
-    """Return a function that runs a job and returns its values and the contents of its output files, in order."""
-    monkeypatch.chdir(tmp_path)
-    made = []
-
-    def described(job, *paths, **options):
-        if "\n" in job:
-            made.append(f"job{len(made)}.py")
-            (tmp_path / made[-1]).write_text(job)
-            job = made[-1]
-        if options.get("output_format") == "parquet":
-            # Compiled modules, also those of pandas, cannot be imported once the simulator has replaced `datetime`.
-            pytest.importorskip("pyarrow.parquet")
-            pytest.importorskip("pyarrow").array([1])
-        args = command.arguments([str(path) for path in paths], job=job and command.find_job(job), **options)
-        return Job(JobSpec("test", ["scheduler"], ["node"], json.dumps(args).encode(), 0))
-
-    def run_job(job, *paths, seeds=0, **options):
-        loaded.cache_clear()
-        asked = described(job, *paths, **options)
-        with SdkPrograms(lambda: MapReduce, lambda: MapReduceNode) as programs:
-            result = undisturbed_run(programs, asked)
-            assert result.answer.state == "done", result.error
-            if seeds:
-                assert not run_seeds(0, seeds, build=with_faults(programs, asked, result)).failures
-        return json.loads(result.answer.values), list(result.answer.outputs.values())
-
-    run_job.described = described
-    return run_job
-
-
-def lines_of(outputs):
-    return b"".join(outputs).decode("utf-8", "surrogateescape").splitlines()
 
 
 @pytest.mark.parametrize("memory", [collecting.VALUE_BYTES * 100, 1 << 26], ids=["spilling", "in memory"])
@@ -279,15 +214,6 @@ def test_shell_commands_work_as_mapper_and_reducer(run, texts):
 
 
 # --- Errors ---
-
-
-def failure(run, job, *paths, **options):
-    """Run a job that must fail, and return its error message."""
-    loaded.cache_clear()
-    with SdkPrograms(lambda: MapReduce, lambda: MapReduceNode) as programs:
-        result = undisturbed_run(programs, run.described(job, *paths, **options))
-    assert result.answer.state == "failed"
-    return result.error
 
 
 def test_a_bad_record_is_reported_with_its_location_or_skipped(run, tmp_path):

@@ -8,7 +8,7 @@ import lzma
 
 import msgpack
 import pytest
-from tests.apps.test_mapreduce import BY_COLUMN, failure, lines_of, run  # noqa: F401
+from tests.apps.mapreduce_jobs import BY_COLUMN, failure, lines_of
 
 ROWS = [{"name": f"n{number}", "size": str(number * 7 % 10)} for number in range(300)]
 BY_SIZE = """
@@ -31,7 +31,7 @@ def encoded_rows(form):
 
 @pytest.mark.parametrize("compression", PACKED)
 @pytest.mark.parametrize("form", ["csv", "jsonl", "msgpack"])
-def test_format_and_compression_are_inferred_from_the_file_name(run, tmp_path, form, compression):  # noqa: F811
+def test_format_and_compression_are_inferred_from_the_file_name(run, tmp_path, form, compression):
     path = tmp_path / f"rows.{form}{'.' if compression else ''}{compression}"
     path.write_bytes(PACKED[compression](encoded_rows(form)))
     _, outputs = run(BY_SIZE, path, split_bytes=500, parts=2)
@@ -47,14 +47,14 @@ def test_format_and_compression_are_inferred_from_the_file_name(run, tmp_path, f
     ],
     ids=["semicolons", "tabs", "json"],
 )
-def test_files_saved_by_spreadsheets_and_on_windows_are_read(run, tmp_path, name, content):  # noqa: F811
+def test_files_saved_by_spreadsheets_and_on_windows_are_read(run, tmp_path, name, content):
     (tmp_path / name).write_bytes(content.encode())
     for split in (5, 1 << 20):
         _, outputs = run(BY_COLUMN, tmp_path / name, split_bytes=split)
         assert lines_of(outputs) == ["1\tä, b", "2\tc"]
 
 
-def test_a_byte_order_mark_is_not_part_of_the_first_line(run, tmp_path):  # noqa: F811
+def test_a_byte_order_mark_is_not_part_of_the_first_line(run, tmp_path):
     (tmp_path / "x").write_bytes("\ufeffb\r\na\n".encode())
     assert lines_of(run("sort", tmp_path / "x")[1]) == lines_of(run("distinct", tmp_path / "x")[1]) == ["a", "b"]
     assert lines_of(run("count", tmp_path / "x")[1]) == ["a\t1", "b\t1"]
@@ -68,13 +68,13 @@ def test_a_byte_order_mark_is_not_part_of_the_first_line(run, tmp_path):  # noqa
         ("msgpack", lambda data: list(msgpack.Unpacker(io.BytesIO(data)))),
     ],
 )
-def test_compressed_jsonl_csv_and_msgpack_output_reads_back(run, tmp_path, form, read):  # noqa: F811
+def test_compressed_jsonl_csv_and_msgpack_output_reads_back(run, tmp_path, form, read):
     (tmp_path / "rows.jsonl").write_bytes(encoded_rows("jsonl"))
     _, (output,) = run(BY_SIZE, tmp_path / "rows.jsonl", output_format=form, compression="gz")
     assert read(gzip.decompress(output)) == [[str(size), 30] for size in range(10)]
 
 
-def test_a_dict_key_without_a_value_becomes_a_csv_row(run, tmp_path):  # noqa: F811
+def test_a_dict_key_without_a_value_becomes_a_csv_row(run, tmp_path):
     (tmp_path / "x.csv").write_text("id,name\n1,a\n2,b\n")
     job = "def map(row):\n    yield {'name': row['name'], **row}, None\n"
     _, (output,) = run(job, tmp_path / "x.csv", output_format="csv")
@@ -83,7 +83,7 @@ def test_a_dict_key_without_a_value_becomes_a_csv_row(run, tmp_path):  # noqa: F
     assert run(job, tmp_path / "x.csv", output_format="csv")[1] == [b"a,b\r\n1,\r\n,1\r\n"]
 
 
-def test_a_key_without_a_value_is_written_alone_in_json_lines(run, tmp_path):  # noqa: F811
+def test_a_key_without_a_value_is_written_alone_in_json_lines(run, tmp_path):
     (tmp_path / "text").write_text("b\na\n")
     _, (output,) = run("sort", tmp_path / "text", output_format="jsonl")
     assert output == b'"a"\n"b"\n'
@@ -92,7 +92,7 @@ def test_a_key_without_a_value_is_written_alone_in_json_lines(run, tmp_path):  #
 COUNTS = [f"{size}\t30" for size in range(10)]
 
 
-def test_urls_are_read(run):  # noqa: F811
+def test_urls_are_read(run):
     fsspec = pytest.importorskip("fsspec")
     store = fsspec.filesystem("memory")
     for number in range(3):
@@ -105,7 +105,7 @@ def test_urls_are_read(run):  # noqa: F811
         store.rm("/rows", recursive=True)
 
 
-def test_listed_urls_keep_their_host_name(run):  # noqa: F811
+def test_listed_urls_keep_their_host_name(run):
     """For HDFS, FTP and SFTP, fsspec returns paths without the host name."""
     fsspec = pytest.importorskip("fsspec")
     memory = type(fsspec.filesystem("memory"))
@@ -136,7 +136,7 @@ def test_listed_urls_keep_their_host_name(run):  # noqa: F811
         store.rm("/rows", recursive=True)
 
 
-def test_a_remote_file_that_cannot_seek_is_read_by_one_task(run, monkeypatch):  # noqa: F811
+def test_a_remote_file_that_cannot_seek_is_read_by_one_task(run, monkeypatch):
     fsspec = pytest.importorskip("fsspec")
     store = fsspec.filesystem("memory")
     store.pipe("/rows/0.jsonl", "\n".join(map(json.dumps, ROWS)).encode())
@@ -156,7 +156,7 @@ def test_a_remote_file_that_cannot_seek_is_read_by_one_task(run, monkeypatch):  
         store.rm("/rows", recursive=True)
 
 
-def test_parquet_works_as_input_and_output(run, tmp_path):  # noqa: F811
+def test_parquet_works_as_input_and_output(run, tmp_path):
     pyarrow = pytest.importorskip("pyarrow")
     parquet = pytest.importorskip("pyarrow.parquet")
     parquet.write_table(pyarrow.Table.from_pylist(ROWS), tmp_path / "rows.parquet")
@@ -169,7 +169,7 @@ def test_parquet_works_as_input_and_output(run, tmp_path):  # noqa: F811
 @pytest.mark.parametrize(
     ("pair", "key"), [("line, 1", r"'a\udcff'"), ("line[0], [line]", "'a'"), ("{'n': line}, None", r"{'n': 'a\udcff'}")]
 )
-def test_parquet_output_reports_the_key_of_a_pair_that_is_not_utf8(run, tmp_path, monkeypatch, rows, pair, key):  # noqa: F811
+def test_parquet_output_reports_the_key_of_a_pair_that_is_not_utf8(run, tmp_path, monkeypatch, rows, pair, key):
     pytest.importorskip("pyarrow")
     monkeypatch.setattr("tasksprint.apps.mapreduce.tables.BATCH_ROWS", rows)
     (tmp_path / "x").write_bytes(b"x\ny\na\xff\nb\n")
@@ -178,7 +178,7 @@ def test_parquet_output_reports_the_key_of_a_pair_that_is_not_utf8(run, tmp_path
     assert "pyarrow" not in error and "cannot be written" not in error and "at byte" not in error
 
 
-def test_a_large_list_of_joined_values_is_spread_over_csv_columns_like_a_small_one(run, tmp_path):  # noqa: F811
+def test_a_large_list_of_joined_values_is_spread_over_csv_columns_like_a_small_one(run, tmp_path):
     (tmp_path / "x").write_text(f"k\t{'v' * 999}\n" * 1_100)
     (tmp_path / "y").write_text("k\n")
     job = "key_column = 1\ndef join_inputs(key, first, second):\n    yield key, first\n"
@@ -186,7 +186,7 @@ def test_a_large_list_of_joined_values_is_spread_over_csv_columns_like_a_small_o
     assert set(line.split(",")) == {"k", "v" * 999}
 
 
-def test_zstd_works_as_input_and_output(run, tmp_path):  # noqa: F811
+def test_zstd_works_as_input_and_output(run, tmp_path):
     zstandard = pytest.importorskip("zstandard")
     packed = zstandard.ZstdCompressor().compress("\n".join(map(json.dumps, ROWS)).encode())
     (tmp_path / "rows.jsonl.zst").write_bytes(packed)

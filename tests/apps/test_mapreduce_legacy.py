@@ -2,11 +2,9 @@
 
 The expected outputs are those of that release for the same arguments.
 """
-# ruff: noqa: F811
 
 import pytest
 from tests.apps.reading import saved
-from tests.apps.test_mapreduce import run  # noqa: F401
 
 from tasksprint.apps.mapreduce import command
 

@@ -1,5 +1,4 @@
 """Tests that output reads back unchanged with our reader and an independent one, or else a message names the key."""
-# ruff: noqa: F811
 
 import csv
 import io
@@ -14,8 +13,8 @@ import msgpack
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.apps.mapreduce_jobs import failure, lines_of
 from tests.apps.reading import read, saved
-from tests.apps.test_mapreduce import failure, lines_of, run  # noqa: F401
 
 from tasksprint.apps.mapreduce import command, tables
 from tasksprint.apps.mapreduce.output_parts import OutputParts

@@ -1,11 +1,9 @@
 """Simulate MapReduce until every kind of fault has hit the job, and check that its output never changes."""
-# ruff: noqa: F811
 
 import json
 from collections import Counter
 
 import pytest
-from tests.apps.test_mapreduce import run  # noqa: F401
 
 from tasksprint.apps.mapreduce.node import MapReduceNode
 from tasksprint.apps.mapreduce.scheduler import MapReduce

@@ -1,12 +1,11 @@
 """Tests that MapReduce gives the right result or fails when input is damaged or too large, or resources run out."""
-# ruff: noqa: F811
 
 import gzip
 import struct
 
 import psutil
 import pytest
-from tests.apps.test_mapreduce import WORDS, failure, lines_of, run  # noqa: F401
+from tests.apps.mapreduce_jobs import WORDS, failure, lines_of
 
 from tasksprint.apps.inputs import segments
 from tasksprint.apps.mapreduce import collecting, command, programs

@@ -1,4 +1,4 @@
-"""A harness that runs jobs on a real cluster, kills its processes, and checks that each fault took effect.
+"""A harness that runs jobs on a local cluster, kills its processes, and checks that each fault took effect.
 
 Nothing here relies on a fixed delay. A test injects a fault when it sees that the job is partly done. It then waits for
 the consequences, with a timeout, by querying the cluster (`status`, `watch`).
@@ -12,25 +12,25 @@ import json
 import os
 import signal
 import tempfile
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import psutil
 import uvloop
+from tests.cluster.cut import Cut
+from tests.waiting import TIMEOUT_S, wait_until, wait_until_async  # noqa: F401
 
 from tasksprint import limits
-from tasksprint.local.cluster import LocalCluster
+from tasksprint.local.cluster import LocalCluster, free_ports
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.job_follower import Outcome, follow, new_job_id, submit
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.view.operations import JobSpec
 from tasksprint.wire import messages as wire
 
-TIMEOUT_S = 90.0
 STACK_DUMP_WAIT_S = 1.0
 DIAGNOSED_TASKS_MAX = 50  # The maximum number of tasks per job that the diagnostics explain.
 
@@ -46,6 +46,10 @@ class ClusterHarness:
     cluster: LocalCluster
     connection: ClusterConnection
     fetcher: Fetcher
+    # With the option `proxied`: the proxies between client-1 and each coordinator, by coordinator ID, and those through
+    # which other processes fetch from each client.
+    coordinator_proxies: dict[int, Cut] = field(default_factory=dict)
+    client_proxies: list[Cut] = field(default_factory=list)
 
     async def start(self, spec: JobSpec, program: bytes = b"") -> str:
         job_id = new_job_id()
@@ -90,11 +94,10 @@ class ClusterHarness:
         return reports
 
     async def leader(self) -> dict[str, Any]:
-        async with asyncio.timeout(TIMEOUT_S):
-            while True:
-                for report in (await self.coordinators()).values():
-                    if report["leading"]:
-                        return report
+        async def find() -> dict[str, Any] | None:
+            return next((report for report in (await self.coordinators()).values() if report["leading"]), None)
+
+        return await wait_until_async(find, "no coordinator leads")
 
     def pid(self, name: str) -> int:
         child = self.cluster.members[name].child
@@ -103,9 +106,7 @@ class ClusterHarness:
 
     async def wait_for_restart(self, name: str, pid: int) -> None:
         """Wait until the member `name` has a process other than `pid`. A job can end before the restart happens."""
-        async with asyncio.timeout(TIMEOUT_S):
-            while self.pid(name) == pid:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)  # Poll interval.
+        await wait_until_async(lambda: self.pid(name) != pid, f"{name} was not restarted")
 
     def send_sigkill(self, name: str) -> int:
         """Send SIGKILL to the member `name` (but not to its process group), and return its PID."""
@@ -137,15 +138,6 @@ class ClusterHarness:
         return found
 
 
-def wait_until(condition: Callable[[], Any], message: str) -> Any:
-    """Poll `condition` until it returns a true value, and return that value. Fail with `message` after a timeout."""
-    limit = time.monotonic() + TIMEOUT_S
-    while not (found := condition()):
-        assert time.monotonic() < limit, message
-        time.sleep(0.01)  # Sleep between polls, to leave CPU time for the processes under test.
-    return found
-
-
 async def print_diagnostics(cluster: LocalCluster, connection: ClusterConnection) -> None:
     """Print the cluster's status and each process's stack dump and latest output, to help debug a failed test."""
 
@@ -172,19 +164,45 @@ async def print_diagnostics(cluster: LocalCluster, connection: ClusterConnection
 
 
 @contextlib.asynccontextmanager
-async def running_cluster(folder: Path, **options: Any) -> AsyncIterator[ClusterHarness]:
-    """Run a cluster in `folder`, and print diagnostics if the test fails. `options` are passed to `LocalCluster`."""
-    async with LocalCluster(data_dir=folder, **options) as cluster:
+async def running_cluster(
+    folder: Path, *, clients: int = 1, proxied: bool = False, **options: Any
+) -> AsyncIterator[ClusterHarness]:
+    """Run a cluster in `folder`, and print diagnostics if the test fails.
+
+    With `proxied`, the clients are connected through proxies that a test can cut. The other options are those of
+    `LocalCluster`.
+    """
+    async with contextlib.AsyncExitStack() as stack:
+        proxies = stack.enter_context(contextlib.ExitStack())  # They are closed after the cluster.
+        cluster = LocalCluster(data_dir=folder, clients=0 if proxied else clients, **options)
+        await stack.enter_async_context(cluster)
         connection = ClusterConnection(cluster.coordinators, cluster.identity, patience_ms=limits.LOCAL_SUBMIT_MS)
         fetcher = Fetcher(cluster.identity)
+        harness = ClusterHarness(cluster, connection, fetcher)
         try:
-            yield ClusterHarness(cluster, connection, fetcher)
+            if proxied:
+                _add_proxied_clients(harness, clients, proxies)
+            yield harness
         except BaseException:
             await print_diagnostics(cluster, connection)
             raise
         finally:
             fetcher.close()
             await connection.close()
+
+
+def _add_proxied_clients(harness: ClusterHarness, count: int, proxies: contextlib.ExitStack) -> None:
+    cluster = harness.cluster
+    for number, address in enumerate(cluster.coordinators, 1):
+        harness.coordinator_proxies[number] = proxies.enter_context(Cut(address))
+    for number, port in enumerate(free_ports(count), 1):
+        listen = f"127.0.0.1:{port}"
+        harness.client_proxies.append(proxy := proxies.enter_context(Cut(listen)))
+        addresses = (
+            [cut.address for cut in harness.coordinator_proxies.values()] if number == 1 else cluster.coordinators
+        )
+        extra = ["--coordinators", ",".join(addresses), "--listen", listen, "--advertise", proxy.address]
+        cluster.add_client(f"client-{number}", *extra)
 
 
 OnCluster = Callable[[Callable[[ClusterHarness], Awaitable[None]]], None]

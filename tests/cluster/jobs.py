@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import random
+import subprocess
 from pathlib import Path
 
 from tasksprint.api.jobs.definition import program_hash
@@ -44,3 +46,15 @@ def example(name: str, arguments: object, *, seed: int) -> tuple[JobSpec, bytes]
     packed = pack_program(folder)
     commands = [[*SDK, f"{role}.py", role] for role in ("scheduler", "node")]
     return JobSpec(name, *commands, json.dumps(arguments).encode(), seed, program_hash(packed)), packed
+
+
+COUNT = r"tr -s ' \t\n\v\f\r' '\n\n\n\n\n\n' | grep -av '^$' | sort | uniq -c"
+
+
+def reference(path: Path) -> list[bytes]:
+    """Return the word counts that `sort` and `uniq` compute, as sorted `word TAB count` lines."""
+    environment = {**os.environ, "LC_ALL": "C"}
+    with path.open("rb") as text:
+        done = subprocess.run(["sh", "-c", COUNT], stdin=text, env=environment, capture_output=True, check=True)
+    counted = (line.strip(b" ").split(b" ", 1) for line in done.stdout.split(b"\n") if line)
+    return sorted(word + b"\t" + count for count, word in counted)

@@ -12,9 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from tests.cluster.harness import TIMEOUT_S, ClusterHarness
+from tests.cluster.harness import ClusterHarness
 from tests.peers.nodes import bech32
 from tests.peers.spending import PAY_TO_TRUE_SEGWIT
+from tests.waiting import TIMEOUT_S
 
 from tasksprint.api.jobs.miner import MinerCluster, miner_spec
 from tasksprint.apps.miner.command import checked, defaults

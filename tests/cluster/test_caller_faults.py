@@ -11,7 +11,7 @@ from textwrap import dedent
 import pytest
 from msgspec.structs import replace
 from tests.cluster.harness import running_cluster, shared_cluster
-from tests.cluster.test_calls import NODE, call, wait_for_ends
+from tests.cluster.probe_calls import NODE, call, wait_for_ends
 
 from tasksprint.coordinator.requests.callers import HUNG_UP_MS
 from tasksprint.submitter.caller_job import CallerJob

@@ -5,17 +5,18 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
-from tests.cluster.harness import TIMEOUT_S, ClusterHarness, OnCluster, running_cluster, shared_cluster
+from tests.cluster.harness import ClusterHarness, OnCluster, running_cluster, shared_cluster
+from tests.cluster.probe_calls import NODE, call, wait_for_ends
+from tests.waiting import wait_until_async
 
-from tasksprint.submitter.caller_job import CallerJob, End
-from tasksprint.view.operations import JobSpec, StartTask
+from tasksprint.submitter.caller_job import CallerJob
+from tasksprint.view.operations import StartTask
 
 pytestmark = pytest.mark.cluster
-NODE = JobSpec("calls", [], ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.probe.node", "node"], b"{}", 5)
 
 
 @pytest.fixture(scope="module")
@@ -24,21 +25,6 @@ def on_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OnCluster]:
         lambda folder: running_cluster(folder, replicas=3, clients=1, slots=1), tmp_path_factory.mktemp("calls")
     ) as on_cluster:
         yield on_cluster
-
-
-def call(calls: CallerJob, value: int) -> None:
-    calls.start(StartTask(calls.next_task, "echo", b'{"value":%d}' % value, keys=["value"]))
-
-
-async def wait_for_ends(calls: CallerJob, count: int) -> dict[int, End]:
-    """Wait for `count` tasks to end, and return their outcomes by task number."""
-    found: dict[int, End] = {}
-    async with asyncio.timeout(TIMEOUT_S):
-        while len(found) < count:
-            for end in await calls.ends():
-                assert end.task not in found, "the end of a task was reported twice"
-                found[end.task] = end
-    return found
 
 
 def test_a_named_job_survives_a_leader_failure_and_a_later_caller_gets_all_results(on_cluster: OnCluster) -> None:
@@ -75,10 +61,13 @@ def test_a_job_without_a_name_ends_with_its_caller(on_cluster: OnCluster) -> Non
         job_id = (await caller.stdout.readline()).decode().strip()
         assert (await harness.status(f"job:{job_id}"))["state"] == "running"
         caller.kill()
-        killed = time.monotonic()
         await caller.wait()
-        while (state := await harness.status(f"job:{job_id}"))["state"] == "running":
-            assert time.monotonic() < killed + TIMEOUT_S
+
+        async def ended() -> dict[str, Any] | None:
+            row = await harness.status(f"job:{job_id}")
+            return None if row["state"] == "running" else row
+
+        state = await wait_until_async(ended, "the job is still running")
         assert (state["state"], state["error"]) == ("cancelled", "its caller has gone")
 
     on_cluster(scenario)

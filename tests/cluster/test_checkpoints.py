@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from pathlib import Path
 
 import pytest
 import uvloop
 from tests.cluster import jobs
-from tests.cluster.harness import TIMEOUT_S, running_cluster
+from tests.cluster.harness import running_cluster
+from tests.waiting import wait_until_async
 
 pytestmark = pytest.mark.cluster
 STEPS = 60
@@ -22,9 +22,11 @@ def test_the_next_attempt_resumes_from_the_checkpoint(tmp_path: Path, all_die: b
     async def scenario() -> None:
         async with running_cluster(tmp_path, clients=2, slots=1, supervise=all_die) as harness:
             job = await harness.start(*jobs.program("long", {"steps": STEPS, "large": True}))
-            async with asyncio.timeout(TIMEOUT_S):
-                while not any(row["fraction"] > 0.3 for row in (await harness.status(f"job:{job}"))["running"]):  # noqa: ASYNC110
-                    await asyncio.sleep(0.05)  # Poll interval.
+
+            async def has_progressed() -> bool:
+                return any(row["fraction"] > 0.3 for row in (await harness.status(f"job:{job}"))["running"])
+
+            await wait_until_async(has_progressed)
             names = ["client-1", "client-2"]
             for name in [name for name in names if all_die or harness.children(name, "long.py")]:
                 harness.send_sigkill(name)

@@ -6,8 +6,8 @@ import os
 from pathlib import Path
 
 import pytest
-from tests.cluster.harness import TIMEOUT_S
 from tests.cluster.isolated import isolated_cluster
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.cluster
 SIZE = 2_000_000  # A file of this size is mapped into memory.
@@ -21,7 +21,7 @@ def cluster(tmp_path_factory):
 
 def damage(cluster, content, *, keeps_time=False):
     """Change a byte, in place, in each of the client's files that has this content."""
-    files = [path for path in (cluster.root / "client-1/data/jobs").rglob("*") if path.is_file()]
+    files = [path for path in (cluster.folder / "client-1/data/jobs").rglob("*") if path.is_file()]
     files = [path for path in files if content in path.read_bytes()]
     assert files
     for path in files:

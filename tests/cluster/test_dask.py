@@ -14,8 +14,8 @@ import time
 
 import numpy
 import pytest
-from tests.cluster.harness import TIMEOUT_S, wait_until
 from tests.cluster.isolated import isolated_cluster
+from tests.waiting import TIMEOUT_S, wait_until
 
 import tasksprint.dask
 from tasksprint.executor.outcomes import CallFailed
@@ -268,7 +268,7 @@ def test_xarray_writes_and_reads_zarr(cluster, shared, tmp_path, is_shared, capl
     (dataset.chunk(t=5) + 1).to_zarr(path, consolidated=False)
     xarray.testing.assert_equal(xarray.open_zarr(path, consolidated=False).compute(scheduler="sync"), dataset + 1)
     xarray.testing.assert_equal(xarray.open_zarr(path, consolidated=False).compute(), dataset + 1)
-    assert ("Not all machines see" in caplog.text) == (cluster.hides_files and not is_shared)
+    assert ("Not all machines see" in caplog.text) == (cluster.isolation.hides_files and not is_shared)
 
 
 @pytest.mark.parametrize("is_delayed", [False, True])

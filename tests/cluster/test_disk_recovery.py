@@ -6,22 +6,24 @@ import asyncio
 import json
 import re
 import shutil
-import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 import uvloop
 from tests.cluster import jobs
-from tests.cluster.harness import TIMEOUT_S, ClusterHarness, running_cluster
+from tests.cluster.harness import ClusterHarness, running_cluster
 from tests.cluster.token_cluster import TokenCluster
+from tests.waiting import TIMEOUT_S, wait_until, wait_until_async
 
 
 async def wait_for_status(harness: ClusterHarness, number: int, name: str, value: Any) -> None:
     """Wait until the status of coordinator `number` has `value` in the field `name`."""
-    async with asyncio.timeout(TIMEOUT_S):
-        while (await harness.coordinators()).get(number, {}).get(name) != value:  # noqa: ASYNC110
-            await asyncio.sleep(0.02)  # Poll interval.
+
+    async def has_value() -> bool:
+        return (await harness.coordinators()).get(number, {}).get(name) == value
+
+    await wait_until_async(has_value, f"{name} of coordinator {number} did not become {value}")
 
 
 def damage(folder: Path) -> None:
@@ -80,10 +82,7 @@ def test_an_old_copy_of_the_first_coordinator_yields_and_names_its_jobs(tmp_path
             cluster.processes.pop(name).communicate()
 
     def wait_for_log(name: str, text: str) -> None:
-        deadline_s = time.monotonic() + TIMEOUT_S
-        while text not in (log := (tmp_path / f"{name}.log").read_text()):
-            assert time.monotonic() < deadline_s, log
-            time.sleep(0.05)  # Poll interval.
+        wait_until(lambda: text in cluster.log(name).read_text(), cluster.log(name).read_text)
 
     try:
         token = cluster.coordinator("a")

@@ -4,7 +4,8 @@ import asyncio
 import time
 
 import pytest
-from tests.cluster.harness import TIMEOUT_S, running_cluster, shared_cluster, wait_until
+from tests.cluster.harness import running_cluster, shared_cluster
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Executor
 

@@ -5,7 +5,8 @@ import os
 import time
 
 import pytest
-from tests.cluster.harness import TIMEOUT_S, running_cluster, shared_cluster
+from tests.cluster.harness import running_cluster, shared_cluster
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Executor
 
@@ -88,9 +89,6 @@ def test_a_result_cached_without_a_quorum_does_not_satisfy_a_quorum(with_executo
 def test_a_disagreement_causes_a_warning(with_executor, caplog):
     def use(executor):
         executor.options(replicas=2, quorum=2).submit(os.getpid)
-        deadline = time.monotonic() + TIMEOUT_S
-        while "cannot reach its quorum: the clients disagree, with 3 different results" not in caplog.text:
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
+        wait_until(lambda: "cannot reach its quorum: the clients disagree, with 3 different results" in caplog.text)
 
     with_executor(use)

@@ -8,8 +8,9 @@ import time
 from itertools import pairwise
 
 import pytest
-from tests.cluster.harness import TIMEOUT_S, running_cluster, shared_cluster
+from tests.cluster.harness import running_cluster, shared_cluster
 from tests.cluster.remote_functions import span
+from tests.waiting import TIMEOUT_S
 
 from tasksprint import Executor
 from tasksprint.replay import task_history

@@ -47,7 +47,11 @@ def script(folder, text, *arguments, **variables):
 @pytest.mark.parametrize("name", sorted({name for name, _ in CHECKS}))
 def test_the_checks_of_a_script_pass(cluster, tmp_path, name, where):
     shutil.copytree(SCRIPTS, tmp_path, dirs_exist_ok=True)
-    variables = {"SHARED_FOLDER": str(cluster.shared), "HIDES_FILES": "1" * cluster.hides_files, **cluster.environment}
+    variables = {
+        "SHARED_FOLDER": str(cluster.shared),
+        "HIDES_FILES": "1" * cluster.isolation.hides_files,
+        **cluster.variables,
+    }
     done = python(tmp_path, name, cluster.address if where == "remote" else where, "report.json", **variables)
     report = json.loads((tmp_path / "report.json").read_text())
     assert list(report) == [check for each, check in CHECKS if each == name]
@@ -68,7 +72,7 @@ def test_a_package_that_runs_with_dash_m_is_sent(cluster, tmp_path):
     """
     for name, text in {"__init__": "", "run": textwrap.dedent(run), "numbers": "FIVE = 5"}.items():
         (tmp_path / "study" / f"{name}.py").write_text(text)
-    assert python(tmp_path, "-m", "study.run", cluster.address, **cluster.environment).stdout == "5\n"
+    assert python(tmp_path, "-m", "study.run", cluster.address, **cluster.variables).stdout == "5\n"
 
 
 def test_output_warnings_and_log_records_match_those_of_a_process_pool(tmp_path):
@@ -127,7 +131,7 @@ def test_a_worker_finishes_its_threads_exit_handlers_and_files(tmp_path):
 
 
 def test_another_script_can_read_results_with_or_without_defining_their_class(cluster, tmp_path):
-    run = functools.partial(script, tmp_path, **cluster.environment)
+    run = functools.partial(script, tmp_path, **cluster.variables)
     text = """
         import dataclasses, sys
         from tasksprint import Executor

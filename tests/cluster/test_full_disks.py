@@ -11,8 +11,8 @@ from pathlib import Path
 from textwrap import dedent
 
 import pytest
-from tests.cluster.harness import TIMEOUT_S, wait_until
 from tests.cluster.isolated import isolated_cluster
+from tests.waiting import TIMEOUT_S, wait_until
 
 import tasksprint
 from tasksprint import CallFailed
@@ -25,9 +25,9 @@ slow = pytest.mark.slow
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     with isolated_cluster(tmp_path_factory.mktemp("full")) as cluster:
-        if not cluster.hides_files:
+        if not cluster.isolation.hides_files:
             pytest.skip("this test needs mount namespaces")
-        mount = ["mount", "-n", "-t", "tmpfs", "-o", "size=16M", "small", str(cluster.root / "client-1/data/jobs")]
+        mount = ["mount", "-n", "-t", "tmpfs", "-o", "size=16M", "small", str(cluster.folder / "client-1/data/jobs")]
         with cluster.executor() as executor:
             if executor.options(labels=["client-1"]).submit(subprocess.call, mount).result(TIMEOUT_S):
                 pytest.skip("a node may not mount a file system here")
@@ -37,7 +37,7 @@ def cluster(tmp_path_factory):
 @pytest.fixture
 def first_on_small(cluster):
     """Yield an Executor, and a function that frees the healthy client once the small disk has failed a task."""
-    log, gate = cluster.root / "coordinator-1" / "log", cluster.shared / os.urandom(4).hex()
+    log, gate = cluster.log("coordinator-1"), cluster.shared / os.urandom(4).hex()
 
     def hold():
         gate.touch()
@@ -61,7 +61,7 @@ def first_on_small(cluster):
 
 
 def small_files(cluster):
-    jobs = Path(f"/proc/{cluster.clients['client-1'].pid}/root{cluster.root}/client-1/data/jobs")
+    jobs = Path(f"/proc/{cluster.clients['client-1'].pid}/root{cluster.folder}/client-1/data/jobs")
     found = subprocess.run(["find", jobs, "-type", "f", "-size", "+4M"], capture_output=True, check=False)
     return found.stdout.split()
 
@@ -165,7 +165,7 @@ def test_jobs_and_commands_finish_on_the_other_client(cluster, tmp_path):
 
     def command(name, *words):
         line = [sys.executable, "-m", "tasksprint", name, "--coordinators", cluster.address, *words]
-        environment = os.environ | cluster.environment
+        environment = os.environ | cluster.variables
         return subprocess.check_output(line, cwd=tmp_path, env=environment, timeout=TIMEOUT_S)
 
     assert command("submit", "job.py").strip() == b'"written"'
@@ -186,5 +186,5 @@ def test_a_result_that_fits_nowhere_names_the_directory_and_breaks_no_later_call
         small = executor.options(labels=["client-1"])
         error = small.submit(bytes, LARGE).exception(TIMEOUT_S)
         assert isinstance(error, CallFailed) and isinstance(error, OSError) and error.errno == errno.ENOSPC
-        assert str(cluster.root / "client-1/data") in str(error) and "--data-dir" in str(error)
+        assert str(cluster.folder / "client-1/data") in str(error) and "--data-dir" in str(error)
         assert small.submit(bytes, 500_000).result(TIMEOUT_S) == bytes(500_000)

@@ -25,7 +25,7 @@ def test_clients_share_only_one_directory(tmp_path, monkeypatch):
         first.submit(Path.write_text, cluster.shared / "note", "hello").result()
         assert second.submit(Path.read_text, cluster.shared / "note").result() == "hello"
 
-        if cluster.hides_files:
+        if cluster.isolation.hides_files:
             for path in (tmp_path / "script.py", __file__, *of_first):
                 assert os.path.exists(path)
                 assert not second.submit(os.path.exists, path).result(), path

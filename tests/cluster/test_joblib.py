@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import numpy
 import pytest
-from tests.cluster.harness import TIMEOUT_S
+from tests.waiting import TIMEOUT_S
 
 import tasksprint.joblib
 from tasksprint.executor import libraries

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 from tests.cli.by_hand import SECRET, done_here, failure
-from tests.cluster.harness import TIMEOUT_S, wait_until
 from tests.cluster.token_cluster import TokenCluster
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import exit_codes
 from tasksprint.deploy.tokens import token_from_secret

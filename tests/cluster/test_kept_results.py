@@ -13,8 +13,8 @@ from concurrent.futures import wait
 
 import numpy
 import pytest
-from tests.cluster.harness import TIMEOUT_S, wait_until
 from tests.cluster.isolated import isolated_cluster
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import CallFailed, Executor
 from tasksprint.submitter.caller_job import CallerJob

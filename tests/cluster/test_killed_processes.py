@@ -14,7 +14,8 @@ from pathlib import Path
 
 import pytest
 from tests.cluster import jobs
-from tests.cluster.harness import TIMEOUT_S, ClusterHarness, OnCluster, output_contents, running_cluster, shared_cluster
+from tests.cluster.harness import ClusterHarness, OnCluster, output_contents, running_cluster, shared_cluster
+from tests.waiting import TIMEOUT_S
 
 from tasksprint.api.jobs.definition import program_hash
 from tasksprint.storage.programs import pack_program

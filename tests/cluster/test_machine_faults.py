@@ -8,8 +8,9 @@ import subprocess
 from textwrap import dedent
 
 import pytest
-from tests.cluster.harness import TIMEOUT_S, wait_until
-from tests.cluster.token_cluster import TASKSPRINT, TokenCluster
+from tests.cli.by_hand import TASKSPRINT
+from tests.cluster.token_cluster import TokenCluster
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint.local.cluster import free_ports
 from tasksprint.submitter.input_files import SubmittedFiles
@@ -19,11 +20,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 @pytest.fixture
 def cluster(tmp_path):
-    cluster = TokenCluster(tmp_path)
-    try:
+    with TokenCluster(tmp_path) as cluster:
         yield cluster
-    finally:
-        cluster.close()
 
 
 def kill(cluster, name):

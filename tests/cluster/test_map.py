@@ -3,22 +3,19 @@
 import os
 
 import pytest
-from tests.cluster.test_long_running_cluster import long_running_cluster
 
 pytestmark = pytest.mark.cluster
 
 
-@pytest.fixture(scope="module")
-def module_cluster(tmp_path_factory):
-    with long_running_cluster(tmp_path_factory.mktemp("map")) as cluster:
-        yield cluster
-
-
 @pytest.fixture
-def cluster(module_cluster, tmp_path):
+def cluster(listed_cluster, tmp_path):
     """Return the module's cluster, set up to run commands in the test's temporary directory."""
-    module_cluster.work = tmp_path
-    return module_cluster
+    listed_cluster.work = tmp_path
+    return listed_cluster
+
+
+def run_map(cluster, *args, code=0):
+    return cluster.run("map", *args, code=code, new_process=True)
 
 
 def test_directories_are_created_on_the_client_and_copied_back(cluster, tmp_path):
@@ -26,7 +23,7 @@ def test_directories_are_created_on_the_client_and_copied_back(cluster, tmp_path
         (tmp_path / name).mkdir(parents=True)
     (tmp_path / "a").write_text("text")
     (tmp_path / "log.sh").write_text("echo seen > logs/$1")
-    cluster.command("map", "cp {} out && cp {} many/9/{}.copy && sh log.sh {} && mkdir new", "a")
+    run_map(cluster, "cp {} out && cp {} many/9/{}.copy && sh log.sh {} && mkdir new", "a")
     assert [(tmp_path / name).read_text() for name in ("out/a", "many/9/a.copy", "logs/a")] == [
         "text",
         "text",
@@ -40,7 +37,7 @@ def test_names_need_not_be_utf8_or_short(cluster, tmp_path):
     for name in names:
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).write_text("text")
-    cluster.command("map", "tr a-z A-Z < {} > {}.up", *names)
+    run_map(cluster, "tr a-z A-Z < {} > {}.up", *names)
     assert [(tmp_path / f"{name}.up").read_text() for name in names] == ["TEXT", "TEXT"]
 
 
@@ -53,12 +50,12 @@ def test_blocks_are_piped_into_commands(cluster, tmp_path):
 
 
 def test_a_file_that_several_commands_write_gets_a_warning(cluster):
-    stderr = cluster.command("map", "echo {} >> all", "a", "b", "c").stderr
+    stderr = run_map(cluster, "echo {} >> all", "a", "b", "c").stderr
     assert stderr.count("\n") == 1 and "several commands wrote all" in stderr
 
 
 def test_halt_stops_the_run_and_an_oversized_command_fails_alone(cluster, tmp_path):
-    cluster.command("map", "-j2", "--halt", "now,fail=1", "sleep {}; exit 7", "1000", "0", code=7)
+    run_map(cluster, "-j2", "--halt", "now,fail=1", "sleep {}; exit 7", "1000", "0", code=7)
     (tmp_path / "list").write_text("a\n" + "b" * 2_000_000 + "\nc\n")
-    done = cluster.command("map", "-k", "-a", "list", "echo", code=1)
+    done = run_map(cluster, "-k", "-a", "list", "echo", code=1)
     assert done.stdout == "a\nc\n" and done.stderr == "the command and the names of its files take more than 960 KiB\n"

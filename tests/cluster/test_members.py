@@ -8,14 +8,13 @@ addresses, coordinator IDs or secrets.
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from tests.cluster import jobs
-from tests.cluster.harness import TIMEOUT_S
 from tests.cluster.token_cluster import TokenCluster
+from tests.waiting import TIMEOUT_S, wait_until
 
 # When slow tests are skipped, only the simulator covers membership changes.
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -23,11 +22,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[TokenCluster]:
-    cluster = TokenCluster(tmp_path)
-    try:
+    with TokenCluster(tmp_path) as cluster:
         yield cluster
-    finally:
-        cluster.close()
 
 
 def submit_job(cluster: TokenCluster, gate: str) -> str:
@@ -38,11 +34,9 @@ def submit_job(cluster: TokenCluster, gate: str) -> str:
 
 def wait_for_progress(cluster: TokenCluster, job_id: str) -> None:
     """Wait until the job finishes a task that it started after this call."""
-    deadline_s = time.monotonic() + TIMEOUT_S
     job = lambda: json.loads(cluster.command("status", job_id, "--json"))["job"]  # noqa: E731
     begun = job()["started"]
-    while (now := job())["done"] <= begun:
-        assert time.monotonic() < deadline_s, now
+    wait_until(lambda: job()["done"] > begun, job)
 
 
 def finish_and_check(cluster: TokenCluster, job_id: str, gate: str) -> None:

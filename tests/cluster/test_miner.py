@@ -15,11 +15,11 @@ from typing import Any
 import pytest
 import uvloop
 from tests.cluster.faulty_bitcoin_node import TOO_MANY_TRANSACTIONS, FaultyBitcoinNode
-from tests.cluster.harness import TIMEOUT_S
 from tests.cluster.mining import ADDRESS, MinerHarness, SubmissionProxy, extra_bits_for, mining_cluster
 from tests.peers.judge import judged
 from tests.peers.nodes import Bcoin, CppNode, Peer
 from tests.peers.spending import PAY_TO_TRUE, PAY_TO_TRUE_SEGWIT, spend
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint.apps.miner.block import double_sha256, target_of
 from tasksprint.apps.miner.rpc import Credentials, Rpc, Unreachable
@@ -159,10 +159,7 @@ def test_the_miner_follows_changes_of_the_chain(tmp_path: Path) -> None:
 
 def wait_for_sync(first: Peer, second: Peer) -> None:
     """Wait until both Bitcoin nodes have the same tip."""
-    limit = time.monotonic() + TIMEOUT_S
-    while first.tip != second.tip:
-        assert time.monotonic() < limit, "the two Bitcoin nodes did not synchronize"
-        time.sleep(0.05)
+    wait_until(lambda: first.tip == second.tip, "the two Bitcoin nodes did not synchronize")
 
 
 def test_a_found_block_survives_a_leader_failure_and_a_late_block_is_stale(tmp_path: Path) -> None:

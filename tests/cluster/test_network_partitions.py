@@ -5,10 +5,8 @@ The clients connect through proxies (see cut.py), so that a test can cut one lin
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,15 +14,15 @@ import pytest
 from tests.cluster import jobs
 from tests.cluster.cut import Cut
 from tests.cluster.harness import (
-    TIMEOUT_S,
     ClusterHarness,
     JobEndedEarly,
+    OnCluster,
     output_contents,
     running_cluster,
     shared_cluster,
 )
+from tests.waiting import wait_until_async
 
-from tasksprint.local.cluster import free_ports
 from tasksprint.view.operations import JobSpec
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -48,117 +46,79 @@ def _chain(folder: Path) -> Job:
     return jobs.program("chain", {"chains": 4, "steps": 25, "wait_s": 0.01})
 
 
-@dataclass
-class ProxiedCluster:
-    """A cluster with proxies between client-1 and the coordinators, and in front of each client."""
-
-    harness: ClusterHarness
-    coordinators: dict[int, Cut]  # The proxies between client-1 and each coordinator, by coordinator ID.
-    clients: list[Cut]  # The proxies through which other processes fetch from each client.
-
-    async def first_client(self) -> dict[str, Any] | None:
-        """Return the status row of client-1, or None while the cluster considers that client dead."""
-        rows = (await self.harness.status("cluster"))["clients"]
-        return next((row for row in rows if row["address"] == self.clients[0].address), None)
-
-    async def to_leader(self) -> Cut:
-        return self.coordinators[(await self.harness.leader())["id"]]
-
-    def other_connections(self, excluded: Cut) -> int:
-        """Return how many connections client-1 has made to the coordinators other than `excluded`."""
-        return sum(cut.connections for cut in self.coordinators.values() if cut is not excluded)
-
-    async def repeated_work(self, job: str) -> tuple[int, int]:
-        """Return the job's number of extra attempts and its number of recomputed results."""
-        row = await self.harness.status(f"job:{job}")
-        return row["second_attempts"], row["made_again"]
+async def _first_client(harness: ClusterHarness) -> dict[str, Any] | None:
+    """Return the status row of client-1, or None while the cluster considers that client dead."""
+    rows = (await harness.status("cluster"))["clients"]
+    return next((row for row in rows if row["address"] == harness.client_proxies[0].address), None)
 
 
-async def until(condition: Callable[[], bool], within_s: float = TIMEOUT_S) -> None:
-    async with asyncio.timeout(within_s):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)  # Poll, because the proxies change their counters in other threads.
+async def _link_to_leader(harness: ClusterHarness) -> Cut:
+    return harness.coordinator_proxies[(await harness.leader())["id"]]
 
 
-@contextlib.asynccontextmanager
-async def proxied_cluster(folder: Path, *, clients: int = 2) -> AsyncIterator[ProxiedCluster]:
-    with contextlib.ExitStack() as proxies:
-        async with running_cluster(
-            folder, replicas=3, clients=0, slots=1, client_timeout_ms=CLIENT_TIMEOUT_MS
-        ) as harness:
-            cuts = {
-                number: proxies.enter_context(Cut(address))
-                for number, address in enumerate(harness.cluster.coordinators, 1)
-            }
-            client_proxies = []
-            for number, port in enumerate(free_ports(clients), 1):
-                listen = f"127.0.0.1:{port}"
-                client_proxies.append(proxies.enter_context(Cut(listen)))
-                addresses = [cut.address for cut in cuts.values()] if number == 1 else harness.cluster.coordinators
-                extra = [
-                    "--coordinators",
-                    ",".join(addresses),
-                    "--listen",
-                    listen,
-                    "--advertise",
-                    client_proxies[-1].address,
-                ]
-                harness.cluster.add_client(f"client-{number}", *extra)
-            yield ProxiedCluster(harness, cuts, client_proxies)
+def _other_connections(harness: ClusterHarness, excluded: Cut) -> int:
+    """Return how many connections client-1 has made to the coordinators other than `excluded`."""
+    return sum(cut.connections for cut in harness.coordinator_proxies.values() if cut is not excluded)
 
 
-OnProxiedCluster = Callable[[Callable[[ProxiedCluster], Awaitable[None]]], None]
+async def _repeated_work(harness: ClusterHarness, job: str) -> tuple[int, int]:
+    """Return the job's number of extra attempts and its number of recomputed results."""
+    row = await harness.status(f"job:{job}")
+    return row["second_attempts"], row["made_again"]
 
 
 @pytest.fixture(scope="module")
-def on_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OnProxiedCluster]:
-    with shared_cluster(proxied_cluster, tmp_path_factory.mktemp("links")) as on_cluster:
+def on_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OnCluster]:
+    make = partial(running_cluster, replicas=3, clients=2, slots=1, client_timeout_ms=CLIENT_TIMEOUT_MS, proxied=True)
+    with shared_cluster(make, tmp_path_factory.mktemp("links")) as on_cluster:
         yield on_cluster
 
 
 # --- Partitions between a client and the leader ---
-async def _short_partition(proxied: ProxiedCluster, job: str) -> Verification:
+async def _short_partition(harness: ClusterHarness, job: str) -> Verification:
     """Cut the link to the leader until the client tries another coordinator, then heal it before the timeout."""
-    link = await proxied.to_leader()
-    before, connections = await proxied.first_client(), proxied.other_connections(link)
+    link = await _link_to_leader(harness)
+    before, connections = await _first_client(harness), _other_connections(harness, link)
     link.cut()
     try:
-        await until(lambda: link.held > 0 and proxied.other_connections(link) > connections, PARTITION_TIMEOUT_S)
-    except TimeoutError:
+        await wait_until_async(
+            lambda: link.held > 0 and _other_connections(harness, link) > connections, timeout_s=PARTITION_TIMEOUT_S
+        )
+    except AssertionError:
         raise FaultMissed("the leader changed, so the client did not use the link that was cut") from None
     finally:
         link.heal()
     assert before is not None
 
     async def verify() -> None:
-        after = await proxied.first_client()
+        after = await _first_client(harness)
         if after is None or after["incarnation"] != before["incarnation"]:
             # If this happens on every try, the client fails to resume its session.
             raise FaultMissed("the partition lasted longer than the client timeout")
-        _, recomputed = await proxied.repeated_work(job)
+        _, recomputed = await _repeated_work(harness, job)
         assert recomputed == 0, "a short partition must not lose the client's results"
 
     return verify
 
 
-async def _long_partition(proxied: ProxiedCluster, job: str) -> Verification:
+async def _long_partition(harness: ClusterHarness, job: str) -> Verification:
     """Cut the link to the leader until the client is declared dead, and wait for it to return as a new incarnation."""
-    link = await proxied.to_leader()
-    before = await proxied.first_client()
+    link = await _link_to_leader(harness)
+    before = await _first_client(harness)
     link.cut()
-    async with asyncio.timeout(TIMEOUT_S):
-        while await proxied.first_client() is not None:
-            pass
+
+    async def is_dead() -> bool:
+        return await _first_client(harness) is None
+
+    await wait_until_async(is_dead, "the client was not declared dead")
     assert link.held > 0
     link.heal()
     assert before is not None
-    async with asyncio.timeout(TIMEOUT_S):
-        while (after := await proxied.first_client()) is None:
-            pass
+    after = await wait_until_async(lambda: _first_client(harness), "the client did not return")
     assert after["incarnation"] > before["incarnation"], "the client did not register as a new incarnation"
 
     async def verify() -> None:
-        extra_attempts, _ = await proxied.repeated_work(job)
+        extra_attempts, _ = await _repeated_work(harness, job)
         assert extra_attempts > 0, "the dead client's tasks were not reassigned"
 
     return verify
@@ -166,11 +126,10 @@ async def _long_partition(proxied: ProxiedCluster, job: str) -> Verification:
 
 @pytest.mark.parametrize("make", [_word_count, _chain], ids=["word count", "chain"])
 def test_a_job_survives_a_partition_between_a_client_and_the_leader(
-    make: Callable[[Path], Job], on_cluster: OnProxiedCluster, tmp_path: Path
+    make: Callable[[Path], Job], on_cluster: OnCluster, tmp_path: Path
 ) -> None:
-    async def scenario(proxied: ProxiedCluster) -> None:
+    async def scenario(harness: ClusterHarness) -> None:
         spec, program = make(tmp_path)
-        harness = proxied.harness
         expected = output_contents(await harness.end(await harness.start(spec, program)))
         for fault in (_short_partition, _long_partition):
             for try_number in range(1, TRIES_MAX + 1):
@@ -178,7 +137,7 @@ def test_a_job_survives_a_partition_between_a_client_and_the_leader(
                 try:
                     seen = await harness.wait_until_partly_done(job, at_least=5)
                     assert 0 < seen.done < seen.started
-                    verify = await fault(proxied, job)
+                    verify = await fault(harness, job)
                     assert output_contents(await harness.end(job)) == expected, fault.__name__
                     await verify()
                     break
@@ -189,19 +148,16 @@ def test_a_job_survives_a_partition_between_a_client_and_the_leader(
 
 
 # --- Partitions between two clients ---
-def test_a_job_survives_a_partition_between_two_clients_during_a_shuffle(
-    on_cluster: OnProxiedCluster, tmp_path: Path
-) -> None:
+def test_a_job_survives_a_partition_between_two_clients_during_a_shuffle(on_cluster: OnCluster, tmp_path: Path) -> None:
     """The maps finish and the reduces block. Then the connections resume, are reset, or time out."""
 
-    async def scenario(proxied: ProxiedCluster) -> None:
+    async def scenario(harness: ClusterHarness) -> None:
         spec, program = _word_count(tmp_path)
-        harness = proxied.harness
         expected = output_contents(await harness.end(await harness.start(spec, program)))
         for fault in ("held", "broken", "timed out"):
             for try_number in range(1, TRIES_MAX + 1):
                 try:
-                    assert await _run_partitioned(proxied, await harness.start(spec, program), fault) == expected, fault
+                    assert await _run_partitioned(harness, await harness.start(spec, program), fault) == expected, fault
                     break
                 except (FaultMissed, JobEndedEarly):
                     assert try_number < TRIES_MAX
@@ -209,38 +165,37 @@ def test_a_job_survives_a_partition_between_two_clients_during_a_shuffle(
     on_cluster(scenario)
 
 
-async def _run_partitioned(proxied: ProxiedCluster, job: str, fault: str) -> list[bytes]:
+async def _run_partitioned(harness: ClusterHarness, job: str, fault: str) -> list[bytes]:
     """Partition the two clients from each other for a while, and return the job's output."""
-    harness = proxied.harness
     seen = await harness.wait_until_partly_done(job, at_least=5)
     assert 0 < seen.done < seen.started
-    blocked, connections = _blocked_traffic(proxied), _connections(proxied)
-    for proxy in proxied.clients:
+    blocked, connections = _blocked_traffic(harness), _connections(harness)
+    for proxy in harness.client_proxies:
         proxy.cut()
-    while _blocked_traffic(proxied) == blocked:
+    while _blocked_traffic(harness) == blocked:
         if (await harness.status(f"job:{job}"))["state"] != "running":
-            for proxy in proxied.clients:
+            for proxy in harness.client_proxies:
                 proxy.heal()
             raise FaultMissed("all inputs were fetched before the partition")
     stuck = await harness.until(job, lambda update: update.done >= update.started - REDUCES - 1)
     assert stuck.done < stuck.started
     if fault == "timed out":  # Pings or the handshake get no answer, so the client opens a new connection.
-        before = _connections(proxied)
-        await until(lambda: _connections(proxied) > before)
-    for proxy in proxied.clients:
+        before = _connections(harness)
+        await wait_until_async(lambda: _connections(harness) > before)
+    for proxy in harness.client_proxies:
         proxy.heal(reset=fault == "broken")
     output = output_contents(await harness.end(job))
-    _, recomputed = await proxied.repeated_work(job)
+    _, recomputed = await _repeated_work(harness, job)
     assert recomputed == 0, "results must not be recomputed while their producer is alive"
     if fault == "broken":
-        assert _connections(proxied) > connections, "the clients did not reconnect"
+        assert _connections(harness) > connections, "the clients did not reconnect"
     return output
 
 
-def _blocked_traffic(proxied: ProxiedCluster) -> int:
+def _blocked_traffic(harness: ClusterHarness) -> int:
     """Return a count that grows when a cut blocks traffic: held bytes plus hung connections."""
-    return sum(proxy.held + proxy.hung for proxy in proxied.clients)
+    return sum(proxy.held + proxy.hung for proxy in harness.client_proxies)
 
 
-def _connections(proxied: ProxiedCluster) -> int:
-    return sum(proxy.connections for proxy in proxied.clients)
+def _connections(harness: ClusterHarness) -> int:
+    return sum(proxy.connections for proxy in harness.client_proxies)

@@ -8,14 +8,13 @@ import platform
 import pty
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from tests.cli.by_hand import done_here
-from tests.cluster.harness import TIMEOUT_S
-from tests.cluster.token_cluster import TASKSPRINT, TokenCluster
+from tests.cli.by_hand import TASKSPRINT, done_here
+from tests.cluster.token_cluster import TokenCluster
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Cluster, Executor
 from tasksprint.dashboard.task_list import attempt_rows
@@ -73,18 +72,11 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TokenCluster]:
 
 def start_client(cluster: TokenCluster, *args: str) -> None:
     cluster.start("client", "client", "--data-dir", "client", "--listen", "127.0.0.1:0", "--slots", "1", *args)
-    until(lambda: status(cluster)["cluster"]["clients"])
+    wait_until(lambda: status(cluster)["cluster"]["clients"])
 
 
 def status(cluster: TokenCluster) -> Any:
     return json.loads(cluster.command("status", "--json"))
-
-
-def until(condition: Callable[[], Any]) -> None:
-    deadline_s = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.1)
 
 
 def log_in(cluster: TokenCluster, role: str, user: str) -> dict[str, str]:
@@ -108,9 +100,9 @@ def test_status_and_why_say_what_runs_and_what_is_queued_behind_it(cluster: Toke
     cluster.command("submit", "plan.py", "--name", "ended")
     hog = cluster.command("submit", "plan.py", f"gate={gate}", "--name", "hog", "--detach").strip()
     try:
-        until(lambda: f"is running on {HOST} as attempt 1" in cluster.command("why", "hog"))
+        wait_until(lambda: f"is running on {HOST} as attempt 1" in cluster.command("why", "hog"))
         cluster.command("submit", "plan.py", "--name", "late", "--detach")
-        until(lambda: json.loads(cluster.command("why", "late", "--json"))["behind"] == [hog])
+        wait_until(lambda: json.loads(cluster.command("why", "late", "--json"))["behind"] == [hog])
         text = cluster.command("status")
         counts = {job["name"]: (job["tasks_running"], job["tasks_queued"]) for job in status(cluster)["jobs"]}
     finally:
@@ -137,7 +129,7 @@ def test_each_task_has_its_own_peak_memory(cluster: TokenCluster) -> None:
     job = cluster.command("submit", "plan.py", "mib=100", "--detach").strip()
     cluster.command("fetch", job)
     path = cluster.folder / "client" / "logs" / job / "log.tasks"
-    until(lambda: path.exists() and path.read_bytes().count(b"\n") == 3)
+    wait_until(lambda: path.exists() and path.read_bytes().count(b"\n") == 3)
     large, small = (line.peak_bytes for line in task_log.decode(path.read_bytes())[1])
     assert 0 < small < 100 << 20 < large
 
@@ -147,7 +139,7 @@ def test_the_task_log_has_the_exception_of_a_call(cluster: TokenCluster, monkeyp
     with Executor("login") as ex:
         assert ex.submit(divmod, 1, 0).exception(TIMEOUT_S) is not None
         path = cluster.folder / "client" / "logs" / status(cluster)["jobs"][-1]["job"] / "log.tasks"
-    until(lambda: path.exists() and b"divmod" in path.read_bytes())
+    wait_until(lambda: path.exists() and b"divmod" in path.read_bytes())
     (row,) = attempt_rows(path.read_bytes(), HOST, ())
     assert row["state"] == "failed" and row["error"].startswith("ZeroDivisionError")
 
@@ -171,7 +163,7 @@ def test_revoking_a_token_ends_the_job_of_its_executor(cluster: TokenCluster) ->
     (token,) = json.loads(cluster.command("token", "list", "--user", "dora", "--json"))
     cluster.command("token", "revoke", token["id"])
     assert "was revoked" in script.communicate("\n", TIMEOUT_S)[1]
-    until(lambda: [job["state"] for job in status(cluster)["jobs"] if job["owner"] == "dora"] == ["cancelled"])
+    wait_until(lambda: [job["state"] for job in status(cluster)["jobs"] if job["owner"] == "dora"] == ["cancelled"])
 
 
 def test_revoking_a_user_stops_their_executor_and_commands(cluster: TokenCluster) -> None:
@@ -231,9 +223,9 @@ def test_jobs_says_when_outputs_are_damaged_or_offline(cluster: TokenCluster, mo
         client = cluster.processes.pop("client")
         client.terminate()
         client.communicate()
-        until(lambda: job.status().outputs == "offline")
+        wait_until(lambda: job.status().outputs == "offline")
         assert [each.is_alive for each in api.clients(dead=True)] == [False]
         assert "1 client died or left" in cluster.command("status")
         start_client(cluster)
-        until(lambda: job.status().outputs == "damaged")
+        wait_until(lambda: job.status().outputs == "damaged")
         assert [(each.host, each.python) for each in api.clients()] == [(HOST, platform.python_version())]

@@ -16,8 +16,9 @@ from types import SimpleNamespace
 
 import psutil
 import pytest
-from tests.cluster.harness import TIMEOUT_S, running_cluster, wait_until
+from tests.cluster.harness import running_cluster
 from tests.cluster.pool_calls import count_calls, fail, hold, hold_at_150, make_pool, square, square_or_die
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import CallFailed, CallKilled
 from tasksprint.executor.pool.iterators import CALLS_PER_SLOT, PERIOD_S, ReadAhead

@@ -14,7 +14,8 @@ from typing import Any
 
 import pytest
 import uvloop
-from tests.cluster.harness import TIMEOUT_S, ClusterHarness, running_cluster
+from tests.cluster.harness import ClusterHarness, running_cluster
+from tests.waiting import TIMEOUT_S
 
 from tasksprint.apps import find
 from tasksprint.apps.roots import command, local, report

@@ -14,13 +14,13 @@ from pathlib import Path
 import psutil
 import pytest
 from tests.cluster import jobs
-from tests.cluster.harness import wait_until
+from tests.cluster.jobs import reference
 from tests.peers.fetching import needed
 from tests.peers.stores import KEY, s3_server
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.cluster
 TASKSPRINT = [sys.executable, "-m", "tasksprint"]
-COUNT = r"tr -s ' \t\n\v\f\r' '\n\n\n\n\n\n' | grep -av '^$' | sort | uniq -c"
 
 
 def descendants(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
@@ -42,15 +42,6 @@ def line(process: psutil.Process) -> str:
         return " ".join(process.cmdline())
     except (psutil.NoSuchProcess, psutil.ZombieProcess):
         return ""
-
-
-def reference(path: Path) -> list[bytes]:
-    """Return the word counts that `sort` and `uniq` compute, as sorted `word TAB count` lines."""
-    environment = {**os.environ, "LC_ALL": "C"}
-    with path.open("rb") as text:
-        done = subprocess.run(["sh", "-c", COUNT], stdin=text, env=environment, capture_output=True, check=True)
-    counted = (line.strip(b" ").split(b" ", 1) for line in done.stdout.split(b"\n") if line)
-    return sorted(word + b"\t" + count for count, word in counted)
 
 
 def test_word_counts_match_sort_and_uniq(tmp_path: Path) -> None:

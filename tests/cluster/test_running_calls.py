@@ -12,8 +12,9 @@ from pickle import PicklingError
 
 import numpy
 import pytest
-from tests.cluster.harness import TIMEOUT_S, running_cluster, shared_cluster, wait_until
+from tests.cluster.harness import running_cluster, shared_cluster
 from tests.cluster.isolated import isolated_cluster
+from tests.waiting import TIMEOUT_S, wait_until
 
 import tasksprint
 from tasksprint import CallKilled, Executor

@@ -10,14 +10,17 @@ from pathlib import Path
 import pytest
 import uvloop
 from tests.cluster import jobs
-from tests.cluster.harness import TIMEOUT_S, ClusterHarness, running_cluster
+from tests.cluster.harness import ClusterHarness, running_cluster
+from tests.waiting import TIMEOUT_S, wait_until_async
 
 pytestmark = pytest.mark.cluster
 
 
 async def wait_for_client_count(harness: ClusterHarness, count: int) -> None:
-    while len((await harness.status("cluster"))["clients"]) != count:  # noqa: ASYNC110
-        await asyncio.sleep(0.02)  # Poll interval.
+    async def has_count() -> bool:
+        return len((await harness.status("cluster"))["clients"]) == count
+
+    await wait_until_async(has_count, f"the cluster does not have {count} clients")
 
 
 def test_a_client_that_was_declared_dead_comes_back_with_its_running_task(tmp_path: Path) -> None:
@@ -27,8 +30,11 @@ def test_a_client_that_was_declared_dead_comes_back_with_its_running_task(tmp_pa
         async with running_cluster(tmp_path / "cluster", replicas=1, clients=1, slots=1) as harness:
             gate = tmp_path / "gate"
             job = await harness.start(*jobs.program("printer", {"tasks": 1, "gate": str(gate)}))
-            while "says that it is 25.0% through" not in await harness.status(f"why:{job}"):  # noqa: ASYNC110
-                await asyncio.sleep(0.02)  # Poll interval.
+
+            async def has_reported() -> bool:
+                return "says that it is 25.0% through" in await harness.status(f"why:{job}")
+
+            await wait_until_async(has_reported)
             for _ in range(4):
                 os.kill(harness.pid("client-1"), signal.SIGSTOP)
                 await wait_for_client_count(harness, 0)

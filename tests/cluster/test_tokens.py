@@ -13,7 +13,8 @@ import msgspec
 import pytest
 import uvloop
 from tests.cluster import jobs
-from tests.cluster.harness import TIMEOUT_S, ClusterHarness, output_contents, running_cluster
+from tests.cluster.harness import ClusterHarness, output_contents, running_cluster
+from tests.waiting import TIMEOUT_S
 
 from tasksprint.submitter.join import admission
 from tasksprint.transport import Handlers, Identity, Link, connect_once

@@ -16,8 +16,9 @@ from typing import Any
 import pytest
 import uvloop
 from tests.cluster import jobs
-from tests.cluster.harness import TIMEOUT_S, ClusterHarness, running_cluster
+from tests.cluster.harness import ClusterHarness, running_cluster
 from tests.cluster.releases import release
+from tests.waiting import TIMEOUT_S, wait_until_async
 
 from tasksprint.view import RULES
 
@@ -26,11 +27,13 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 CURRENT, NEXT = RULES.newest, RULES.newest + 1
 
 
-async def until(harness: ClusterHarness, condition: Callable[[dict[str, Any]], bool]) -> None:
+async def wait_for_status(harness: ClusterHarness, condition: Callable[[dict[str, Any]], bool]) -> None:
     """Wait until `condition` is true of the leader's status."""
-    async with asyncio.timeout(TIMEOUT_S):
-        while not condition((await harness.status("cluster"))["coordinator"]):  # noqa: ASYNC110
-            await asyncio.sleep(0.1)  # Poll slowly, to leave CPU time for the cluster.
+
+    async def holds() -> bool:
+        return condition((await harness.status("cluster"))["coordinator"])
+
+    await wait_until_async(holds)
 
 
 def is_healthy(status: dict[str, Any]) -> bool:
@@ -43,7 +46,7 @@ async def restart(harness: ClusterHarness, name: str) -> None:
     pid = harness.pid(name)
     os.kill(pid, signal.SIGTERM)
     await harness.wait_for_restart(name, pid)
-    await until(harness, is_healthy)
+    await wait_for_status(harness, is_healthy)
 
 
 def test_a_cluster_is_upgraded_while_a_job_runs(tmp_path: Path) -> None:
@@ -58,9 +61,9 @@ def test_a_cluster_is_upgraded_while_a_job_runs(tmp_path: Path) -> None:
                 await restart(harness, name)
             before = await harness.wait_until_partly_done(job)
             # The old rules apply until every coordinator is upgraded.
-            await until(harness, lambda status: bool(status["rules"] == CURRENT))
+            await wait_for_status(harness, lambda status: bool(status["rules"] == CURRENT))
             await restart(harness, "coordinator-3")
-            await until(harness, lambda status: bool(status["rules"] == NEXT))
+            await wait_for_status(harness, lambda status: bool(status["rules"] == NEXT))
             await harness.wait_until_partly_done(job, at_least=before.done + 20)
             gate.touch()
             values = json.loads((await harness.end(job)).values)

@@ -9,8 +9,8 @@ import shutil
 import signal
 from collections.abc import Iterator
 
-from tests.cluster.harness import wait_until
 from tests.compat.releases import PROGRAMS, Installation
+from tests.waiting import wait_until
 
 RUNNING = "RUNNING"  # A placeholder for the id of a job that has running tasks.
 COMMANDS = [

@@ -14,8 +14,8 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from tests.cluster.harness import TIMEOUT_S, wait_until
 from tests.peers import fetching
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint.local.cluster import free_ports
 

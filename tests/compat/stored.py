@@ -11,8 +11,8 @@ import tarfile
 import time
 from pathlib import Path
 
-from tests.cluster.harness import wait_until
 from tests.compat.releases import PROGRAMS, Installation, kill
+from tests.waiting import wait_until
 
 # A sitecustomize module that makes the release's coordinator take a snapshot after a short log.
 SNAPSHOT_SOON = """

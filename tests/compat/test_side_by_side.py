@@ -8,8 +8,8 @@ import signal
 import time
 
 import pytest
-from tests.cluster.harness import TIMEOUT_S, wait_until
 from tests.compat.releases import PREVIOUS, PROGRAMS, Installation, checkout
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint.cli.cluster_options import ClusterOptions
 from tasksprint.local.cluster import free_ports

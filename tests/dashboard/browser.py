@@ -10,9 +10,10 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 from typing import Any
+
+from tests.waiting import wait_until
 
 PATH = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome") or ""
 PATIENCE_S = 60.0
@@ -91,12 +92,7 @@ class Browser:
 
     def until(self, expression: str) -> Any:
         """Wait until the JavaScript expression is truthy, and return its value."""
-        limit = time.monotonic() + PATIENCE_S
-        while not (value := self.value(expression)):
-            if time.monotonic() > limit:
-                raise TimeoutError(f"still false after {PATIENCE_S:g} s: {expression}")
-            self.value("new Promise((done) => setTimeout(done, 50))")
-        return value
+        return wait_until(lambda: self.value(expression), f"still false: {expression}", timeout_s=PATIENCE_S)
 
     def press(self, key: str) -> None:
         text = {"text": "\r"} if key == "Enter" else {"text": key} if len(key) == 1 else {}

@@ -13,6 +13,7 @@ from typing import Any
 
 import psutil
 import pytest
+from tests.waiting import wait_until_async
 
 from tasksprint.deploy.host import host_folder, stop_host
 from tasksprint.local.owned_host import OwnedHost
@@ -36,9 +37,7 @@ async def check_that_the_client_returns(start: Callable[[], Awaitable[dict[str, 
     assert (await start())["pid"] == first["pid"], "a complete host is left alone"
     (client,) = clients_of(first)
     client.terminate()  # The client leaves the cluster and exits with 0, as it does after a drain.
-    async with asyncio.timeout(60):
-        while "stopped" not in (host_folder("lab", "a") / "host.json").read_text():  # noqa: ASYNC110
-            await asyncio.sleep(0.05)
+    await wait_until_async(lambda: "stopped" in (host_folder("lab", "a") / "host.json").read_text())
     again = await start()
     assert len(clients_of(again)) == 1
     assert (again["client"], again["coordinator"]) == (first["client"], first["coordinator"])

@@ -31,7 +31,7 @@ def differences(program, folder, cluster, timeout_s=TIMEOUT_S):
     script = program.write(folder)
 
     def outcomes(where):
-        options = {"cwd": folder, "env": os.environ | cluster.environment, "timeout": timeout_s}
+        options = {"cwd": folder, "env": os.environ | cluster.variables, "timeout": timeout_s}
         done = subprocess.run([sys.executable, script, where], capture_output=True, text=True, check=False, **options)
         assert done.returncode == 0, f"{script} {where}:\n{done.stderr}"
         return json.loads(done.stdout)

@@ -40,4 +40,4 @@ def test_a_generated_program_behaves_as_on_the_standard_pool(tmp_path, seed):
 @pytest.mark.slow
 def test_a_generated_program_behaves_the_same_on_a_remote_cluster(tmp_path):
     with isolated_cluster(tmp_path) as cluster:
-        assert_like_the_standard_pool(0, cluster.shared, cluster.address, cluster.environment)
+        assert_like_the_standard_pool(0, cluster.shared, cluster.address, cluster.variables)

@@ -17,7 +17,7 @@ import sys
 from typing import Any
 
 from tests.machines.hosts import Host
-from tests.machines.multi_host_cluster import awaited
+from tests.waiting import wait_until
 
 from tasksprint.deploy.kubernetes import PRIVATE_SECRET
 
@@ -68,7 +68,7 @@ class ControlPlane:
 
     def pods(self, count: int) -> dict[str, Any]:
         """Wait until the controllers have created this many pods, and return them by name."""
-        awaited(lambda: len(self.get("pods")["items"]) == count, f"{count} pods exist", TIMEOUT_S)
+        wait_until(lambda: len(self.get("pods")["items"]) == count, f"{count} pods exist", timeout_s=TIMEOUT_S)
         return {pod["metadata"]["name"]: pod for pod in self.get("pods")["items"]}
 
 

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import json
 import subprocess
-import time
-from collections.abc import Callable
 from typing import Any
 
 from tests.machines.hosts import TIMEOUT_S, Host, Network
+from tests.waiting import wait_until
 
 
 class MultiHostCluster:
@@ -62,16 +61,8 @@ class MultiHostCluster:
 
     def until_voting(self, host: Host, count: int) -> None:
         votes = lambda: sum(row["votes"] for row in self.members(host).values())  # noqa: E731
-        awaited(lambda: votes() == count, f"{count} coordinators vote", self.timeout_s)
+        wait_until(lambda: votes() == count, f"{count} coordinators vote", timeout_s=self.timeout_s)
 
     def leader(self, host: Host) -> Host:
         rows = self.members(host).values()
         return self.network.hosts[next(row["name"] for row in rows if row["state"] == "leads")]
-
-
-def awaited(condition: Callable[[], Any], what: str, timeout_s: float = TIMEOUT_S) -> Any:
-    """Poll until `condition` returns a true value, and return it. `what` describes it if the wait times out."""
-    deadline_s = time.monotonic() + timeout_s
-    while not (found := condition()):
-        assert time.monotonic() < deadline_s, what
-    return found

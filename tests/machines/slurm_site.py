@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
-from typing import Any
-
 from tests.machines.hosts import Host, Network
+from tests.waiting import wait_until
 
 TIMEOUT_S = 240
 PUBLIC = "10.99.0.1"  # The address at which users reach the login host. The compute hosts have no route to it.
@@ -40,14 +37,9 @@ def start_slurm(network: Network) -> Host:
     login.ip("link", "set", "public", "up")
     login.ip("route", "add", "default", "dev", "public")
     login.environment["SSH_CONNECTION"] = f"10.99.0.9 51000 {PUBLIC} 22"
-    poll(lambda: login.run("sh", "-c", "sinfo -Nh -p all -o %t || true").stdout.split() == ["idle"] * 3, "Slurm is up")
+    wait_until(
+        lambda: login.run("sh", "-c", "sinfo -Nh -p all -o %t || true").stdout.split() == ["idle"] * 3,
+        "Slurm is up",
+        timeout_s=TIMEOUT_S,
+    )
     return login
-
-
-def poll(condition: Callable[[], Any], what: str) -> Any:
-    """Return the first true value of `condition`. It runs a command, so it is called only twice a second."""
-    deadline_s = time.monotonic() + TIMEOUT_S
-    while not (found := condition()):
-        assert time.monotonic() < deadline_s, what
-        time.sleep(0.5)
-    return found

@@ -17,7 +17,8 @@ from pathlib import Path
 import pytest
 from tests.cluster.jobs import PROGRAMS
 from tests.machines.hosts import PREFIX, Host, Network
-from tests.machines.multi_host_cluster import MultiHostCluster, awaited
+from tests.machines.multi_host_cluster import MultiHostCluster
+from tests.waiting import wait_until
 
 from tasksprint.api.status import client_names
 
@@ -138,7 +139,7 @@ def test_a_coordinator_with_a_full_disk_steps_down_and_recovers(network: Network
     for name in ("b", "c"):
         cluster.coordinator(name)
     cluster.until_voting(first, 3)
-    awaited(lambda: cluster.leader(first) is not first, "another coordinator becomes the leader")
+    wait_until(lambda: cluster.leader(first) is not first, "another coordinator becomes the leader")
     assert "make room" in first.run("tasksprint", "status").stdout
     first.run("sh", "-c", "cat /dev/zero > more", code=1)
     other = network.hosts["b"]
@@ -146,9 +147,9 @@ def test_a_coordinator_with_a_full_disk_steps_down_and_recovers(network: Network
         (other.folder / name).mkdir()
         (other.folder / name / "file").write_bytes(os.urandom(7 << 20))
         other.run("tasksprint", "submit", "--scheduler", "true", "--node", "true", "--files", name, "--detach")
-    awaited(lambda: "resumes when there is free space" in first.log(), "the coordinator runs out of disk space")
+    wait_until(lambda: "resumes when there is free space" in first.log(), "the coordinator runs out of disk space")
     first.run("rm", "ballast", "more")
-    awaited(lambda: cluster.members(other)["a"]["state"] == "votes", "the coordinator votes again")
+    wait_until(lambda: cluster.members(other)["a"]["state"] == "votes", "the coordinator votes again")
 
 
 def test_a_job_survives_a_power_failure_of_all_hosts(cluster: MultiHostCluster, job: Job) -> None:
@@ -161,4 +162,4 @@ def test_a_job_survives_a_power_failure_of_all_hosts(cluster: MultiHostCluster, 
         host.power_on()
     cluster.restart_all(hosts)
     job.finish_and_check()
-    awaited(lambda: cluster.members(job.user)["a"]["host"] == hosts[0].address, "the others learn the new address")
+    wait_until(lambda: cluster.members(job.user)["a"]["host"] == hosts[0].address, "the others learn the new address")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import psutil
 import pytest
-from tests.machines.hosts import TIMEOUT_S, Host, Network
+from tests.machines.hosts import Host, Network
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 DIAL = """
@@ -59,6 +59,4 @@ def test_hosts_are_cleaned_up_when_their_test_is_killed(can_have_hosts: None, tm
     first = int(process.stdout.readline())
     process.kill()
     process.communicate()
-    deadline_s = time.monotonic() + TIMEOUT_S
-    while psutil.pid_exists(first):
-        assert time.monotonic() < deadline_s
+    wait_until(lambda: not psutil.pid_exists(first), "the host still exists")

@@ -9,7 +9,7 @@ import subprocess
 import pytest
 from tests.machines.hosts import Network
 from tests.machines.kubernetes import PROGRAMS, TIMEOUT_S, ControlPlane, PodHost
-from tests.machines.multi_host_cluster import awaited
+from tests.waiting import wait_until
 
 MISSING = [name for name in (*PROGRAMS, "openssl", "setpriv") if shutil.which(name) is None]
 pytestmark = [
@@ -56,7 +56,7 @@ def test_the_manifests_give_a_working_cluster(network: Network) -> None:
 
     def until(kind: str, *waiting: PodHost) -> None:
         for pod in waiting:
-            awaited(lambda pod=pod: pod.probe(kind), f"the {kind} of {pod.host.name} succeeds", TIMEOUT_S)
+            wait_until(lambda pod=pod: pod.probe(kind), f"the {kind} of {pod.host.name} succeeds", timeout_s=TIMEOUT_S)
 
     # Without a quorum, pods are alive but not ready.
     for pod in first, client:

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 from tests.machines.hosts import Network
-from tests.machines.multi_host_cluster import MultiHostCluster, awaited
+from tests.machines.multi_host_cluster import MultiHostCluster
+from tests.waiting import wait_until
 
 pytestmark = [
     pytest.mark.slow,
@@ -22,7 +23,7 @@ def test_a_machine_behind_nat_joins_with_the_address_of_its_router(network: Netw
     hidden.hide_behind(router)
 
     process = hidden.spawn("tasksprint", "coordinator", "--join", cluster.token)
-    awaited(
+    wait_until(
         lambda: "--advertise" in hidden.log(), "the coordinator logs that it is unreachable and suggests --advertise"
     )
     for one in hidden.running():
@@ -30,11 +31,11 @@ def test_a_machine_behind_nat_joins_with_the_address_of_its_router(network: Netw
     process.wait()
     public_address = router.forward(7101, hidden)
     hidden.spawn("tasksprint", "coordinator", "--advertise", public_address)
-    row = awaited(
+    row = wait_until(
         lambda: next((row for row in cluster.members(first).values() if row["address"] == public_address), None),
         public_address,
     )
-    awaited(lambda: cluster.members(first)[row["name"]]["state"] == "follows", "the coordinator receives the log")
+    wait_until(lambda: cluster.members(first)[row["name"]]["state"] == "follows", "the coordinator receives the log")
 
     public_address = router.forward(7200, hidden)
     client = ["client", "--slots", "1", "--listen", f"{hidden.address}:7200", "--advertise", public_address]

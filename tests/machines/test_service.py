@@ -9,7 +9,7 @@ from pathlib import Path
 import psutil
 import pytest
 from tests.machines.hosts import Host, Network
-from tests.machines.multi_host_cluster import awaited
+from tests.waiting import wait_until
 
 SYSTEMD, GROUPS = Path("/lib/systemd/systemd"), Path("/sys/fs/cgroup/systemd")
 pytestmark = [
@@ -40,7 +40,7 @@ def group(can_have_hosts: None) -> Iterator[Path]:
     group = GROUPS / f"tasksprint-test-{os.getpid()}"
     group.mkdir()
     yield group
-    awaited(lambda: is_removed(group), "the host's last processes exit")
+    wait_until(lambda: is_removed(group), "the host's last processes exit")
 
 
 def is_removed(group: Path) -> bool:
@@ -59,7 +59,7 @@ def boot(host: Host, group: Path) -> psutil.Process:
     join = f'echo $$ > {group}/cgroup.procs; exec "$@"'
     process = host.spawn("sh", "-c", join, "sh", *apart, "sh", "-c", BOOT, "sh", str(host.folder / "units"))
     family = psutil.Process(process.pid)
-    first = awaited(
+    first = wait_until(
         lambda: next((one for one in family.children(recursive=True) if is_systemd(one)), None), "systemd starts"
     )
     host._space.pid = first.pid
@@ -81,18 +81,18 @@ def main_process(host: Host) -> int:
 def test_a_coordinator_restarts_after_a_crash_and_a_reboot(group: Path, network: Network) -> None:
     host = network.host("a")
     first = boot(host, group)
-    awaited(
+    wait_until(
         lambda: "running" in host.run("sh", "-c", "systemctl is-system-running || true").stdout,
         "systemd finishes booting",
     )
     host.run("tasksprint", "service", "install", "coordinator")
-    awaited((host.folder / "tasksprint" / "login.json").exists, "the coordinator writes the login file")
+    wait_until((host.folder / "tasksprint" / "login.json").exists, "the coordinator writes the login file")
     host.run("tasksprint", "members", "--timeout", "50")
     settings = host.run("systemctl", "show", "tasksprint-coordinator").stdout.splitlines()
     assert {"OOMPolicy=continue", "Delegate=yes", "TasksMax=infinity"} <= set(settings)
     before = main_process(host)
     host.run("kill", "-KILL", str(before))
-    awaited(lambda: main_process(host) not in (0, before), "systemd restarts the coordinator")
+    wait_until(lambda: main_process(host) not in (0, before), "systemd restarts the coordinator")
     host.run("tasksprint", "members", "--timeout", "50")
 
     first.kill()

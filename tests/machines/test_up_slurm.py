@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 from tests.cluster.jobs import PROGRAMS
 from tests.machines.hosts import Host, Network
-from tests.machines.slurm_site import TIMEOUT_S, poll, start_slurm
+from tests.machines.slurm_site import TIMEOUT_S, start_slurm
+from tests.waiting import wait_until
 
 pytestmark = [
     pytest.mark.slow,
@@ -79,17 +80,29 @@ def squeue(login: Host, fields: str, states: str = "PD,R,CG") -> list[str]:
 def test_a_fixed_cluster_gets_what_it_asks_for_and_survives_the_end_of_its_jobs(login: Host) -> None:
     up = [*UP, "--nodes=3", "--slots=2", "--memory=700M", "--gpus=1", '--sbatch=--comment=Ann\'s "big" run #1']
     tasksprint(login, *up)
-    poll(lambda: "3 voters: the cluster tolerates 1 failure" in tasksprint(login, "members"), "three hosts vote")
+    wait_until(
+        lambda: "3 voters: the cluster tolerates 1 failure" in tasksprint(login, "members"),
+        "three hosts vote",
+        timeout_s=TIMEOUT_S,
+    )
     assert sorted(squeue(login, "%N %C %m %b")) == [f"{host} 2 700M gres:gpu:1" for host in "abc"]
     assert set(squeue(login, "%k")) == {'Ann\'s "big" run #1'}
-    clients = poll(lambda: len(rows := status(login)["cluster"]["clients"]) == 3 and rows, "three clients have joined")
+    clients = wait_until(
+        lambda: len(rows := status(login)["cluster"]["clients"]) == 3 and rows,
+        "three clients have joined",
+        timeout_s=TIMEOUT_S,
+    )
     assert {(row["slots"], row["memory"], row["gpus"]) for row in clients} == {(2, 700 << 20, 1)}
 
     job = tasksprint(login, "submit", str(PROGRAMS / "long.py"), "steps=200", "large=true", "--detach").strip()
-    poll(lambda: any(row["fraction"] > 0.02 for row in status(login, job)["job"]["running"]), "the job is partly done")
+    wait_until(
+        lambda: any(row["fraction"] > 0.02 for row in status(login, job)["job"]["running"]),
+        "the job is partly done",
+        timeout_s=TIMEOUT_S,
+    )
     login.run("scancel", "--name=tasksprint-slurm")
     tasksprint(login, *up)
-    poll(lambda: "3 voters: " in tasksprint(login, "members"), "all coordinators are back")
+    wait_until(lambda: "3 voters: " in tasksprint(login, "members"), "all coordinators are back", timeout_s=TIMEOUT_S)
     login.run("scontrol", "requeue", next(id for id in squeue(login, "%i") if id.endswith("_1")))
     result = json.loads(tasksprint(login, "fetch", job))
     assert result["began"] > 0 and result["sum"] == sum(range(200))
@@ -107,13 +120,17 @@ def test_sbatch_accepts_the_printed_script_and_rejects_an_impossible_autoscaler(
 
 
 def test_an_autoscaled_cluster_grows_survives_a_restart_and_shrinks_to_nothing(login: Host, tmp_path: Path) -> None:
-    poll(lambda: not squeue(login, "%i"), "the queue is empty")
+    wait_until(lambda: not squeue(login, "%i"), "the queue is empty", timeout_s=TIMEOUT_S)
     up = [*UP, "--min=0", "--max=2", "--slots=1", "--idle-timeout=2"]
     tasksprint(login, *up)
     assert not squeue(login, "%i")
     (tmp_path / "gated.py").write_text(GATED)
     job = tasksprint(login, "submit", str(tmp_path / "gated.py"), f"gate={tmp_path / 'gate'}", "--detach").strip()
-    poll(lambda: sum(row["slots"] for row in status(login)["cluster"]["clients"]) == 2, "two allocations have joined")
+    wait_until(
+        lambda: sum(row["slots"] for row in status(login)["cluster"]["clients"]) == 2,
+        "two allocations have joined",
+        timeout_s=TIMEOUT_S,
+    )
     allocations = set(squeue(login, "%i"))
 
     folder = Path(login.environment["TASKSPRINT_HOME"]) / "hosts" / "slurm" / "login"
@@ -121,7 +138,7 @@ def test_an_autoscaled_cluster_grows_survives_a_restart_and_shrinks_to_nothing(l
     login.run("flock", str(folder / "lock"), "true")
     tasksprint(login, *up)
     (tmp_path / "gate").touch()
-    poll(lambda: not squeue(login, "%i"), "the idle allocations are released")
+    wait_until(lambda: not squeue(login, "%i"), "the idle allocations are released", timeout_s=TIMEOUT_S)
     log = (folder / "host.log").read_text()
     assert len(allocations) == 2 and log.count("submitted") == 1
     assert all(f"draining allocation {id}, because it is idle" in log for id in allocations)
@@ -130,12 +147,12 @@ def test_an_autoscaled_cluster_grows_survives_a_restart_and_shrinks_to_nothing(l
 
     # The output files must outlive the allocation that computed them.
     job = tasksprint(login, "submit", "wordcount", __file__, "--detach").strip()
-    poll(lambda: squeue(login, "%i"), "an allocation is submitted")
-    poll(lambda: not squeue(login, "%i"), "the allocation is released")
+    wait_until(lambda: squeue(login, "%i"), "an allocation is submitted", timeout_s=TIMEOUT_S)
+    wait_until(lambda: not squeue(login, "%i"), "the allocation is released", timeout_s=TIMEOUT_S)
     tasksprint(login, "fetch", job, "--output", "words")
     assert any((login.folder / "words").iterdir())
 
     tasksprint(login, *up, "--min=1")
-    poll(lambda: squeue(login, "%i", "R"), "the new minimum is kept")
+    wait_until(lambda: squeue(login, "%i", "R"), "the new minimum is kept", timeout_s=TIMEOUT_S)
     tasksprint(login, "down", "--forget")
     assert not squeue(login, "%i") and not folder.exists()

@@ -7,11 +7,11 @@ import http.client
 import json
 import os
 import subprocess
-import time
 from pathlib import Path
 from typing import Any
 
 from tests.peers.fetching import needed
+from tests.waiting import wait_until
 
 from tasksprint.apps.miner import address, template
 from tasksprint.apps.miner.block import double_sha256 as hashed
@@ -67,15 +67,16 @@ class Peer:
     def start(self) -> None:
         self.begin()
         assert self.process is not None
-        limit = time.monotonic() + TIMEOUT_S
-        while True:
+
+        def answers() -> bool:
             try:
                 self.ask("getblockchaininfo")
-                return
             except (OSError, Refused, http.client.HTTPException):
                 assert self.process.poll() is None, "the Bitcoin node has exited"
-                assert time.monotonic() < limit, "the Bitcoin node does not answer"
-                time.sleep(0.05)
+                return False
+            return True
+
+        wait_until(answers, "the Bitcoin node does not answer", timeout_s=TIMEOUT_S)
 
     def stop(self) -> None:
         if self.process is not None:

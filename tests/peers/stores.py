@@ -5,12 +5,12 @@ from __future__ import annotations
 import http.client
 import json
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from tests.peers.fetching import needed
+from tests.waiting import wait_until
 
 from tasksprint.local.cluster import free_ports
 
@@ -35,11 +35,8 @@ def s3_server(folder: Path) -> Iterator[str]:
             [program, "server", *words], cwd=folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log
         )
     try:
-        limit = time.monotonic() + TIMEOUT_S
-        while not _answers(ports[-1]):
-            assert process.poll() is None, (folder / "log").read_text()[-2000:]
-            assert time.monotonic() < limit, "the S3 server does not answer"
-            time.sleep(0.05)
+        wait_until(lambda: process.poll() is not None or _answers(ports[-1]), "the S3 server does not answer")
+        assert process.poll() is None, (folder / "log").read_text()[-2000:]
         yield f"http://127.0.0.1:{ports[-1]}"
     finally:
         process.kill()  # Its data is not needed, so it need not shut down cleanly.

@@ -10,33 +10,13 @@ from pathlib import Path
 
 import pytest
 from tests.loops import Play
-from tests.programs.witness import FakeOwner, gone
+from tests.programs.witness import Watched, gone
 
 from tasksprint.apps.commands.spawn import Spawner
 from tasksprint.limits import CHILD_BUFFER_BYTES, MIB
 from tasksprint.programs.child import StartError, clean_environment, describe_exit
 from tasksprint.programs.processes import Processes
 from tasksprint.programs.reaper import Reaper
-
-
-class Watched(FakeOwner):
-    """A child process with its recorded output and callbacks."""
-
-    def __init__(self, command: list[str], folder: Path, processes: Processes, **more: object) -> None:
-        super().__init__()
-        self.output = b""
-        self.child = processes.start(
-            command,
-            folder=folder,
-            on_output=self._output,
-            on_stderr=lambda data: self.record("stderr", data),
-            on_exit=lambda code: self.record("exit", code),
-            **more,  # type: ignore[arg-type]
-        )
-
-    def _output(self, data: bytes) -> None:
-        self.output += data
-        self.record("output")
 
 
 def test_stdin_and_stdout_carry_large_data_unchanged(play: Play, processes: Processes, tmp_path: Path) -> None:

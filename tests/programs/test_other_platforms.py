@@ -15,7 +15,7 @@ from types import SimpleNamespace
 import psutil  # noqa: F401  # Import psutil before the platform is faked.
 import pytest
 from tests.loops import Play
-from tests.programs.test_child import Watched
+from tests.programs.witness import Watched
 
 from tasksprint.apps.commands.quoting import SHELLS
 from tasksprint.apps.commands.spawn import Spawner, Streams

@@ -130,3 +130,23 @@ def gone(pids: list[int], within_s: float = WAIT_S) -> bool:
     for descriptor in everyone:
         os.close(descriptor)
     return not waiting
+
+
+class Watched(FakeOwner):
+    """A child process with its recorded output and callbacks."""
+
+    def __init__(self, command: list[str], folder: Path, processes: Processes, **more: object) -> None:
+        super().__init__()
+        self.output = b""
+        self.child = processes.start(
+            command,
+            folder=folder,
+            on_output=self._output,
+            on_stderr=lambda data: self.record("stderr", data),
+            on_exit=lambda code: self.record("exit", code),
+            **more,  # type: ignore[arg-type]
+        )
+
+    def _output(self, data: bytes) -> None:
+        self.output += data
+        self.record("output")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from tests.wire.passes import NOW_S, SECRET, make_pass
 
 from tasksprint.wire.credentials import (
     CLIENT,
@@ -12,21 +13,12 @@ from tasksprint.wire.credentials import (
     VIEWER,
     Credential,
     Holder,
-    issue,
-    public_key,
     write_pass,
 )
 from tasksprint.wire.handshake import AcceptorHandshake, DialerHandshake, Refused, rejection
 
-SECRET, KEY, ANOTHER_KEY = b"s" * 32, b"k" * 32, b"l" * 32
-NOW_S = 1_800_000_000
+ANOTHER_KEY = b"l" * 32
 KINDS = ("peer", "client", "submit", "fetch")
-
-
-def make_pass(role: str, secret: bytes = SECRET, cluster: str = "c", expires_s: int = 0) -> bytes:
-    """Return the pass of a user who has joined in this role."""
-    signed = issue(secret, Credential(cluster, role, "anna", "t1", public_key(KEY), NOW_S, expires_s))
-    return write_pass(signed, KEY, Holder(secret).cluster_key)
 
 
 def connect(

@@ -6,13 +6,12 @@ import asyncio
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
 import pytest
 from tests.cli.by_hand import LIMIT_S, PROGRAM, SECRET, done_here
-from tests.cli.daemons.test_unauthorized_peers import SingleCoordinator
+from tests.cli.single_coordinator import SingleCoordinator
 
 from tasksprint.api.admin.tokens import revoke_token
 from tasksprint.cli.daemons.daemons import admitted
@@ -27,16 +26,6 @@ from tasksprint.wire.token import Claims, Token, make_token, write
 pytestmark = pytest.mark.cluster
 # This job never ends, since the cluster has no client.
 WAITING = PROGRAM.replace("self.finish(args)", 'self.start_task("nothing")')
-
-
-@pytest.fixture(scope="module")
-def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SingleCoordinator]:
-    lone = SingleCoordinator(tmp_path_factory.mktemp("roles"))
-    try:
-        yield lone
-    finally:
-        output = lone.close()
-    assert "Traceback" not in output, output
 
 
 def token(lone: SingleCoordinator, role: str, user: str) -> Token:

@@ -16,7 +16,8 @@ from typing import Any
 import click
 import pytest
 from click.testing import CliRunner
-from tests.cluster.token_cluster import TASKSPRINT, TokenCluster
+from tests.cli.by_hand import TASKSPRINT
+from tests.cluster.token_cluster import TokenCluster
 
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.coordinator import writes_to_journal
@@ -98,9 +99,8 @@ def test_options_have_a_version_and_those_of_a_later_release_are_left_alone(tmp_
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[TokenCluster]:
-    cluster = TokenCluster(tmp_path)
-    yield cluster
-    cluster.close()
+    with TokenCluster(tmp_path) as cluster:
+        yield cluster
 
 
 def stop(cluster: TokenCluster, name: str) -> str:

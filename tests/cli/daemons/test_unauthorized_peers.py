@@ -12,82 +12,17 @@ import ssl
 import stat
 import struct
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from tests.cli.by_hand import LIMIT_S, PROGRAM, SECRET, TASKSPRINT, failure, framed, rogue
+from tests.cli.single_coordinator import SingleCoordinator
 
 from tasksprint.limits import FRAME_BYTES, WIRE_VERSION
 from tasksprint.local.cluster import free_ports
-from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport import Handlers, Identity, Link, connect_once
-from tasksprint.transport.tls import own_keys
 from tasksprint.wire import messages as wire
 from tasksprint.wire.handshake import HANDSHAKE_BYTES, DialerHandshake
-
-
-class SingleCoordinator:
-    """A manually configured cluster with a single coordinator."""
-
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.port = free_ports(1)[0]
-        self.address = f"127.0.0.1:{self.port}"
-        self.secret = folder / "secret"
-        self.secret.touch(0o600)
-        self.secret.write_bytes(SECRET)
-        self.data = folder / "data"
-        self.words = ["--peers", f"1={self.address}", "--secret-file", str(self.secret), "--cluster", "lone"]
-        self.process = self.start()
-
-    def start(self) -> subprocess.Popen[bytes]:
-        process = subprocess.Popen(
-            [*TASKSPRINT, "coordinator", "--id", "1", "--data-dir", str(self.data), *self.words],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-        )
-        assert process.stdout is not None
-        assert process.stdout.readline(), "ready"
-        return process
-
-    def client_words(self, **other: str) -> list[str]:
-        found = {"coordinators": self.address, "secret-file": str(self.secret), "cluster": "lone", **other}
-        return [word for name, value in found.items() for word in (f"--{name}", value)]
-
-    def serves(self) -> None:
-        """Assert that the original process is still running and answers requests."""
-
-        async def leads() -> None:
-            connection = ClusterConnection([self.address], Identity(SECRET, "lone", "command"))
-            try:
-                # Only a leader can answer this.
-                await connection.answer(lambda request: wire.StatusRequest(request, "jobs"))
-            finally:
-                await connection.close()
-
-        asyncio.run(leads())
-        assert self.process.poll() is None
-
-    def connect(self, encrypted: bool = True) -> socket.socket:
-        connection = socket.create_connection(("127.0.0.1", self.port), LIMIT_S)
-        return own_keys().dialing.wrap_socket(connection) if encrypted else connection
-
-    def close(self) -> str:
-        self.process.terminate()
-        _, output = self.process.communicate(timeout=LIMIT_S)
-        return output.decode()
-
-
-@pytest.fixture(scope="module")
-def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SingleCoordinator]:
-    lone = SingleCoordinator(tmp_path_factory.mktemp("lone"))
-    try:
-        yield lone
-    finally:
-        output = lone.close()
-    assert "Traceback" not in output, output
 
 
 def read_until_closed(connection: socket.socket) -> bytes:

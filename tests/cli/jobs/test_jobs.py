@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 import pytest
-from tests.wire.test_credentials import make_pass
+from tests.wire.passes import make_pass
 
 from tasksprint import JobNotFound, units
 from tasksprint.api.jobs.lookup import match_job, user_of

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from tests.cluster.harness import wait_until
+from tests.waiting import wait_until
 
 from tasksprint.apps.commands.request import Request
 from tasksprint.apps.commands.spawn import Spawner, Streams

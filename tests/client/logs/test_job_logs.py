@@ -10,35 +10,21 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from tests.client.logs.sample_logs import begun, lines
 
 from tasksprint import limits
 from tasksprint.client.core.effects import Input, Run
 from tasksprint.client.logs import log_retention
-from tasksprint.client.logs.job_logs import JobLogs
 from tasksprint.client.logs.log_retention import BLOCK_BYTES, LogRetention
-from tasksprint.view.client_changes import Assign, JobInfo
+from tasksprint.view.client_changes import Assign
 from tasksprint.wire import node_output
 from tasksprint.wire.results import Piece, piece_digest
-from tasksprint.wire.task_log import TaskLine, decode
 
 DIGEST = b"d" * 16
 
 
 def run(job: int, task: int, *inputs: Input, args: bytes = b'{"n":\n1}') -> Run:
     return Run(1, Assign(job, task, 1, "work", args, 1 << 63, b"", (), 0, 1, False), list(inputs))
-
-
-def begun(folder: Path, *jobs: int, **more: Any) -> JobLogs:
-    logs = JobLogs(folder / "logs", folder / "programs", **more)
-    for job in jobs:
-        logs.begin(JobInfo(job, f"job-{job}", "name", ["node"], "hash", 7, 0))
-    return logs
-
-
-def lines(logs: JobLogs, job_id: str = "job-1") -> list[TaskLine]:
-    about, found = decode(logs.read(job_id, "tasks"))
-    assert (about.job, about.node, about.program, about.seed) == (job_id, ["node"], "hash", 7)
-    return list(found)
 
 
 def test_outcome_of_each_task_is_logged(tmp_path: Path) -> None:

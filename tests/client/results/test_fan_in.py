@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from tests.client.harness import JOB, ClientHarness, assign, piece, result, supplier
-from tests.client.logs.test_job_logs import begun, lines
+from tests.client.logs.sample_logs import begun, lines
 
 from tasksprint.client import task_inputs
 from tasksprint.client.core import effects

@@ -10,7 +10,7 @@ from collections import Counter
 from pathlib import Path
 
 from tests.cluster.actors import programs
-from tests.cluster.faults import faulty_cluster
+from tests.cluster.isolated import isolated_cluster
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("--minutes", type=float, default=10)
@@ -21,7 +21,8 @@ root = Path(tempfile.mkdtemp(prefix="tasksprint-actors-"))
 print(f"The daemons' logs are in {root}, which is kept after a failure.")
 end_s = time.monotonic() + 60 * arguments.minutes
 total: Counter[str] = Counter()
-with faulty_cluster(root, coordinators=3, clients=3) as cluster:
+with isolated_cluster(root, coordinators=3, clients=3) as cluster:
+    cluster.heal()  # This waits until all clients have joined.
     for seed in itertools.count(arguments.from_seed):
         print(f"seed {seed}:", end=" ", flush=True)
         began_s = time.monotonic()

@@ -5,7 +5,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from tests.cluster.faults import faulty_cluster
+from tests.cluster.isolated import isolated_cluster
 
 from tasksprint import ClusterError
 
@@ -17,7 +17,7 @@ def cluster_options():
 
 @pytest.fixture(scope="module")
 def module_cluster(tmp_path_factory, cluster_options):
-    with faulty_cluster(tmp_path_factory.mktemp("actors"), **cluster_options) as cluster:
+    with isolated_cluster(tmp_path_factory.mktemp("actors"), **cluster_options) as cluster:
         yield cluster
 
 

@@ -20,8 +20,8 @@ from unittest import mock
 
 import numpy
 from tests.cluster.actors import ledger
-from tests.cluster.faults import FaultyCluster
-from tests.cluster.harness import TIMEOUT_S
+from tests.cluster.token_cluster import TokenCluster
+from tests.waiting import TIMEOUT_S
 
 SMALL, LARGE = 50, 40_000  # Numbers of cells of 8 bytes.
 BORDER = range(2_900, 3_150, 25)  # These sizes give states on both sides of the 24 KiB that fit into the log.
@@ -56,7 +56,7 @@ class Raised:
 class Program:
     """One actor and the calls and faults that a seed generates for it."""
 
-    def __init__(self, seed: int, cluster: FaultyCluster, executor: Any) -> None:
+    def __init__(self, seed: int, cluster: TokenCluster, executor: Any) -> None:
         self.random, self.cluster, self.executor = random.Random(seed), cluster, executor
         self.kind = list(OBJECTS)[seed % len(OBJECTS)]
         cells, self.sizes, self.has_lock = OBJECTS[self.kind]
@@ -184,7 +184,7 @@ class Program:
             else:
                 cluster.kill(name, with_disk=fault == "machine")
                 if fault == "client":
-                    cluster.isolated.start(name)
+                    cluster.restart(name)
         self.recent_faults.append(fault)
         self.counts[f"{fault} faults"] += 1
 
@@ -242,7 +242,7 @@ def is_same(found: Any, expected: Any) -> bool:
     return numpy.array_equal(found, expected) if isinstance(expected, numpy.ndarray) else found == expected
 
 
-def run(seed: int, cluster: FaultyCluster, faults: list[str] | None = None) -> Counter[str]:
+def run(seed: int, cluster: TokenCluster, faults: list[str] | None = None) -> Counter[str]:
     """Run the program of a seed, and raise if an outcome is wrong. By default, the seed also chooses the faults."""
     faults = faults or random.Random(f"faults {seed}").choices(FAULTS, [4, 3, 2, 1, 2], k=6)
     executor = cluster.executor(seed=seed)

@@ -10,7 +10,7 @@ import numpy
 import psutil
 import pytest
 from tests.cluster.actors.classes import Counter, Locked, machine, notes
-from tests.cluster.harness import wait_until
+from tests.waiting import wait_until
 
 from tasksprint import ActorFailed, CallFailed, CallKilled, CallTimeout, Executor
 

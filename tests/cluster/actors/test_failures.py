@@ -5,7 +5,7 @@ import time
 
 import pytest
 from tests.cluster.actors.classes import Counter, Locked, Reconnecting, machine, notes
-from tests.cluster.harness import wait_until
+from tests.waiting import wait_until
 
 from tasksprint import ActorFailed
 from tasksprint.executor.actors import saving
@@ -115,15 +115,15 @@ def test_an_actor_that_has_lost_every_copy_waits_for_one_and_then_fails(ex, clus
     large, small = (ex.options(cores=0).actor(Counter, 7, padding=padding) for padding in (LARGE, 0))
     ex.save(large).result(), ex.save(small).result()
     for name in ("client-1", "client-2"):
-        cluster.isolated.clients[name].terminate()  # A client that stops in order has written its results to disk.
+        cluster.clients[name].terminate()  # A client that stops in order has written its results to disk.
     for name in ("client-1", "client-2"):
-        cluster.isolated.clients[name].wait()
-    cluster.isolated.start("client-3")
+        cluster.clients[name].wait()
+    cluster.restart("client-3")
     future = large.add(1)
     assert small.add(1).result() == 8
     wait_until(lambda: "waits for a client that has its saved state" in caplog.text, "there was no warning")
     if comes_back:
-        cluster.isolated.start("client-2")
+        cluster.restart("client-2")
         assert future.result() == 8
     else:
         with pytest.raises(ActorFailed, match="every copy of its saved state was lost"):
@@ -138,7 +138,7 @@ def test_a_drained_client_finishes_the_running_call_and_hands_over_its_actor(ex,
     (host,) = cluster.hosts()
     cluster.api.drain(cluster.client_ids()[host], wait=False)
     gate.touch()
-    assert cluster.isolated.clients[host].wait(90) is not None
+    assert cluster.clients[host].wait(90) is not None
     assert (running.result(), saved.result(), counter.add(10).result()) == (1, None, 11)
     assert notes(journal) == ["created", "1", "10"]
 

@@ -6,8 +6,8 @@ import re
 import time
 
 import pytest
-from tests.cluster.harness import wait_until
 from tests.cluster.isolated import isolated_cluster
+from tests.waiting import wait_until
 
 from tasksprint.executor.actors import saving
 from tasksprint.submitter.caller_job import CallerJob

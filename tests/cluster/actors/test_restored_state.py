@@ -4,7 +4,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.cluster.harness import TIMEOUT_S
+from tests.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.cluster
 

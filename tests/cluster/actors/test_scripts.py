@@ -8,7 +8,7 @@ from textwrap import dedent
 
 import pytest
 from tests.cluster.actors.classes import notes
-from tests.cluster.harness import TIMEOUT_S, wait_until
+from tests.waiting import TIMEOUT_S, wait_until
 
 pytestmark = pytest.mark.cluster
 
@@ -63,9 +63,9 @@ def script(cluster, tmp_path, journal, gate):
             (folder / "shops.py").write_text(CLASSES)
         head = {"": "", "script": CLASSES, "module": "from shops import *"}[classes]
         (folder / "main.py").write_text(head + START + dedent(body))
-        command = [sys.executable, "main.py", cluster.isolated.address, tmp_path.name, journal, gate]
+        command = [sys.executable, "main.py", cluster.address, tmp_path.name, journal, gate]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-        started.append(subprocess.Popen(command, cwd=folder, env=os.environ | cluster.isolated.environment, **pipes))
+        started.append(subprocess.Popen(command, cwd=folder, env=os.environ | cluster.variables, **pipes))
         return started[-1]
 
     yield start

@@ -8,7 +8,7 @@ import time
 
 import pytest
 from tests.cluster.actors.classes import Counter, count, machine, note, notes, wait_for
-from tests.cluster.harness import TIMEOUT_S, wait_until
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import ActorFailed, Executor
 from tasksprint.executor.actors import watcher
@@ -25,8 +25,8 @@ def cluster_options():
 
 
 def status(cluster, *options):
-    command = [sys.executable, "-m", "tasksprint", "status", "--coordinators", cluster.isolated.address, *options]
-    environment = os.environ | cluster.isolated.environment
+    command = [sys.executable, "-m", "tasksprint", "status", "--coordinators", cluster.address, *options]
+    environment = os.environ | cluster.variables
     return subprocess.check_output(command, env=environment, text=True, timeout=TIMEOUT_S)
 
 

@@ -8,7 +8,7 @@ from itertools import islice
 
 import pytest
 from tests.cluster.actors.classes import Counter, count, draw, failing, notes, pausing
-from tests.cluster.harness import wait_until
+from tests.waiting import wait_until
 
 from tasksprint import ActorFailed, CallFailed, Executor
 from tasksprint.executor.actors import watcher

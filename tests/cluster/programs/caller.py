@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import sys
 
-from tests.cluster.test_calls import NODE, call
+from tests.cluster.probe_calls import NODE, call
 
 from tasksprint.submitter.caller_job import CallerJob
 from tasksprint.submitter.connection import ClusterConnection

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from tests.view.actors.caller import ActorCaller, stage_with
-from tests.view.jobs.test_caller_jobs import NAMED, Caller
+from tests.view.jobs.caller import NAMED, Caller
 from tests.view.stage import ViewHarness, task
 
 from tasksprint.cli.jobs.tables import job_row

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.view.jobs.test_caller_jobs import Caller
+from tests.view.jobs.caller import Caller
 from tests.view.stage import FakeClient, ViewHarness, digest_of, task
 
 from tasksprint.view.client_changes import Copy

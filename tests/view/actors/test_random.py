@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 from tests.view.actors.caller import LARGE, SMALL
-from tests.view.jobs.test_caller_jobs import Caller
+from tests.view.jobs.caller import Caller
+from tests.view.random_play import Play, play, shrink_limits
 from tests.view.stage import FakeClient, task
-from tests.view.test_random import Play, play, shrink_limits
 
 from tasksprint.view import RULES
 from tasksprint.view.actors import replay, saved_states, steps

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
+from tests.view.jobs.caller import NAMED, OWNED, Caller
 from tests.view.stage import ViewHarness, go_on, spec, task
 
 from tasksprint import codec
@@ -12,38 +11,15 @@ from tasksprint.view import RULES, Machine, operations
 from tasksprint.view.jobs import caller_jobs
 from tasksprint.view.operations import (
     Adopt,
-    AnyAction,
     CallerGone,
-    Calls,
     Finish,
     KillTask,
     Lost,
     NewRules,
     Release,
     Want,
-    pack_actions,
 )
 from tasksprint.view.tasks import dependencies
-
-NAMED = spec(scheduler=[], caller="detached", name="scan")
-OWNED = spec(scheduler=[], caller="attached")
-
-
-class Caller:
-    def __init__(self, stage: ViewHarness, session: int = 1, called: Any = OWNED, job_id: str = "job") -> None:
-        self.stage, self.session, self.number = stage, session, 0
-        stage.apply(Adopt(job_id, session, called))
-        job = stage.machine.called_job(job_id, called)
-        assert job is not None
-        self.job = job
-
-    def say(self, *actions: AnyAction, heard: int = 0, number: int = 0) -> None:
-        self.number += 1
-        packed = pack_actions(list(actions))
-        self.stage.apply(Calls(self.job.number, self.session, number or self.number, heard, packed))
-
-    def events(self) -> list[tuple[str, int]]:
-        return [(event.kind, event.task) for event in self.job.events]
 
 
 def test_a_caller_receives_events_only_for_the_ends_of_its_calls() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.view.jobs.test_caller_jobs import Caller
+from tests.view.jobs.caller import Caller
 from tests.view.stage import ViewHarness, task
 
 from tasksprint.view.client_changes import GiveBack
