@@ -99,7 +99,13 @@ def job_options(command: Callable[..., Any]) -> Callable[..., Any]:
         click.option(
             "--escape-formulas", is_flag=True, help="Write CSV so that spreadsheets show cells like =1+2 as text."
         ),
-        click.option("--output-format", type=click.Choice(OUTPUTS), default="text", show_default=True),
+        click.option(
+            "--output-format",
+            type=click.Choice(OUTPUTS),
+            default="text",
+            show_default=True,
+            help="The format of the output files.",
+        ),
         click.option("--compress", type=click.Choice(["gz", "bz2", "xz", "zst"]), help="Compress the output files."),
         click.option(
             "--parts",
