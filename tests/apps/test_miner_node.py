@@ -368,7 +368,7 @@ def test_missing_credentials_are_returned_as_permanent_trouble(monkeypatch: pyte
 
 
 def test_the_example_session_in_the_documentation_is_correct() -> None:
-    page = (REPOSITORY / "docs" / "embedding.md").read_text()
+    page = (REPOSITORY / "examples" / "miner" / "README.md").read_text()
     found = re.search(r"<!-- session -->\n```\n(.*?)```", page, re.DOTALL)
     assert found
     lines = found[1].splitlines()

@@ -1,4 +1,4 @@
-"""Check docs/cli.md against the commands and options, and docs/debugging.md against the log lines."""
+"""Check the manual against the commands and options, and docs/debugging.md against the log lines."""
 
 from __future__ import annotations
 
@@ -8,41 +8,43 @@ from pathlib import Path
 import click
 import pytest
 
+from tasksprint.cli.apps.mapreduce import run as mapreduce
 from tasksprint.cli.apps.roots import roots
-from tasksprint.cli.commands import COMMANDS, program
+from tasksprint.cli.commands import COMMANDS
 from tasksprint.cli.setup.manual import every_command
 
-DOCS = (Path(__file__).parents[2] / "docs" / "cli.md").read_text()
-MAP = (Path(__file__).parents[2] / "docs" / "map.md").read_text().split("## Differences")[0]
-ROOTS = (Path(__file__).parents[2] / "docs" / "roots.md").read_text().split("## Limitations")[0]
+DOCS = Path(__file__).parents[2] / "docs"
+# The pages that explain commands. What map.md says from its differences on is about the options of GNU parallel.
+PAGES = "commands jobs testing debugging monitoring operations kubernetes map roots formats"
+GUIDES = "".join((DOCS / f"{page}.md").read_text().split("## Differences from GNU")[0] for page in PAGES.split())
+ALL_COMMANDS = [*(command for _, command in every_command()), roots, mapreduce]
+
+
+def options_of(command: click.Command) -> list[click.Option]:
+    return [option for option in command.params if isinstance(option, click.Option)]
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_every_command_and_option_is_described(name: str) -> None:
-    command = program.get_command(click.Context(program), name)
-    assert command is not None
-    assert re.search(rf"(tasksprint |`){re.escape(name)}\b", DOCS)
-    for option in command.params:
-        if not isinstance(option, click.Option) or option.hidden:
-            continue
-        assert re.search(rf"{option.opts[0]}\b", MAP if name == "map" else DOCS), f"{name} {option.opts[0]}"
-        assert not option.envvar or f"`{option.envvar}`" in DOCS
+def test_every_command_is_listed_with_its_guide(name: str) -> None:
+    assert f"`{name}`" in (DOCS / "commands.md").read_text()
+
+
+def test_every_option_is_described() -> None:
+    """The manual leaves the options to `--help`, and their variables to one page."""
+    variables = (DOCS / "environment.md").read_text()
+    for command in ALL_COMMANDS:
+        for option in options_of(command):
+            assert option.hidden or option.help, f"{command.name} {option.opts[0]}"
+            assert not option.envvar or f"`{option.envvar}`" in variables
 
 
 def test_every_documented_option_exists() -> None:
-    known = {"--help", *(word for _, command in every_command() for option in command.params for word in option.opts)}
-    assert set(re.findall(r"--[a-z][a-z-]+", DOCS + MAP)) <= known
+    known = {"--help", *(word for command in ALL_COMMANDS for option in options_of(command) for word in option.opts)}
+    of_other_programs = {"--build-arg", "--long"}
+    assert set(re.findall(r"--[a-z][a-z-]+", GUIDES)) - known == of_other_programs
 
 
-def test_the_root_finders_own_options_are_described() -> None:
-    described = set(re.findall(r"`(--[a-z][a-z-]+)", ROOTS))
-    shared = {word for option in program.get_command(click.Context(program), "run").params for word in option.opts}  # type: ignore[union-attr]
-    own = {word for option in roots.params if isinstance(option, click.Option) for word in option.opts}
-    assert described <= own
-    assert own - shared <= described
-
-
-DEBUGGING = (Path(__file__).parents[2] / "docs" / "debugging.md").read_text()
+DEBUGGING = (DOCS / "debugging.md").read_text()
 SOURCE = Path(__file__).parents[2] / "src" / "tasksprint"
 
 

@@ -12,7 +12,7 @@ from tasksprint.local.cluster import free_ports
 
 @pytest.fixture(scope="package")
 def home(tmp_path_factory):
-    """Start a coordinator and a client as docs/cluster.md describes, and yield their `TASKSPRINT_HOME`."""
+    """Start a coordinator and a client as docs/start/cluster.md describes, and yield their `TASKSPRINT_HOME`."""
     home = tmp_path_factory.mktemp("home")
     (home / "bin").mkdir()
     (home / "bin" / "tasksprint").write_text(WRAPPER_SCRIPT.format(python=sys.executable))

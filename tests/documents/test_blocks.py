@@ -13,8 +13,8 @@ from tests.documents.user import TIMEOUT_S, run
 from tasksprint.cli.commands import WITH_OPTIONS, program
 
 PROJECT = Path(__file__).resolve().parents[2]
-# The pages under examples/ are tested in test_examples.py.
-PAGES = [PROJECT / "README.md", *sorted(PROJECT.glob("docs/**/*.md"))]
+# The other pages under examples/ are tested in test_examples.py.
+PAGES = [PROJECT / "README.md", *sorted(PROJECT.glob("docs/**/*.md")), PROJECT / "examples/schedulers/README.md"]
 NAMES = [str(page.relative_to(PROJECT)) for page in PAGES]
 RUN = [page for page in PAGES if any(block.is_run and block.language in ("sh", "python") for block in blocks(page))]
 # The installation step is removed, because TaskSprint is already installed.

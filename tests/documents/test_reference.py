@@ -41,13 +41,13 @@ def test_every_environment_variable_is_documented():
     ours = set(re.findall(r'"(_?TASKSPRINT_[A-Z_]+)["=]', code))
     others = set(re.findall(r'(?:environ\.get|getenv)\("([A-Z_]+)"', code))
     assert "TASKSPRINT_HOME" in ours & others
-    assert (ours | others | set(THREADS)) - documented("environment.md") == set()
+    assert (ours | others | set(THREADS)) - documented("environment.md") - documented("development.md") == set()
 
 
 def test_the_documented_metrics_are_those_that_the_dashboard_exports():
     empty_cluster = {"cluster": {"clients": []}, "coordinators": [], "jobs": [], "trouble": ""}
     exported = {metric.name for metric in Metrics(empty_cluster).collect()}
-    assert exported == {name for name in documented("metrics.md") if name.startswith("tasksprint_")}
+    assert exported == {name for name in documented("monitoring.md") if name.startswith("tasksprint_")}
 
 
 def test_every_json_field_in_the_status_modules_is_documented():
