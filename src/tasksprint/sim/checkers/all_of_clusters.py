@@ -23,6 +23,7 @@ from tasksprint.sim.checkers.progress import ProgressChecker
 from tasksprint.sim.checkers.promises import PromiseChecker
 from tasksprint.sim.checkers.quorum import QuorumChecker
 from tasksprint.sim.checkers.reasons import ExplanationChecker
+from tasksprint.sim.checkers.rollbacks import RollbackChecker
 from tasksprint.sim.checkers.sessions import SessionChecker
 from tasksprint.sim.checkers.slow_leaders import SlowLeaderChecker
 from tasksprint.sim.checkers.state import StateChecker
@@ -32,6 +33,7 @@ from tasksprint.sim.checkers.thrown_away import DiscardChecker
 
 def cluster_checkers() -> list[Checker]:
     return [
+        RollbackChecker(),  # It comes first, because it ends the runs to which the others do not apply.
         ChosenValueChecker(), QuorumChecker(), LeaderChecker(), PromiseChecker(), AcceptanceChecker(),
         LeaderLogChecker(), IndexOrderChecker(), DigestChecker(), BoundsChecker(), SyncChecker(), ClusterTimeChecker(),
         ClientTimeoutChecker(), SideEffectChecker(), AttemptChecker(), DecisionChecker(), SessionChecker(),
