@@ -159,7 +159,7 @@ def job_records(state: ClusterState, job: JobState) -> Iterator[str]:
 
 def lineage(state: ClusterState, job: JobState) -> Iterator[str]:
     """Check that exactly those tasks are retired (replaced by tombstones) that can never run again."""
-    known = dict(job.tasks.items()) if state.rules.since_5 and job.has_released else {}
+    known = dict(job.tasks.items()) if state.rules.retires_tasks and job.has_released else {}
     readers = Counter(one for task in known.values() for one in task.inputs)
     considered = set(state.backlog.retiring.get(job.number, ()))
     for number, task in known.items():

@@ -1,39 +1,8 @@
 """The behaviour of `apply` under earlier versions of the rules. Only old logs and clusters in mid-upgrade use it.
 
 This behaviour must never change. This module holds the algorithms that were replaced. Where an old version merely
-lacked a step, the main code takes that step only under a rule such as `rules.since_6`. (Release 0.1 had no versions
-of the rules; the package `release_0_1` reads its logs.)
-
-Version 1 is in force for the first entries of every log. Compared with version 5:
-
-- An entry defers no work to later entries, however much it causes (`Rules.per_entry`).
-- Placement visits every task queue in turn, without fair shares between users (`fill_each_queue`). Lost results are
-  recomputed as urgent tasks, slow tasks get no speculative attempts, and a client is not paused for tasks that fail
-  only there.
-- Released tasks are not retired, outputs and ids of ended jobs are not kept, and names of detached jobs are global.
-- A new checkpoint aborts the copying of the previous one, a task waits only for the holders of its last checkpoint, and
-  a copy may go to a draining client.
-- Schedulers get no events before they are logged, and a decision that repeats applied answers fails its job.
-
-Version 5 is that of release 0.2. Compared with version 6:
-
-- A machine fault counts as a try unless there is an unpaused client that has not failed the task (`client_failed`).
-- Cache entries have no owner, and a node cannot mark a result as uncacheable or as computed on an unfit machine.
-- A task's identity in the result cache does not cover its quorum.
-- Tasks that are queued behind long ones are not moved. Jobs have no companions, calls cannot be withdrawn, there are
-  no actors, and the log does not hold what schedulers print.
-- Heartbeats and client timeouts do not grow with the number of clients.
-- The first copy of its retained outputs ends a job, and outdated checks of retained outputs count towards the limit of
-  a tick. A forgotten client's copies stay on record until their next check.
-- If one of two attempts of an upload ends, the caller is not asked to upload to the other.
-- The `limit` of a task is ignored. Leaders and callers therefore do not log such a task.
-
-Version 6 is that of release 0.3. Compared with version 7:
-
-- A client on which a task met a machine fault stays ruled out for that task, even after a restart.
-- A fault of the disk counts as a try of a task with side effects.
-- An actor whose saved state is unavailable fails after RETURN_MS even if no client could host it.
-- A call that a client has had cannot be withdrawn, and a cached call is not looked up under its key of release 0.2.
+lacked a step, the main code takes that step only under a rule, and `rules.Rules` lists them. Version 1 is in force for
+the first entries of every log. Release 0.1 had no versions of the rules, and the package `release_0_1` reads its logs.
 """
 
 from __future__ import annotations
@@ -53,9 +22,9 @@ from tasksprint.view.tasks import tasks, tombstones
 
 def convert(state: ClusterState, before: Rules) -> None:
     """Convert the state after the rules have changed from `before` to a newer version."""
-    if not before.since_5 and state.rules.since_5:
+    if not before.retires_tasks and state.rules.retires_tasks:
         tombstones.begin(state)
-    if state.rules.since_5:
+    if state.rules.shares_fairly:
         # Under the new rules, an urgent task is no longer placed from its queue, so place the urgent tasks again.
         state.urgent_due = True
 

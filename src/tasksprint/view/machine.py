@@ -145,7 +145,7 @@ class Machine:
         state.index, state.found_lost = index, 0
         # Note whether deferred work existed before this entry. An operation that defers work does the first batch
         # itself, so for some kinds of work the second batch waits until the next entry.
-        had_backlog = bool(state.backlog) or not state.rules.since_5
+        had_backlog = bool(state.backlog) or not state.rules.defers_work
         place = 0
         try:
             for place, operation in enumerate(operations):
@@ -168,10 +168,10 @@ class Machine:
                 deferred_work.advance(state, had_backlog=had_backlog)
             # Fail the jobs for which the deferred work called `fail_later`. Under version 1 of the rules, these jobs
             # fail only after the next operation.
-            if state.jobs_to_fail and state.rules.since_5:
+            if state.jobs_to_fail and state.rules.defers_work:
                 jobs.fail_marked(state)
             state.current_job = NO_JOB
-            placement.place(state, placement.fill if state.rules.since_5 else legacy.fill_each_queue)
+            placement.place(state, placement.fill if state.rules.shares_fairly else legacy.fill_each_queue)
             if state.actors_due:
                 steps.place(state)
             if state.moved_results:
@@ -253,7 +253,7 @@ class Machine:
 
     def actors(self, job: JobState, number: int) -> list[dict[str, Any]] | None:
         """Describe the job's actors to its caller, or return None if the rules in force have no actors."""
-        return actor_status.for_caller(self.world, job, number) if self.world.rules.since_6 else None
+        return actor_status.for_caller(self.world, job, number) if self.world.rules.has_actors else None
 
     def next_timer_ms(self) -> int:
         """Return the cluster time until the next timer may be due, but at most FINISHING_MS."""
@@ -304,7 +304,7 @@ class Machine:
     @property
     def keeps_outputs(self) -> bool:
         """Whether outputs of ended jobs are retained. This is false until all coordinators support it."""
-        return self.world.rules.since_5
+        return self.world.rules.keeps_ended_jobs
 
     def keepers(self, job: int) -> list[tuple[str, str]]:
         """Return (client id, address) of each live client that retains the outputs of an ended job."""

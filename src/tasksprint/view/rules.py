@@ -5,7 +5,7 @@ So the replicated state records which version of the rules is in force (`Cluster
 version.
 
 1. A release supports its own version and those of all earlier releases. `RULES` lists, for each rule, the versions in
-   which it changed and its value from then on. `legacy` describes the old versions and holds their algorithms.
+   which it changed and its value from then on. `legacy` holds the algorithms that were replaced.
 2. Coordinators exchange the newest version that they support in the first message on each connection.
 3. When every member supports a newer version, the leader logs `NewRules`. All coordinators apply the log under the old
    version up to that entry and under the new one after it, also after a restart.
@@ -16,8 +16,8 @@ number a new value from that version on:
 
     "window_per_slot": {1: 2, 8: 3},
 
-or add a rule such as `"since_8": {1: False, 8: True}`, move the old behaviour to `legacy`, and call it under `if not
-state.rules.since_8:`. Never remove old values, because every log begins with version 1.
+or add a field to `Rules` that is named for the new behaviour, and keep the old behaviour where that field is false.
+Never remove old values, because every log begins with version 1.
 
 **To change what is logged, stored or sent**:
 
@@ -29,28 +29,71 @@ state.rules.since_8:`. Never remove old values, because every log begins with ve
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, fields
 from typing import Any
 
 FIRST = 1  # The version of the rules with which every log begins.
 UNLIMITED = 1 << 62
 
 
+def _since(version: int) -> bool:
+    """Declare a rule that is false before `version`, and true from then on."""
+    return field(default=False, metadata={"since": version})
+
+
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """The values of all rules in one version."""
+    """The values of all rules in one version. Only the version is stored, so a rule can be renamed or split."""
 
     version: int
     # The number of runnable tasks per slot that a client may always have assigned at once. A client with short tasks
     # may get more.
     window_per_slot: int
-    since_5: bool = False  # The docstring of `legacy` lists what each of these changes.
-    since_6: bool = False
-    since_7: bool = False
+
+    # --- Version 5 (release 0.2) ---
+    defers_work: bool = _since(5)  # An entry does a bounded amount of work, and leaves the rest to later entries.
+    shares_fairly: bool = _since(5)  # Placement gives users fair shares, and visits only the queues that have tasks.
+    speculates: bool = _since(5)  # Slow tasks get speculative attempts, and queued tasks yield to other users.
+    pauses_failing_clients: bool = _since(5)  # A client is paused for a job whose tasks fail only there.
+    places_beside_votes: bool = _since(5)  # An attempt that has voted does not make its task wait for a client.
+    rechecks_lost_results: bool = _since(5)  # A lost result counts again if a client has brought a copy.
+    retires_tasks: bool = _since(5)  # A released task that can never run again becomes a tombstone.
+    keeps_ended_jobs: bool = _since(5)  # The outputs and ids of ended jobs are kept.
+    keeps_uploaded_programs: bool = _since(5)  # A program that is uploaded again stays until its job is submitted.
+    names_have_owners: bool = _since(5)  # Each user has their own names for detached jobs.
+    # A checkpoint stays until its successor is copied, to a client that is not draining.
+    keeps_earlier_checkpoints: bool = _since(5)
+    evicts_in_batches: bool = _since(5)  # A full result cache frees one percent more than it must.
+    # A scheduler may get an event before it is logged, and may repeat applied answers.
+    sends_events_early: bool = _since(5)
+
+    # --- Version 6 (release 0.3) ---
+    blames_machines: bool = _since(6)  # A machine's fault moves a task without using up a try.
+    marks_results: bool = _since(6)  # A node can mark a result as uncacheable, or as computed on an unfit machine.
+    cache_entries_have_owners: bool = _since(6)  # Each user has their own entries in the result cache.
+    cache_covers_quorum: bool = _since(6)  # A task's identity in the result cache includes its quorum.
+    rebalances: bool = _since(6)  # Tasks that are queued behind long ones move to other clients.
+    paces_heartbeats: bool = _since(6)  # Heartbeats and client timeouts grow with the number of clients.
+    has_companions: bool = _since(6)  # Jobs can have a grace time, privileges and companions.
+    has_actors: bool = _since(6)  # Callers can start actors and withdraw calls.
+    has_limits: bool = _since(6)  # The `limit` of a task is enforced.
+    logs_scheduler_output: bool = _since(6)  # The log holds what the scheduler of an ending job has printed.
+    # A job waits for two copies of its outputs, and only current checks of them count.
+    copies_outputs_twice: bool = _since(6)
+    marks_recomputations: bool = _since(6)  # A client is told when an attempt recomputes a lost result.
+    moves_uploads: bool = _since(6)  # If one of two attempts of an upload ends, the caller uploads to the other.
+
+    # --- Version 7 (release 0.4) ---
+    retries_repaired_clients: bool = _since(7)  # A task may return to a client on which it met a machine's fault.
+    # A disk's fault does not use up the try of a task with side effects.
+    moves_side_effects_off_bad_disks: bool = _since(7)
+    actors_wait_for_hosts: bool = _since(7)  # An actor waits for its saved state as long as no client could host it.
+    recalls_calls: bool = _since(7)  # A call can be withdrawn while it waits on a client.
+    finds_former_cache_keys: bool = _since(7)  # A cached call is also looked up under its key of release 0.2.
 
     def per_entry(self, limit: int) -> int:
-        """Return `limit`, a maximum amount of work per log entry, or UNLIMITED under rules before version 5."""
-        return limit if self.since_5 else UNLIMITED
+        """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""
+        return limit if self.defers_work else UNLIMITED
 
 
 class UnknownRules(Exception):
@@ -91,7 +134,5 @@ class Rulebook:
 
 RULES = Rulebook({
     "window_per_slot": {1: 2},
-    "since_5": {1: False, 5: True},
-    "since_6": {1: False, 6: True},
-    "since_7": {1: False, 7: True},
+    **{rule.name: {FIRST: False, rule.metadata["since"]: True} for rule in fields(Rules) if rule.metadata},
 })  # fmt: skip

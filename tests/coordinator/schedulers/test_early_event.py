@@ -22,7 +22,7 @@ class Chain:
         self._hangs, self._options = hangs, options
         self.cluster = CoreHarness(self._decide)
         self.leader = self.cluster.leader()
-        self.cluster.until(lambda: self.leader.machine.world.rules.since_5, "the rules were never upgraded")
+        self.cluster.until(lambda: self.leader.machine.world.rules.sends_events_early, "the rules were never upgraded")
         self._incarnation = self.cluster.join(self.leader)
         self.cluster.submit(self.leader)
 

@@ -140,7 +140,7 @@ class Callers:
         self._renew_deadline(job)
         names = [] if message.reconnecting else [job.tasks[number].spec.name for number in islice(job.open, NAMES)]
         state = (job.job_id, job.number, job.caller.last_batch, job.next_task, spans(job.open), names)
-        self._send(link, wire.CallsOpened(message.request, "", *state, self._core.machine.world.rules.since_6))
+        self._send(link, wire.CallsOpened(message.request, "", *state, self._core.machine.world.rules.has_actors))
         self.job_changed(job)
         self.feed(job.number)
 
@@ -167,7 +167,7 @@ class Callers:
             self.feed(message.job)
         if not message.number and job is not None and message.last_event <= job.decided:
             return  # A heartbeat that acknowledges no new events needs no log entry.
-        if message.number and not self._core.machine.world.rules.since_6:
+        if message.number and not self._core.machine.world.rules.has_actors:
             refuse_new_actions(message.actions)
         caller.offered = message.number or caller.offered
         operation = Calls(message.job, message.session, message.number, message.last_event, message.actions)

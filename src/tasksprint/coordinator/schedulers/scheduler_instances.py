@@ -488,7 +488,7 @@ class SchedulerInstances:
             self._limit_unsaved(instance, state, ballot)
         if instance.state != "good" or job in self.in_flight or self.machine.is_linking(job):
             return
-        if instance.uses_limits and not self.machine.world.rules.since_6:
+        if instance.uses_limits and not self.machine.world.rules.has_limits:
             self.in_flight.add(job)
             self.operations.append(FailJob(ballot, job, NO_LIMITS))
             return

@@ -111,7 +111,7 @@ def is_lost(state: ClusterState, actor: Actor, task: Task) -> bool:
     save = actor.saves.get(task.number)
     if save is None or save.is_logged or not save.is_safe:
         return False
-    if state.rules.since_7 and not hosts.could_host(state, actor):
+    if state.rules.actors_wait_for_hosts and not hosts.could_host(state, actor):
         save.lost_ms = 0  # Wait as a task waits for clients. The holders may be among those that come back.
         return True
     save.lost_ms = save.lost_ms or max(state.time_ms, 1)

@@ -145,7 +145,7 @@ def mark_dead(state: ClusterState, client: Client, *, counts: bool) -> None:
         oldest = next(iter(state.dead))
         del state.dead[oldest]
         forgotten = state.clients.pop(oldest)
-        if state.rules.since_6:
+        if state.rules.copies_outputs_twice:
             retained_outputs.forget_client(state, forgotten)
         # Tasks that were waiting for the forgotten client to return can now be placed on other clients.
         state.urgent_due = True
@@ -223,7 +223,7 @@ def holder_lost(state: ClusterState, job: JobState, task_number: int) -> None:
         tasks.recompute(state, job, task)
     elif task.needed:
         state.moved_results[job.number, task_number] = None
-        if state.rules.since_5:
+        if state.rules.rechecks_lost_results:
             # A client may have registered with a copy of the result since it was lost, so update the result's
             # consumers.
             dependencies.settle(state, job, task)
@@ -294,7 +294,7 @@ def reclaim_from(state: ClusterState, client: Client, newcomer: Client, most: in
         task = job.tasks[task_number]
         if attempt.kind != READY or attempt.asked_back or not capacity.eligible(newcomer, need_of(task)):
             continue
-        if state.rules.since_7 and not placement.may_move_to(state, job, task, newcomer):
+        if state.rules.retries_repaired_clients and not placement.may_move_to(state, job, task, newcomer):
             continue
         if newcomer.id in placement.shunned_by(state, job, task) or backoff.is_paused(state, newcomer, job_number):
             continue

@@ -68,7 +68,7 @@ def tick(state: ClusterState, operation: Tick) -> None:
     backoff.end_due(state)
     for client_id in operation.heard:
         record_heartbeat(state, client_id)
-    if state.rules.since_6:
+    if state.rules.paces_heartbeats:
         pacing.adapt(state)
     deaths = 0
     while deaths < DEATHS_PER_TICK * state.pacing.enforced and (client := next_dead(state)) is not None:
@@ -90,13 +90,13 @@ def tick(state: ClusterState, operation: Tick) -> None:
         jobs.forget_ids(state, IDS_PER_TICK)
     # Skip these checks after a very short time step: the leader sent such a tick early, only to place more tasks.
     if 2 * step >= TICK_MS:
-        if state.rules.since_6:
+        if state.rules.rebalances:
             rebalancing.check_stalls(state)
         adapt_windows(state, step)
     if state.permits.limits:
         admission.tick(state)
     clients.balance(state)
-    if state.rules.since_5:
+    if state.rules.speculates:
         speculation.check_slow_tasks(state)
         fair_share.preempt_queued(state)
     if state.actor_jobs:

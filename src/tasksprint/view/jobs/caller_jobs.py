@@ -52,7 +52,7 @@ def find(state: ClusterState, job_id: str, spec: JobSpec) -> JobState | None:
     if spec.caller == "detached":
         for job in state.jobs.values():
             is_named_so = job.spec.caller == "detached" and job.spec.name == spec.name
-            is_theirs = not state.rules.since_5 or job.spec.owner in ("", spec.owner)
+            is_theirs = not state.rules.names_have_owners or job.spec.owner in ("", spec.owner)
             if job.state == "running" and is_named_so and is_theirs:
                 return job
     return state.jobs.get(state.numbers.get(job_id, 0))
@@ -70,7 +70,7 @@ def adopt(state: ClusterState, operation: Adopt) -> None:
     state.current_job = job.number
     if job.state == "running" and job.spec.caller and job.caller.session != operation.session:
         job.caller = CallerSession(operation.session, 0)
-        if state.rules.since_6 and job.spec.privileged != operation.spec.privileged:
+        if state.rules.has_companions and job.spec.privileged != operation.spec.privileged:
             # A job is privileged only if the process that currently drives it holds the cluster's secret.
             job.spec = replace(job.spec, privileged=operation.spec.privileged)
         state.note("caller", job.number, operation.session)
@@ -92,7 +92,7 @@ def decide(state: ClusterState, operation: Calls) -> None:
         withdrawals.forget_expired(state, job)
     if operation.number:
         job.caller = CallerSession(operation.session, operation.number)
-        for action in unpack_calls(operation.actions, in_slices=state.rules.since_5):
+        for action in unpack_calls(operation.actions, in_slices=state.rules.defers_work):
             act(state, job, action)
             if job.state != "running":
                 return
@@ -119,7 +119,7 @@ def act(state: ClusterState, job: JobState, action: AnyCall) -> None:
             elif task.state is AGAIN and task.spec.name == GIVEN:
                 tasks.fail(state, job, task, "lost: the data is gone, and so is the caller that had it")
         elif isinstance(action, Release):
-            if state.rules.since_5 and dependencies.is_linking(state, job):
+            if state.rules.defers_work and dependencies.is_linking(state, job):
                 state.backlog.releasing.setdefault(job.number, []).append(task.number)
             else:
                 release(state, job, task)
@@ -173,7 +173,7 @@ def start(state: ClusterState, job: JobState, action: StartTask) -> None:
     job.next_task += 1
     if problem:
         action = StartTask(action.task, action.name[:NAME_CHARS], b"null")
-    elif action.cache and action.former_cache and state.rules.since_7:
+    elif action.cache and action.former_cache and state.rules.finds_former_cache_keys:
         action = result_cache.with_former_key(state, job, action)
     tasks.start(state, job, action, ("call", action.task if action.cause == -1 else action.cause))
     if problem:

@@ -101,7 +101,7 @@ def overlaps(state: ClusterState, job: JobState, operation: Decide) -> bool:
     After error recovery, a leader forgets its proposals in flight, and may propose the same answers again with new
     ones.
     """
-    return state.rules.since_5 and bool(operation.answers) and operation.answers[0][0] <= job.decided
+    return state.rules.sends_events_early and bool(operation.answers) and operation.answers[0][0] <= job.decided
 
 
 def running(state: ClusterState, operation: Decide | Save | Restart | FailJob | HandOver) -> JobState | None:
@@ -169,7 +169,7 @@ def answer(state: ClusterState, job: JobState, last: int, seq: int, packed: byte
     if not job.decided < seq <= last or seq < previous_seq:
         return f"the scheduler answered event {seq} out of order"
     try:
-        actions = unpack_actions(packed, in_slices=state.rules.since_5)
+        actions = unpack_actions(packed, in_slices=state.rules.defers_work)
     except msgspec.DecodeError as error:
         return f"the answer to event {seq} cannot be read: {error}"
     if seq != previous_seq:
@@ -281,7 +281,7 @@ def validate_task(state: ClusterState, job: JobState, action: StartTask) -> str:
         return f"replicas must be 1 to {TASK_REPLICAS_MAX}, cores at most {CORES_MAX}"
     if not 1 <= action.quorum <= action.replicas or (action.quorum > 1 and action.side_effects):
         return "quorum must be 1 to its replicas, and what has side effects cannot be voted on"
-    if action.limit and state.rules.since_6:
+    if action.limit and state.rules.has_limits:
         name, most = action.limit
         if not (1 <= len(name) <= NAME_CHARS and 1 <= most <= PERMITS_MAX) or action.replicas > 1:
             return f"a limit needs a name of 1 to {NAME_CHARS} characters, a count of 1 to {PERMITS_MAX} and replicas=1"

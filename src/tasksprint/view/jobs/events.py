@@ -82,7 +82,7 @@ def release_ordered(state: ClusterState, job: JobState) -> None:
     """
     if job.number in state.backlog.ordering:
         return  # `deferred_work` continues with these events at the end of this log entry.
-    for _ in range(ORDERED_PER_ENTRY if state.rules.since_5 else job.started + 1):
+    for _ in range(ORDERED_PER_ENTRY if state.rules.defers_work else job.started + 1):
         event = job.withheld.pop(job.next_end, None)
         if event is not None:
             job.withheld_bytes -= event.size

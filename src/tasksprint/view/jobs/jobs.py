@@ -85,7 +85,7 @@ def program_chunk(state: ClusterState, chunk: ProgramChunk) -> None:
         drop_spare_programs(state)
         program = state.programs[chunk.hash] = Program([], chunk.parts, ended=NOT_YET_USED)
     if program.complete or chunk.part < len(program.parts):
-        if state.rules.since_5 and program.ended >= 0:
+        if state.rules.keeps_uploaded_programs and program.ended >= 0:
             # The program is being uploaded again, so a Submit will follow. Mark the program as awaiting it. Otherwise
             # the end of another job could drop the program first.
             program.ended = NOT_YET_USED
@@ -150,7 +150,7 @@ def submit(state: ClusterState, operation: Submit) -> None:
         return  # The submitter is retrying, and the job already exists.
     number = state.next_job
     state.next_job += 1
-    spec = operation.spec if state.rules.since_6 else legacy.spec_of_version_5(operation.spec)
+    spec = operation.spec if state.rules.has_companions else legacy.spec_of_version_5(operation.spec)
     job = JobState(number, operation.job_id, spec, started_ms=state.time_ms, answers=[(0, b"")])
     job.began_s = state.utc_s
     state.jobs[number] = job
@@ -205,7 +205,7 @@ def finish(state: ClusterState, job: JobState, action: Finish) -> str:
     state.touch(job)
     pin_more(state, job)
     stop_others(state, job)
-    if not job.spec.keep or not state.rules.since_5:
+    if not job.spec.keep or not state.rules.keeps_ended_jobs:
         events.set_timer(state, job, "", FINISHING_MS)
     elif job.outputs:
         kept.begin(state, job)
@@ -295,7 +295,7 @@ def stop_others(state: ClusterState, job: JobState) -> None:
     job.stopping = job.open.copy()
     for number in kept:
         job.stopping.discard(number)
-    if state.rules.since_5 and not work:
+    if state.rules.defers_work and not work:
         # Cancel the assigned attempts of unneeded tasks at once. Queued tasks need no cancelling, because they are not
         # placed while the job is stopping (see `task_queues.first_of`).
         for client_id in job.clients:
@@ -316,7 +316,7 @@ def stop_more(state: ClusterState, job: JobState) -> None:
     The highest task numbers go first, so that each task is killed before its prerequisites.
     """
     for number in job.stopping.take_highest(state.rules.per_entry(STOPPED_PER_ENTRY)):
-        if state.rules.since_5:
+        if state.rules.defers_work:
             stop_unwanted(state, job, number)
         else:
             tasks.kill(state, job, job.tasks[number])
@@ -466,7 +466,7 @@ def ended(state: ClusterState, job: JobState) -> None:
         oldest = state.jobs[next(iter(state.ended))]
         forget(state, oldest.number)
         # Do not remember the id of a caller's job, because a caller may use the same id again.
-        if state.rules.since_5 and not oldest.spec.caller:
+        if state.rules.keeps_ended_jobs and not oldest.spec.caller:
             keep_id(state, oldest.job_id)
 
 

@@ -80,7 +80,7 @@ def check_due(state: ClusterState) -> list[int]:
         is_current = record is not None and record.check_ms == due
         # A state that was restored from a snapshot lacks the outdated entries. If they counted, it would make more
         # checks in this tick than the other coordinators do.
-        if is_current or not state.rules.since_6:
+        if is_current or not state.rules.copies_outputs_twice:
             left -= 1
         if record is not None and is_current:
             check(state, record)
@@ -212,7 +212,7 @@ def record_copy(state: ClusterState, client: Client, record: KeptOutputs, size: 
     if record.is_whole:
         state.kept[record.job] = replace(record, copies=copies)
         enforce_quota(state, record.job)
-    elif state.rules.since_6:
+    elif state.rules.copies_outputs_twice:
         deadline_ms = record.second_copy_by_ms or state.time_ms + KEPT_AWAY_MS
         store(state, replace(record, size=size, second_copy_by_ms=deadline_ms), copies, KEPT_RETRY_MS)
     else:

@@ -27,7 +27,7 @@ def withdraw(state: ClusterState, job: JobState, task: Task) -> None:
     if task.last_attempt == task.unstarted:
         tasks.kill(state, job, task)
         events.emit(state, job, "task_killed", task.number, task.spec.name, error=WITHDRAWN)
-    elif state.rules.since_7 and _depends_on_one_attempt(task):
+    elif state.rules.recalls_calls and _depends_on_one_attempt(task):
         (attempt,) = task.attempts
         job.recalls[task.number] = state.time_ms + RECALL_MS
         attempt.asked_back = True
@@ -42,7 +42,7 @@ def _depends_on_one_attempt(task: Task) -> bool:
 def answered(state: ClusterState, job: JobState, task: Task, *, is_unstarted: bool) -> None:
     """Handle a client's answer about a live attempt. If it has given the attempt back, that is detached already."""
     is_recalled = job.recalls.pop(task.number, 0) > state.time_ms
-    if is_unstarted and state.rules.since_7:
+    if is_unstarted and state.rules.recalls_calls:
         task.unstarted += 1
         if is_recalled:
             withdraw(state, job, task)

@@ -51,7 +51,7 @@ def begin(
     if last is not None and state.time_ms < last.until_ms + 2 * last.length_ms:
         length_ms = min(2 * last.length_ms, PAUSE_MAX_MS)
     pause = Pause(state.time_ms + length_ms, length_ms, f"{kind}: {shortened(error)}")
-    if state.rules.since_6:
+    if state.rules.blames_machines:
         pause.blocks, pause.transient = kind in BLOCKING, transient
     client.pauses[number] = pause
     job.has_paused |= number == job.number

@@ -368,7 +368,7 @@ def anywhere(state: ClusterState, job: JobState, task: Task, kind: int) -> Clien
     need, shunned = need_of(task), shunned_by(state, job, task)
     taken = [attempt.client for attempt in task.attempts]
     if task.unfit and not taken:
-        if state.rules.since_7:
+        if state.rules.retries_repaired_clients:
             found = least_loaded(state, unpaused(job, kind, need, within_limits=False), ruled_out(state, job, task))
             if found is not None and may_move_to(state, job, task, found):
                 return found
@@ -377,7 +377,7 @@ def anywhere(state: ClusterState, job: JobState, task: Task, kind: int) -> Clien
             return None if prospect is failover.Prospect.RECOVERING else client
     # If the task needs a quorum and all its attempts have already voted, only a new attempt can make progress. The task
     # then accepts even a client that may be faulty.
-    may_wait = any(not attempt.voted or not state.rules.since_5 for attempt in task.attempts)
+    may_wait = any(not attempt.voted or not state.rules.places_beside_votes for attempt in task.attempts)
     allowed = [unpaused(job, kind, need, within_limits=False)]
     if not taken and not backoff.may_return(state, job):
         allowed.append(ClientPool(kind, need, IGNORE_PAUSES, within_limits=False))
@@ -417,7 +417,7 @@ def shunned_by(state: ClusterState, job: JobState, task: Task) -> tuple[str, ...
     if _is_avoiding(state, task):
         return tuple(name for name in task.shunned if not failover.has_restarted(state, job, task, name))
     known = [state.clients[client_id] for client_id in task.shunned if client_id in state.clients]
-    if state.rules.since_7:
+    if state.rules.retries_repaired_clients:
         known = [client for client in known if not _had_machine_fault(job, task, client)]
     return tuple(client.id for client in known if backoff.is_suspect(client, job.number))
 
@@ -433,7 +433,7 @@ def _had_machine_fault(job: JobState, task: Task, client: Client) -> bool:
 
 def ruled_out(state: ClusterState, job: JobState, task: Task) -> tuple[str, ...]:
     """Return the clients that the task avoids, and those that could not run it and are not due for another try."""
-    unfit = task.unfit if _is_avoiding(state, task) or not state.rules.since_7 else ()
+    unfit = task.unfit if _is_avoiding(state, task) or not state.rules.retries_repaired_clients else ()
     return (*shunned_by(state, job, task), *(one for one in unfit if not failover.has_restarted(state, job, task, one)))
 
 
@@ -443,7 +443,7 @@ def may_move_to(state: ClusterState, job: JobState, task: Task, client: Client) 
     A task must be taken out of a queue only for such a client. Otherwise it would return to the same queue.
     """
     avoided = ruled_out(state, job, task)
-    has_long_shots = len(set(avoided)) < failover.LONG_SHOTS_MAX or not state.rules.since_7
+    has_long_shots = len(set(avoided)) < failover.LONG_SHOTS_MAX or not state.rules.retries_repaired_clients
     return client.id not in avoided and (has_long_shots or client.id in job.proven)
 
 

@@ -63,7 +63,7 @@ def is_urgent(state: ClusterState, job: JobState, task: Task) -> bool:
     Such an entry can exist because the task's own record does not show urgency, so a replica that is restored from a
     snapshot puts the task into a queue.
     """
-    return bool(state.urgent) and state.rules.since_5 and (job.number, task.number) in state.urgent
+    return bool(state.urgent) and state.rules.shares_fairly and (job.number, task.number) in state.urgent
 
 
 def place_again(state: ClusterState, job: JobState, task: Task) -> None:
@@ -84,7 +84,7 @@ def enqueue(state: ClusterState, job: JobState, task: Task) -> None:
         queue_step(state, job, task)
         return
     is_rerun = task.state is AGAIN
-    if task.shunned or is_urgent(state, job, task) or (is_rerun and not state.rules.since_5):
+    if task.shunned or is_urgent(state, job, task) or (is_rerun and not state.rules.shares_fairly):
         make_urgent(state, job, task)
         return
     kind = attempt_kind(task, job.counting(task))
@@ -115,7 +115,7 @@ def queue_rerun(state: ClusterState, job: JobState, task: Task, memory: int) -> 
 
 def withdraw(state: ClusterState, job: JobState, task: Task, kind: int | None) -> None:
     """Remove the task from its queue for this attempt kind, if it is in one."""
-    if kind is not None and not task.attempts and state.rules.since_5:
+    if kind is not None and not task.attempts and state.rules.shares_fairly:
         take_out(state, QueueKey(kind, job.number, need_of(task)), task.number)
 
 
@@ -124,7 +124,7 @@ def take_out(state: ClusterState, key: QueueKey, number: int) -> None:
     if queue is not None:
         queue.discard(number)
         # Under version 1 of the rules, an empty queue keeps its place in the round-robin order.
-        if not queue.words and state.rules.since_5:
+        if not queue.words and state.rules.shares_fairly:
             state.queues.close(key)
 
 

@@ -56,7 +56,7 @@ def earlier(state: ClusterState, job: JobState, task: Task, last: Checkpoint, nu
     if checkpoints.is_safe(last):
         return last
     before, last = last.before, replace(last, before=None)
-    if not state.rules.since_5:
+    if not state.rules.keeps_earlier_checkpoints:
         drop(state, job, task, last)
         return before
     if before is None or checkpoints.is_safe(before):
@@ -74,7 +74,7 @@ def choose_holder(state: ClusterState, client: Client, task: Task) -> Client | N
 
     The choice depends on the task number, which spreads the copies over the clients.
     """
-    going = state.draining if state.rules.since_5 else ()
+    going = state.draining if state.rules.keeps_earlier_checkpoints else ()
     some = [
         name
         for name in islice(reversed(state.live_clients), HOLDER_CANDIDATES)

@@ -80,7 +80,7 @@ def absent_holders(state: ClusterState, last: Checkpoint) -> list[Client]:
 
     Predecessors matter because the holder of the last checkpoint may have died before writing it to disk.
     """
-    some = chain(last) if state.rules.since_5 else [last]
+    some = chain(last) if state.rules.keeps_earlier_checkpoints else [last]
     holders = dict.fromkeys(holder for each in some for holder in each.holders)
     known = [(state.clients.get(client_id), incarnation) for client_id, incarnation in holders]
     return [one for one, number in known if one is not None and not one.alive and one.incarnation == number]

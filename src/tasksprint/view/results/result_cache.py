@@ -47,7 +47,7 @@ def identity(state: ClusterState, job: JobState, action: StartTask) -> bytes:
             parts += (job.tasks[number].identity, key.encode())
     # Include the quorum and the compared keys, so that a task never reuses a result on which fewer clients agreed, or
     # of which other values were compared.
-    if action.quorum > 1 and state.rules.since_6:
+    if action.quorum > 1 and state.rules.cache_covers_quorum:
         parts.append(pack(["quorum", action.quorum, sorted(action.keys)]))
     return codec.digest(*parts)
 
@@ -73,7 +73,7 @@ def validate_inputs(job: JobState, action: StartTask) -> str:
 
 
 def key_of(state: ClusterState, job: JobState, known_as: bytes) -> bytes:
-    if not state.rules.since_6:
+    if not state.rules.cache_entries_have_owners:
         return known_as
     return codec.digest(b"owner", job.spec.owner.encode(), known_as)
 
@@ -112,7 +112,7 @@ def keep(state: ClusterState, job: JobState, task: Task, report: Done) -> None:
     if state.cache_bytes > RESULT_CACHE_BYTES:
         # Evict down to 99% of the limit, so that evictions are rare. Python is slow to find a dict's first key after
         # many deletions.
-        evict(state, RESULT_CACHE_BYTES - RESULT_CACHE_BYTES // 100 if state.rules.since_5 else RESULT_CACHE_BYTES)
+        evict(state, RESULT_CACHE_BYTES - (RESULT_CACHE_BYTES // 100 if state.rules.evicts_in_batches else 0))
 
 
 def evict(state: ClusterState, size: int) -> None:

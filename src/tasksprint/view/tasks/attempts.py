@@ -54,7 +54,7 @@ def assign(state: ClusterState, job: JobState, task: Task, attempt: int) -> Assi
         job.number, task.number, attempt, spec.name, task.args, task.seed, task.prerequisites, spec.keys,
         spec.timeout_ms, spec.cores, spec.side_effects, spec.memory, checkpoint,
         gpu_labels.wanted(spec.labels) if spec.labels else 0, task.tries, spec.actor,
-        state.rules.since_6 and task.state is AGAIN,
+        state.rules.marks_recomputations and task.state is AGAIN,
     )  # fmt: skip
 
 
@@ -107,7 +107,7 @@ def close(state: ClusterState, job: JobState, task: Task, attempt: Attempt) -> N
         state.actors_due[job.number, task.spec.actor] = None
     live = task.attempts
     task.attempts = () if len(live) == 1 and live[0] is attempt else tuple(one for one in live if one is not attempt)
-    if job.awaited and job.awaited.pop(task.number, 0) and task.attempts and state.rules.since_6:
+    if job.awaited and job.awaited.pop(task.number, 0) and task.attempts and state.rules.moves_uploads:
         # The caller uploads to one attempt at a time, so it must be asked to serve an attempt that remains.
         job.awaited[task.number] = task.attempts[-1].number
         state.touch(job)

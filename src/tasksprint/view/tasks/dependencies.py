@@ -206,7 +206,7 @@ def link_more(state: ClusterState, job: JobState, first: Task, sharers: Sharers)
     # An input that is not linked to its consumer yet looks unused, but it cannot be released in the meantime: a
     # scheduler's decisions wait until linking ends (`Machine.is_linking`), and an Executor's Release actions are
     # deferred.
-    most = UNLIMITED if job.spec.caller and not state.rules.since_5 else linked_at_once(state)
+    most = UNLIMITED if job.spec.caller and not state.rules.defers_work else linked_at_once(state)
     some = first.inputs[sharers.linked : sharers.linked + most]
     sharers.linked += len(some)
     update_backlog(state, job, first, sharers)
@@ -219,7 +219,7 @@ def linked_at_once(state: ClusterState) -> int:
     This is a quarter of LINKED_PER_ENTRY, because the same log entry may also start or end the task, which is costly
     too.
     """
-    return -(-LINKED_PER_ENTRY // 4) if state.rules.since_5 else LINKED_PER_ENTRY
+    return -(-LINKED_PER_ENTRY // 4) if state.rules.defers_work else LINKED_PER_ENTRY
 
 
 def unlink_more(state: ClusterState, job: JobState, first: Task, sharers: Sharers) -> list[Task]:
@@ -338,7 +338,7 @@ def move(state: ClusterState, job: JobState, task: Task, first: Task, before: Su
     # The tasks that read this result must leave their placement queue if it is the first of their inputs to become
     # missing (not stored anywhere) or unsupplied (not being computed either).
     leaves = (missing > 0 and not first.missing) or (unsupplied > 0 and not first.unsupplied)
-    withdrawn = sharing(job, first) if leaves and state.rules.since_5 else ()
+    withdrawn = sharing(job, first) if leaves and state.rules.shares_fairly else ()
     for consumer in withdrawn:
         withdraw(state, job, consumer, attempt_kind(consumer, first))
         if consumer.spec.limit:

@@ -62,7 +62,8 @@ def record(state: ClusterState, job: JobState, task: Task, client: Client, kind:
 
 def _was_second_chance(state: ClusterState, job: JobState, task: Task, client: Client) -> bool:
     """Return whether the task came back to this client only because a client that has never failed it was busy."""
-    if not state.rules.since_7 or client.id not in task.shunned or len(task.shunned) >= CLIENTS_SHUNNED:
+    was_shunned = client.id in task.shunned and len(task.shunned) < CLIENTS_SHUNNED
+    if not (state.rules.retries_repaired_clients and was_shunned):
         return False
     pool = capacity.unpaused(job, READY, need_of(task), within_limits=False)
     return capacity.least_loaded(state, pool, task.unfit + task.shunned) is not None
@@ -71,7 +72,8 @@ def _was_second_chance(state: ClusterState, job: JobState, task: Task, client: C
 def has_restarted(state: ClusterState, job: JobState, task: Task, client_id: str) -> bool:
     """Return whether a client that could not run the task has begun a new session since, which clears its pauses."""
     client = state.clients.get(client_id)
-    if not state.rules.since_7 or client is None or not (client_id in task.unfit or (task.setbacks and not task.tries)):
+    had_fault = client_id in task.unfit or (task.setbacks and not task.tries)
+    if not state.rules.retries_repaired_clients or client is None or not had_fault:
         return False
     return client.alive and not backoff.of_job(client, job.number)
 

@@ -116,7 +116,7 @@ def expected_event(state: ClusterState, operation: Reports) -> Event | None:
     Return None in all but the simple case of a single accepted Done report. This must make the same checks as `apply`
     and `done`. The simulator verifies that a prediction is never wrong.
     """
-    if len(operation.reports) != 1 or not state.rules.since_5 or state.backlog:
+    if len(operation.reports) != 1 or not state.rules.sends_events_early or state.backlog:
         return None
     report = operation.reports[0]
     client, job = session(state, operation.client, operation.incarnation), state.jobs.get(report.job)
@@ -170,7 +170,7 @@ def apply(state: ClusterState, operation: Reports) -> None:
     if finished:
         state.working[client.id] = None
         adapt_window(state, client, finished, run_us)
-        if state.rules.since_6:
+        if state.rules.rebalances:
             client.run_ms, client.done_ms, client.stalled_ms = run_us // finished // 1_000, state.time_ms, 0
 
 
@@ -199,7 +199,7 @@ def done(state: ClusterState, job: JobState, task: Task, client: Client, report:
     if attempt is None or not may_end(task):
         state.refuse("stale done", job)
         return
-    if not state.rules.since_6:
+    if not state.rules.marks_results:
         report = legacy.done_of_version_5(report)
     if not report.unfit:
         succeeded(state, job, client)
@@ -231,7 +231,7 @@ def done(state: ClusterState, job: JobState, task: Task, client: Client, report:
 
 def succeeded(state: ClusterState, job: JobState, client: Client) -> None:
     """Record that the client is able to run tasks of the job."""
-    if state.rules.since_6:
+    if state.rules.blames_machines:
         job.proven[client.id] = None
     if client.pauses:
         backoff.overcome(client, job.number)
@@ -306,7 +306,7 @@ def failed(state: ClusterState, job: JobState, task: Task, client: Client, repor
         return
     if report.kind not in backoff.MACHINE_FAULTS:
         moved = False
-    elif state.rules.since_6:
+    elif state.rules.blames_machines:
         moved = tasks.fail_over(state, job, task, attempt, client, report.kind, report.error)
     else:
         moved = legacy.client_failed(state, job, task, attempt, client, report)

@@ -97,7 +97,7 @@ def begin(state: ClusterState, job: JobState, task: Task) -> None:
 def spec_of(state: ClusterState, action: StartTask) -> TaskSpec:
     """Return the interned TaskSpec for the action."""
     spec = TaskSpec.of(action)
-    if spec.limit and not state.rules.since_6:
+    if spec.limit and not state.rules.has_limits:
         spec = replace(spec, limit=None)  # Release 0.2 ignores the field, and all replicas must agree.
     if len(state.specs) >= SPECS_KEPT:
         state.specs.clear()
@@ -196,7 +196,7 @@ def stop(state: ClusterState, job: JobState, task: Task) -> None:
         attempts.detach(state, job, task, attempt, cancel=True)
     if task.spec.limit:
         permits.release(state, job, task)
-    if job.checkpoints and state.rules.since_5:
+    if job.checkpoints and state.rules.keeps_earlier_checkpoints:
         checkpoints.forget(state, job, task)
 
 
@@ -211,7 +211,7 @@ def done(state: ClusterState, job: JobState, task: Task, attempt: Attempt, clien
         changed = record_again(state, job, task, report)
     else:
         record(state, job, task, report)
-        if task.tries and state.rules.since_5:
+        if task.tries and state.rules.pauses_failing_clients:
             backoff.done_elsewhere(state, job, task, client)
     result_locations.hold(state, job, task, client, report.attempt)
     result_here(state, job, task, changed=changed)
@@ -314,7 +314,8 @@ def fail_over(
     can_move = len(task.attempts) > 1 or failover.can_move(state, job, task)
     # A task with side effects is repeated after a fault of the disk, as after the death of its machine. But it does not
     # tour the cluster for an "unfit" failure, of which its own code may be the cause.
-    is_repeatable = kind == "start" or (kind == "disk" and state.rules.since_7) or not task.spec.side_effects
+    is_disk = kind == "disk" and state.rules.moves_side_effects_off_bad_disks
+    is_repeatable = kind == "start" or is_disk or not task.spec.side_effects
     if not is_repeatable or not (can_move or backoff.may_return(state, job)):
         return False
     if kind == "unfit":

@@ -41,21 +41,21 @@ def begin(state: ClusterState) -> None:
 
 def count_reader(state: ClusterState, job: JobState, task: Task) -> None:
     """Increment `readers` on each input of a new task. Tasks with many inputs use `keep` instead."""
-    if state.rules.since_5:
+    if state.rules.retires_tasks:
         for number in task.inputs:
             job.tasks[number].readers += 1
 
 
 def keep(state: ClusterState, job: JobState, task: Task, inputs: Sequence[int]) -> None:
     """Keep a new task with many inputs, and its `inputs`, until the job ends. `inputs` must have no duplicates."""
-    if state.rules.since_5:
+    if state.rules.retires_tasks:
         job.lineage.add(task.number)
         job.lineage.update(TaskSet.of(inputs))
 
 
 def consider(state: ClusterState, job: JobState, task: Task) -> None:
     """Queue a released task, to check at the end of the log entry whether a minimal record can replace its full one."""
-    if state.rules.since_5:
+    if state.rules.retires_tasks:
         state.backlog.retiring.setdefault(job.number, []).append(task.number)
 
 
