@@ -15,7 +15,7 @@ from typing import Any
 import psutil
 
 from tasksprint.limits import KIB, MIB
-from tasksprint.local.cluster import LocalCluster, LocalDaemon
+from tasksprint.local.cluster import LocalCluster
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.job_follower import follow, new_job_id, submit
 from tasksprint.transfer.fetch import Fetcher
@@ -31,9 +31,8 @@ class MonitoredCluster(LocalCluster):
     """A local cluster whose processes record their longest event loop iteration (see `watched.py`)."""
 
     def _start(self, name: str, arguments: list[str]) -> None:
-        command = ["@python", str(HERE / "watched.py"), str(self.folder / f"{name}.turn"), *arguments]
-        member = self.members[name] = LocalDaemon(name, command)
-        self._launch(member)
+        self.supervisor.program = ["@python", str(HERE / "watched.py")]
+        super()._start(name, [str(self.folder / f"{name}.turn"), *arguments])
 
     def longest_iterations(self) -> dict[str, tuple[int, str]]:
         """Return each process's longest iteration in milliseconds, with the stack samples taken during it."""

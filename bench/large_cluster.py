@@ -20,7 +20,7 @@ from tasksprint import limits
 from tasksprint.executor.map.range_sizes import target_s
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.transport import link
-from tasksprint.view.clients.pacing import stretch_for
+from tasksprint.view.vocabulary import stretch_for
 
 ITEM_MS = 100
 

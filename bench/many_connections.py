@@ -28,7 +28,7 @@ from tasksprint.local.cluster import free_ports
 from tasksprint.submitter.connection import session
 from tasksprint.transport import Identity
 from tasksprint.transport.secret import read_secret
-from tasksprint.view.clients.pacing import stretch_for
+from tasksprint.view.vocabulary import stretch_for
 from tasksprint.wire.queries import ClusterStatus
 
 CLUSTER = "tasksprint"

@@ -126,7 +126,7 @@ class ClusterHarness:
             member = self.cluster.members[name]
             member.ready = None
             member.stopped.clear()
-            self.cluster._launch(member)
+            self.cluster.start_again(name)
 
     def children(self, name: str, text: str) -> list[psutil.Process]:
         """Return the descendants of the member `name` whose command line contains `text`."""

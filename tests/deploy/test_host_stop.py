@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from tasksprint import exit_codes
-from tasksprint.local.machine import DaemonSupervisor, SupervisedDaemon
+from tasksprint.local.supervisor import DaemonSupervisor, SupervisedDaemon
 
 
 class FakeChild:
@@ -18,6 +18,7 @@ class FakeChild:
 
     def __init__(self, daemon: SupervisedDaemon, events: list[str]) -> None:
         self._daemon, self._events = daemon, events
+        self.exit_code: int | None = None
 
     def terminate(self) -> None:
         self._events.append(f"{self._daemon.name} is asked")
@@ -25,7 +26,7 @@ class FakeChild:
 
     def _end(self) -> None:
         self._events.append(f"{self._daemon.name} ends")
-        self._daemon.child = None
+        self.exit_code = 0
         self._daemon.stopped.set()
 
 
@@ -35,9 +36,9 @@ def test_the_client_stops_before_the_coordinator(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with DaemonSupervisor(tmp_path) as machine:
             for name in ("coordinator", "client"):
-                daemon = SupervisedDaemon(name, [], [], asyncio.get_running_loop().create_future())
+                daemon = SupervisedDaemon(name, [])
                 daemon.child = cast(Any, FakeChild(daemon, events))
-                machine.daemons.append(daemon)
+                machine.daemons[daemon.name] = daemon
             await machine.stop(10)
 
     asyncio.run(scenario())
@@ -50,9 +51,8 @@ def test_a_client_is_not_restarted_during_shutdown_or_after_its_removal(
 ) -> None:
     async def scenario() -> None:
         async with DaemonSupervisor(tmp_path) as machine:
-            daemon = SupervisedDaemon("client", [], [], asyncio.get_running_loop().create_future(), child=Mock(tail=""))
-            daemon.ready.set_result({})
-            machine.daemons.append(daemon)
+            daemon = SupervisedDaemon("client", [], child=Mock(tail=""), ready={})
+            machine.daemons[daemon.name] = daemon
             machine.ending = ending
             machine._exited(daemon, code)
             assert machine.empty.is_set()

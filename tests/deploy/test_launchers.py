@@ -15,7 +15,7 @@ from tasksprint.cli.deploy.host import host
 from tasksprint.deploy import ssh
 from tasksprint.deploy.deployment import Deployment, load_deployment, stop_deployment
 from tasksprint.deploy.errors import DeployError
-from tasksprint.local.machine import DaemonSupervisor
+from tasksprint.local.supervisor import DaemonSupervisor
 
 # A stub for `ssh`. The machine "bad" refuses the login, and every other machine reports a ready host.
 SSH = """

@@ -38,7 +38,7 @@ from tasksprint.names import host_of, is_loopback
 from tasksprint.submitter.login import delete_login, home, secret_digest, write_private
 
 if TYPE_CHECKING:
-    from tasksprint.local.machine import DaemonSupervisor, SupervisedDaemon
+    from tasksprint.local.supervisor import DaemonSupervisor, SupervisedDaemon
 
 START_TIMEOUT_S = 60.0  # How long both daemons together may take to become ready.
 STOP_TIMEOUT_S = 10.0  # How long both daemons together may take to exit.
@@ -189,7 +189,7 @@ async def _supervise(
     folder: Path, options: HostOptions, on_ready: Callable[[dict[str, Any]], None], report: Report,
     until: Until | None,
 ) -> None:  # fmt: skip
-    from tasksprint.local.machine import DaemonSupervisor
+    from tasksprint.local.supervisor import DaemonSupervisor
 
     write_private(folder / "pid", f"{os.getpid()}\n".encode())
     terminated, interrupted = asyncio.Event(), asyncio.Event()
@@ -227,8 +227,7 @@ async def _record_exits(machine: DaemonSupervisor, folder: Path, ready: dict[str
         with suppress(OSError):  # A full disk must not stop the other daemon.
             write_private(folder / "host.json", json.dumps({**ready, "stopped": stopped}).encode())
 
-    # Failed attempts to start a daemon are in the list too, so take the last entry of each name.
-    await asyncio.gather(*map(watch, {daemon.name: daemon for daemon in machine.daemons}.values()))
+    await asyncio.gather(*map(watch, machine.daemons.values()))
     await machine.empty.wait()
 
 

@@ -10,25 +10,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
-import logging
 import os
 import shutil
 import socket
 import tempfile
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from tasksprint import exit_codes
 from tasksprint.limits import RAM_DISK
 from tasksprint.local.errors import LocalError
-from tasksprint.local.log import ClusterLog, exit_reason
 from tasksprint.local.settings import load_settings
+from tasksprint.local.supervisor import DaemonSupervisor, SupervisedDaemon
 from tasksprint.names import login_name
-from tasksprint.programs.child import describe_exit
-from tasksprint.programs.processes import Child, SystemProcesses
+from tasksprint.programs.processes import SystemProcesses
 from tasksprint.sdk import inheritance, machine_faults
 from tasksprint.transport import Identity
 
@@ -37,20 +33,6 @@ LISTENING_MS = 2_000
 RESTART_MS = 200
 STOP_MS = 700
 RAM_DISK_FREE_MIN_BYTES = 1 << 30
-KILLED_MS = 300  # How long to wait for killed processes. They exit immediately unless the machine itself stalls.
-
-
-@dataclass(slots=True)
-class LocalDaemon:
-    """A daemon process of the local cluster."""
-
-    name: str
-    command: list[str]
-    child: Child | None = None
-    ready: dict[str, object] | None = None
-    output: bytes = b""
-    restarts: int = 0
-    stopped: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 def free_ports(count: int) -> list[int]:
@@ -108,16 +90,14 @@ class LocalCluster:
         self.folder = self.journals = Path(data_dir) if data_dir is not None else Path()
         self.note = note
         self.processes = SystemProcesses()
-        self.members: dict[str, LocalDaemon] = {}
         self.coordinators: list[str] = []
         self.identity: Identity
-        self.log: ClusterLog
-        # This logger is not registered with `logging`, because one process may run several clusters, each with its own
-        # log file.
-        self.logger = logging.Logger("supervisor", logging.INFO)
+        self.supervisor: DaemonSupervisor
         self.failed: asyncio.Future[str]
-        self.ending = False
-        self._has_coordinator = asyncio.Event()  # Set when the first coordinator accepts connections.
+
+    @property
+    def members(self) -> dict[str, SupervisedDaemon]:
+        return self.supervisor.daemons
 
     async def __aenter__(self) -> LocalCluster:
         self.failed = asyncio.get_running_loop().create_future()
@@ -131,8 +111,7 @@ class LocalCluster:
                 self.processes.remove_folder(self.folder)
             self.journals = self._make_folder_in_memory() if self.in_memory else self.folder
             self._load_settings()
-            self.log = ClusterLog(self.folder)
-            self.logger.addHandler(self.log)
+            self.supervisor = DaemonSupervisor(self.folder, self._restart_delay_s, self.processes)
         except OSError as error:
             where = error.filename or self.folder
             reason = f"cannot write to {where}: {error.strerror}; choose another --data-dir, or TMPDIR"
@@ -159,9 +138,13 @@ class LocalCluster:
 
         Connecting earlier works too, but the backoff between the tries then delays the first connection.
         """
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LISTENING_MS / 1000):
-                await self._has_coordinator.wait()
+        coordinators = [member for name, member in self.members.items() if name.startswith("coordinator")]
+        waiting = [asyncio.create_task(member.settled.wait()) for member in coordinators]
+        try:
+            await asyncio.wait(waiting, timeout=LISTENING_MS / 1000, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for task in waiting:
+                task.cancel()
 
     def _make_folder_in_memory(self) -> Path:
         """Create a directory for the journals on a RAM disk, where syncing takes no time, and return its path.
@@ -183,7 +166,7 @@ class LocalCluster:
     def _common_options(self) -> list[str]:
         """Return the options for all daemons. The sandbox is off by default, since the user runs their own programs."""
         cluster = ["--cluster", self.identity.cluster, "--secret-file", str(self.folder / "secret")]
-        return [*cluster, "--sandbox", _sandbox(), "--owned"]
+        return [*cluster, "--sandbox", _sandbox()]
 
     def add_client(self, name: str, *extra: str) -> None:
         common = self._common_options()
@@ -193,57 +176,27 @@ class LocalCluster:
         self._start(name, ["client", "--coordinators", ",".join(self.coordinators), *slots, *where, *common, *extra])
 
     def _start(self, name: str, arguments: list[str]) -> None:
-        member = self.members[name] = LocalDaemon(name, ["@python", "-m", "tasksprint", *arguments])
-        self._launch(member)
-
-    def _launch(self, member: LocalDaemon) -> None:
-        member.output = b""
         environment = dict(self.environment or {})
-        if self.spare_node and member.name.startswith("client") and _sandbox() == "none":
+        if self.spare_node and name.startswith("client") and _sandbox() == "none":
             environment[inheritance.SPARE_MODULE] = self.spare_node
-        member.child = self.processes.start(
-            member.command,
-            folder=self.folder,
-            environment=environment,
-            on_output=lambda data: self._on_output(member, data),
-            on_stderr=lambda data: self.log.add(member.name, data),
-            on_exit=lambda code: self._exited(member, code),
-        )
-        self.logger.info("%(member)s is process %(pid)s", {"member": member.name, "pid": member.child.pid})
+        self.supervisor.add(SupervisedDaemon(name, arguments, environment))
 
-    def _on_output(self, member: LocalDaemon, data: bytes) -> None:
-        member.output += data
-        if member.ready is None and b"\n" in member.output:
-            member.ready = json.loads(member.output.split(b"\n")[0])
-            if member.name.startswith("coordinator"):
-                self._has_coordinator.set()
-
-    def _exited(self, member: LocalDaemon, code: int) -> None:
-        member.stopped.set()
-        if self.ending or self.failed.done():
-            return
-        assert member.child is not None
-        reason = exit_reason(member.child.tail) or describe_exit(code)
-        self.logger.warning("%(member)s has ended: %(reason)s", {"member": member.name, "reason": reason})
+    def _restart_delay_s(self, member: SupervisedDaemon, code: int) -> float | None:
+        """The restart policy, which also fails the cluster if a daemon cannot run."""
+        if self.failed.done():
+            return None
         cannot_start = member.ready is None and not (self.supervise and machine_faults.is_killed(code))
         if cannot_start or member.restarts >= RESTARTS_MAX:
-            self.failed.set_result(f"{member.name} cannot run: {reason}")
-            return
+            self.failed.set_result(f"{member.name} cannot run: {member.reason}")
+            return None
         if not self.supervise or (code == exit_codes.STOPPED and not self.restart_stopped):
-            return
-        member.restarts += 1
-        member.stopped.clear()
-        self.note(f"restarting {member.name}: {reason}")
-        asyncio.get_running_loop().call_later(RESTART_MS / 1000, self._relaunch, member)
+            return None
+        self.note(f"restarting {member.name}: {member.reason}")
+        return RESTART_MS / 1000
 
     def start_again(self, name: str) -> None:
         """Restart a daemon that exited while `supervise` was off."""
-        self.members[name].stopped.clear()
-        self._relaunch(self.members[name])
-
-    def _relaunch(self, member: LocalDaemon) -> None:
-        if not self.ending:
-            self._launch(member)
+        self.supervisor.launch(self.members[name])
 
     async def unless_failed(self, work: asyncio.Task[Any]) -> Any:
         """Return the result of `work`. If the cluster fails first, cancel `work` and raise LocalError."""
@@ -259,30 +212,10 @@ class LocalCluster:
         raise LocalError(self.failed.result())
 
     async def __aexit__(self, *error: object) -> None:
-        self.ending = True
-        children = [member.child for member in self.members.values() if member.child and member.child.exit_code is None]
-        for child in children:
-            child.close_input()
-            child.terminate()
         try:
-            await self._wait_until_stopped(STOP_MS)
-        finally:  # Clean up even if this task is cancelled while it waits.
-            for child in children:
-                child.kill()
-            try:
-                await self._wait_until_stopped(KILLED_MS)
-            finally:
-                self.log.close()
-                # The helper process that normally removes the directories may have failed to start, so remove them here
-                # too.
-                if self.processes.close() and not self.keep:
-                    for folder in {self.folder, self.journals}:
-                        shutil.rmtree(folder, ignore_errors=True)
-
-    async def _wait_until_stopped(self, limit_ms: int) -> None:
-        """Wait until every daemon has exited and been reaped, for at most `limit_ms`."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(limit_ms / 1000):
-                for member in self.members.values():
-                    if member.child is not None and member.child.exit_code is None:
-                        await member.stopped.wait()
+            async with self.supervisor:  # This kills the daemons even if the task is cancelled while it waits.
+                await self.supervisor.stop(STOP_MS / 1000, at_once=True)
+        finally:
+            if not (self.supervisor.has_removed_folders or self.keep):
+                for folder in {self.folder, self.journals}:
+                    shutil.rmtree(folder, ignore_errors=True)
