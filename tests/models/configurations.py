@@ -33,7 +33,7 @@ LARGE = [
     rejoin(3, 3, 1, copies=1, rollbacks=1, founding=1),
     rejoin(5, 2, 1, copies=1, rollbacks=1),
     rejoin(5, 2, 2, serial=1),
-    rejoin(5, 3, 2, "PRIVATE_SKIP", serial=1),
+    rejoin(5, 2, 2, "PRIVATE_SKIP", serial=1),
     rejoin(5, 2, 2, "COPY_IS_WHOLE", copies=2),
     rejoin(5, 2, 2, "EMPTY_IS_WHOLE"),
     Configuration("members", "NODES=4 VOTERS=3 BALLOTS=3 SLOTS=3"),

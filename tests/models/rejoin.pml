@@ -21,7 +21,7 @@
  *   COPY_IS_WHOLE    an old copy that is still rejoining counts as a witness
  *   EMPTY_IS_WHOLE   a voter fences nobody off if all peers answer, although one of them has lost its disk
  *   KEEP_BALLOT      a voter fences nobody off although some peers have not answered
- *   PRIVATE_SKIP     a voter raises only its own promise, after the leader of the highest ballot has answered
+ *   PRIVATE_SKIP     a voter raises only its own promise, if the witnesses still follow the leader of earlier slots
  *   DEBT_EXPIRES     a voter whose disk looks intact drops its debt after a while, even if a peer has proof
  *   FOUNDER_AT_ONCE  an empty disk that took part in the first start votes as soon as a peer confirms that
  *   MAJORITY_FOUNDS  a majority of empty disks starts a new cluster
@@ -64,8 +64,7 @@ typedef Voter {
 typedef Rejoin {
     byte is_second_round, promised, debt;
     byte witnesses;   /* The number of answers from peers with intact disks. */
-    byte floor, goal; /* The era that the witnesses are asked to promise now, and in the end. */
-    byte leader       /* For PRIVATE_SKIP: the highest ballot whose leader has answered. */
+    byte floor, goal  /* The era that the witnesses are asked to promise now, and in the end. */
 }
 
 Voter voter[VOTERS];
@@ -159,7 +158,7 @@ inline end_rejoin(v) {
     :: else
     fi;
     rejoin[r].is_second_round = 0; rejoin[r].promised = 0; rejoin[r].debt = 0;
-    rejoin[r].witnesses = 0; rejoin[r].floor = 0; rejoin[r].goal = 0; rejoin[r].leader = 0;
+    rejoin[r].witnesses = 0; rejoin[r].floor = 0; rejoin[r].goal = 0;
     voter[v].rejoin = 0; voter[v].disk = VOTES
 }
 
@@ -218,9 +217,6 @@ inline report(v, p) {
 inline answer(v, p) {
     r = voter[v].rejoin;
     report(v, p);
-#ifdef PRIVATE_SKIP
-    rejoin[r].leader = (proposal[voter[p].ballot] -> MAX(rejoin[r].leader, voter[p].promised) : rejoin[r].leader);
-#endif
     SET_HEARD(p, r, ANSWERED);
     rejoin[r].witnesses = rejoin[r].witnesses + IS_WITNESS(p)
 }
@@ -286,7 +282,7 @@ inline try_to_join(v) {
         :: NEEDS_NO_FENCE(r) -> join(v)
         :: !NEEDS_NO_FENCE(r) && rejoin[r].witnesses < QUORUM && count == VOTERS - 1 && voter[v].disk == COPY -> join(v)
 #ifdef PRIVATE_SKIP
-        :: !NEEDS_NO_FENCE(r) && rejoin[r].witnesses >= QUORUM && rejoin[r].leader == rejoin[r].promised ->
+        :: !NEEDS_NO_FENCE(r) && rejoin[r].witnesses >= QUORUM && !rejoin[r].promised ->
             rejoin[r].promised = 8 * (ERA(rejoin[r].promised) + 1); join(v)
 #else
         :: !NEEDS_NO_FENCE(r) && rejoin[r].witnesses >= QUORUM ->
@@ -315,20 +311,9 @@ inline try_to_found(v) {
     fi
 }
 
-/* A full search for PRIVATE_SKIP takes hours. So ballot 1 leads from the start, the other elections follow a loss, and
- * no voter crashes otherwise. */
-#ifdef PRIVATE_SKIP
-#define IS_GUIDED true
-#else
-#define IS_GUIDED false
-#endif
-
 active proctype cluster() {
     byte v, p, b;
     d_step { EACH(k) { voter[k].disk = (FOUNDING -> UNUSED : VOTES) } skip }
-#ifdef PRIVATE_SKIP
-    d_step { number[1] = 1; proposal[1] = 1; voter[0].ballot = 1; EACH(k) { voter[k].promised = 1 } skip }
-#endif
 end:
     do
     :: atomic {
@@ -338,8 +323,7 @@ end:
         :: voter[v].disk == VOTES ->
             select(b : 1 .. BALLOTS);
             if
-            :: !number[b] && !voter[v].debt && (!IS_GUIDED || losses + b == 4) ->
-                /* Voter v starts an election, above a promise that it has seen. */
+            :: !number[b] && !voter[v].debt -> /* Voter v starts an election, above a promise that it has seen. */
                 select(p : 0 .. VOTERS - 1); skip;
                 d_step {
                     era = ERA(voter[p].promised);
@@ -350,7 +334,7 @@ end:
                     fi
                 }
             :: d_step { /* Voter v accepts the proposal of ballot b. */
-                proposal[b] && number[b] >= voter[v].promised && !(IS_GUIDED && b == 1) ->
+                proposal[b] && number[b] >= voter[v].promised ->
                 if
                 :: voter[v].ballot != b -> step_down(v)
                 :: else
@@ -369,7 +353,7 @@ end:
             }
             :: else
             fi
-        :: d_step { voter[v].ballot && !IS_GUIDED -> step_down(v); skip } /* Voter v crashes. */
+        :: d_step { voter[v].ballot -> step_down(v); skip } /* Voter v crashes. */
         :: d_step { FOUNDING && (voter[v].disk == UNUSED || voter[v].disk == LOST) -> try_to_found(v); skip }
         :: losses < LOSSES && !(SERIAL && voter[VOTERS - 1].disk != VOTES) -> /* Rejoining voters are sorted last. */
             select(b : 0 .. BALLOTS);
