@@ -10,7 +10,7 @@ from tests.documents.user import run
 
 from tasksprint.dashboard.site import Metrics
 from tasksprint.programs.node_process import THREADS
-from tasksprint.view.status import Obstacle
+from tasksprint.view.vocabulary import Obstacle
 
 PROJECT = Path(__file__).resolve().parents[2]
 SOURCE = PROJECT / "src" / "tasksprint"

@@ -13,8 +13,20 @@ This package does no I/O. Messages, the time and completed writes go in, and an 
 journal records.
 """
 
-from tasksprint.paxos.election import Timing
-from tasksprint.paxos.messages import AnyMessage, AnyRecord
-from tasksprint.paxos.replica import NOTHING, Output, Replica, history
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from tasksprint.paxos.election import Timing
+    from tasksprint.paxos.messages import AnyMessage, AnyRecord
+    from tasksprint.paxos.replica import NOTHING, Output, Replica, history
+else:
+
+    def __getattr__(name: str) -> object:
+        """Import the replica when it is first used. Clients and scripts need only `messages`."""
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(import_module(f"{__name__}.replica"), name)
+
 
 __all__ = ["NOTHING", "AnyMessage", "AnyRecord", "Output", "Replica", "Timing", "history"]

@@ -34,7 +34,6 @@ from tasksprint.submitter.uploads import Uploads
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.transport import Handlers, Link, LinkError, connect_once
 from tasksprint.transport.addresses import is_network_down
-from tasksprint.view.jobs.caller_jobs import GONE
 from tasksprint.view.operations import (
     GIVEN,
     NO_LIMITS,
@@ -50,6 +49,7 @@ from tasksprint.view.operations import (
     Want,
     Withdraw,
 )
+from tasksprint.view.vocabulary import CALLER_GONE
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
 from tasksprint.wire.messages import CallEnd as End
@@ -549,7 +549,7 @@ class CallerJob:
 
     def _end(self, state: str, reason: str) -> None:
         if not self._over:
-            if reason.endswith(GONE):
+            if reason.endswith(CALLER_GONE):
                 grace_s = self._spec.grace_ms / 1000
                 reason += f": its connection was closed, or this process was silent for {grace_s:g} s (the grace time)"
             self._over, self._state = reason, state

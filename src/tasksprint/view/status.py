@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
-from enum import StrEnum
 from itertools import islice
 from typing import Any
 
@@ -37,28 +36,13 @@ from tasksprint.view.state.records import (
     Task,
 )
 from tasksprint.view.tasks import vote_status, vote_tally
+from tasksprint.view.vocabulary import Obstacle
 
 PAUSES_SHOWN = 3  # The maximum number of paused clients (in backoff after failures) that one explanation lists.
 NEEDS_SHOWN = 20  # The maximum number of resource requirements that are listed because no client meets them.
 BUSY_CLIENTS_NAMED = 8  # The maximum number of clients that an explanation lists because their queues are full.
 LIMITS_READ = 1_000  # The maximum number of limits that are read to find those that a job waits for.
 INPUTS_READ = 1_000  # The maximum number of a task's inputs that are read to find one that the task waits for.
-
-
-class Obstacle(StrEnum):
-    """What keeps a task from being placed. The values appear in the JSON status of a job."""
-
-    PREREQUISITE = "prerequisite"
-    CHECKPOINT = "checkpoint"
-    NO_CLIENT = "no_client"
-    NO_SUITABLE_CLIENT = "no_suitable_client"
-    NO_QUORUM = "no_quorum"
-    DRAINING = "draining"
-    SCHEDULER = "scheduler"
-    PAUSED = "paused"
-    BUSY = "busy"
-    LIMIT = "limit"
-    ACTOR = "actor"
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,8 +8,9 @@ from itertools import islice
 from tasksprint.coordinator.requests.progress import Progress, progress_text
 from tasksprint.names import CANCELLED_ON_REQUEST, INTERNAL_TASKS
 from tasksprint.view import JobState, Machine, status
-from tasksprint.view.actors.status import ActorState, condition
+from tasksprint.view.actors.status import condition
 from tasksprint.view.status import Explanation
+from tasksprint.view.vocabulary import ActorState
 
 # The maximum number of a job's outputs that are checked for being missing. A job may have very many.
 OUTPUTS_CHECKED = 1_000

@@ -28,9 +28,8 @@ from tasksprint.executor.actors.saving import SaveSchedule
 from tasksprint.executor.actors.step_tasks import Inputs, Setups
 from tasksprint.executor.futures import CallRequest
 from tasksprint.submitter.caller_job import End
-from tasksprint.view.actors.status import ActorState
 from tasksprint.view.operations import ACTOR_FAILED
-from tasksprint.view.tasks.tasks import split_failure
+from tasksprint.view.vocabulary import ActorState, split_failure
 from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling import blobs
 

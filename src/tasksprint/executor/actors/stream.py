@@ -18,7 +18,7 @@ from tasksprint.executor.actors.step_tasks import Inputs
 from tasksprint.executor.futures import CallRequest
 from tasksprint.submitter.caller_job import End
 from tasksprint.view.operations import ACTOR_FAILED
-from tasksprint.view.tasks.tasks import split_failure
+from tasksprint.view.vocabulary import split_failure
 from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling import blobs
 

@@ -10,8 +10,8 @@ from typing import Any
 from tasksprint.executor.actors.resident import Resident, Session
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.view.actors.status import ActorState
 from tasksprint.view.operations import EndActor
+from tasksprint.view.vocabulary import ActorState
 
 POLL_MIN_S, POLL_S = 0.01, 1.0  # While a report is awaited, the pause between queries doubles from the first value.
 STALL_S = 1.0

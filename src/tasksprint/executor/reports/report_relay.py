@@ -28,7 +28,7 @@ from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import ClientLogReader
-from tasksprint.view.clients.pacing import stretch_for
+from tasksprint.view.vocabulary import stretch_for
 from tasksprint.wire import call_reports, queries
 from tasksprint.wire.call_reports import REPORTS_KEPT, CallReport
 

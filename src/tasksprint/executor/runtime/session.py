@@ -37,9 +37,8 @@ from tasksprint.local.errors import LocalError
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.transport.secret import SecretError
-from tasksprint.view.clients.pacing import stretch_for
 from tasksprint.view.operations import GIVEN, WITHDRAWN, JobSpec, StartTask
-from tasksprint.view.tasks.tasks import split_failure
+from tasksprint.view.vocabulary import split_failure, stretch_for
 from tasksprint.wire import queries
 from tasksprint.wire.messages import CancelRequest
 from tasksprint.worker.pickling import blobs

@@ -11,7 +11,7 @@ from typing import Any
 from tasksprint.executor.futures import Call
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.view.status import Obstacle
+from tasksprint.view.vocabulary import Obstacle
 from tasksprint.wire import queries
 
 # The time without progress after which the cluster is asked for the reason. The delay doubles after each query, from

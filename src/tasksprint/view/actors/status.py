@@ -2,25 +2,13 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
 from typing import Any
 
 from tasksprint.view.actors import hosts
 from tasksprint.view.placement import gpu_labels
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import AGAIN, Actor, JobState
-
-
-class ActorState(StrEnum):
-    """What an actor is doing. The values appear in JSON output."""
-
-    IDLE = "idle"
-    BUSY = "busy"
-    RECOVERING = "recovering"  # The actor is being replayed, or waits for a client that has its saved state.
-    WAITING = "waiting"  # No client has room for the actor.
-    UNPLACEABLE = "unplaceable"  # No client could host the actor, even without other actors.
-    NO_CLIENT = "no_client"
-    FAILED = "failed"
+from tasksprint.view.vocabulary import ActorState
 
 
 def rows(state: ClusterState, job: JobState) -> list[dict[str, Any]]:

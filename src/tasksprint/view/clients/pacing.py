@@ -16,13 +16,10 @@ registered, and the actual timeout is never shorter than that.
 
 from __future__ import annotations
 
-from tasksprint.limits import CLIENTS_PER_STRETCH, extra_timeout_ms
+from tasksprint.limits import extra_timeout_ms
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import Pacing
-
-
-def stretch_for(clients: int) -> int:
-    return 1 + clients // CLIENTS_PER_STRETCH
+from tasksprint.view.vocabulary import stretch_for
 
 
 def adapt(state: ClusterState) -> None:

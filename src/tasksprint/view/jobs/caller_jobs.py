@@ -37,8 +37,8 @@ from tasksprint.view.results import result_cache
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import AGAIN, DONE, OPEN, CallerSession, JobState, Task
 from tasksprint.view.tasks import dependencies, tasks
+from tasksprint.view.vocabulary import CALLER_GONE
 
-GONE = "its caller has gone"
 # The maximum number of deferred Release actions, with which an Executor gives up results, that are applied per log
 # entry.
 RELEASED_PER_ENTRY = 1_000
@@ -220,4 +220,4 @@ def caller_gone(state: ClusterState, operation: CallerGone) -> None:
     """Cancel a job whose caller (such as an Executor) has gone, unless another caller has taken the job over."""
     job = state.try_work_on(operation.job)
     if job is not None and job.state == "running" and job.caller.session == operation.session:
-        jobs.over(state, job, "cancelled", GONE)
+        jobs.over(state, job, "cancelled", CALLER_GONE)

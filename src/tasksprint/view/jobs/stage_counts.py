@@ -5,7 +5,10 @@ The counts are shown in the job's status, and used to decide when to start specu
 
 from __future__ import annotations
 
-from tasksprint.view.state.records import JobState
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:  # Submitters import the indexes below.
+    from tasksprint.view.state.records import JobState
 
 # The maximum number of task names that are counted separately per job. Tasks with further names are counted under
 # OTHERS.

@@ -346,16 +346,6 @@ def try_failed(state: ClusterState, job: JobState, task: Task, attempt: Attempt,
         place_again(state, job, task)
 
 
-def split_failure(error: str) -> tuple[str, str]:
-    """Return the kind and the description of a failed task's error, undoing the format of `try_failed`.
-
-    The error is part of the replicated state, so its format is the same in every release. The kind is a code such as
-    "timeout" or "crash" (see `operations.Failed`).
-    """
-    kind, _, description = error.partition(": ")
-    return kind, description.removesuffix(" (the only try)")
-
-
 def out_of_tries(task: Task) -> bool:
     return task.tries > task.spec.retries
 

@@ -1,0 +1,53 @@
+"""The terms in which the cluster reports its state. Callers import these without loading the state machine."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from tasksprint.limits import CLIENTS_PER_STRETCH
+
+# The error of a job whose caller has not come back. It is part of the replicated state, so it never changes.
+CALLER_GONE = "its caller has gone"
+
+
+class ActorState(StrEnum):
+    """What an actor is doing. The values appear in JSON output."""
+
+    IDLE = "idle"
+    BUSY = "busy"
+    RECOVERING = "recovering"  # The actor is being replayed, or waits for a client that has its saved state.
+    WAITING = "waiting"  # No client has room for the actor.
+    UNPLACEABLE = "unplaceable"  # No client could host the actor, even without other actors.
+    NO_CLIENT = "no_client"
+    FAILED = "failed"
+
+
+class Obstacle(StrEnum):
+    """What keeps a task from being placed. The values appear in the JSON status of a job."""
+
+    PREREQUISITE = "prerequisite"
+    CHECKPOINT = "checkpoint"
+    NO_CLIENT = "no_client"
+    NO_SUITABLE_CLIENT = "no_suitable_client"
+    NO_QUORUM = "no_quorum"
+    DRAINING = "draining"
+    SCHEDULER = "scheduler"
+    PAUSED = "paused"
+    BUSY = "busy"
+    LIMIT = "limit"
+    ACTOR = "actor"
+
+
+def split_failure(error: str) -> tuple[str, str]:
+    """Return the kind and the description of a failed task's error, undoing the format of `tasks.try_failed`.
+
+    The error is part of the replicated state, so its format is the same in every release. The kind is a code such as
+    "timeout" or "crash" (see `operations.Failed`).
+    """
+    kind, _, description = error.partition(": ")
+    return kind, description.removesuffix(" (the only try)")
+
+
+def stretch_for(clients: int) -> int:
+    """Return the factor by which heartbeats and polls slow down with this many clients (see `clients.pacing`)."""
+    return 1 + clients // CLIENTS_PER_STRETCH
