@@ -15,7 +15,7 @@ from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
 from tasksprint.submitter.uploads import Uploads
-from tasksprint.transfer.fetch import FetchRequest
+from tasksprint.transfer.fetch import Fetcher, FetchRequest
 from tasksprint.transport import Identity, LinkAbsent
 from tasksprint.view.operations import JobSpec
 from tasksprint.wire.messages import UploadRequest
@@ -23,10 +23,11 @@ from tasksprint.wire.queries import ClusterStatus
 from tasksprint.wire.results import Piece
 
 
-class Unreachable:
+class Unreachable(Fetcher):
     """A fetcher for which every client is unreachable."""
 
     def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
         self.requested: list[str] = []
 
     def fetch(self, fetch_request: FetchRequest) -> None:

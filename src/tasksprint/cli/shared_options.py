@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
@@ -155,14 +154,6 @@ def variable(text: str) -> str:
     if not equals and name not in os.environ:
         raise click.UsageError(f"--env {name}: this variable is not set; write {name}=VALUE")
     return text if equals else f"{name}={os.environ[name]}"
-
-
-def parse_job_id(text: str) -> str:
-    if not re.fullmatch(r"[0-9a-f]{32}", text):
-        raise click.UsageError(
-            f"{text!r} is not a job id: expected 32 hexadecimal digits, as printed by `submit` and `status`"
-        )
-    return text
 
 
 def parse_peers(text: str) -> dict[int, str]:

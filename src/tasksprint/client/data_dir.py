@@ -9,6 +9,7 @@ import shutil
 from collections.abc import Collection
 from pathlib import Path
 
+from tasksprint.atomic_files import replacing
 from tasksprint.storage import ForeignData
 from tasksprint.storage.disk import holder
 from tasksprint.storage.unreadable import later_version
@@ -86,10 +87,8 @@ def save_coordinators(folder: Path, addresses: list[str]) -> None:
     Write errors are ignored, because the cluster sends the addresses again.
     """
     if addresses != known_coordinators(folder):
-        with contextlib.suppress(OSError):
-            new = folder / "coordinators.new"
+        with contextlib.suppress(OSError), replacing(folder / "coordinators", durable=False) as new:
             new.write_text(json.dumps(addresses) + "\n")
-            new.replace(folder / "coordinators")
 
 
 def set_aside(folder: Path, active_jobs: Collection[str]) -> Path:

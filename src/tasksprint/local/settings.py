@@ -11,8 +11,9 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
+from tasksprint.atomic_files import replacing
 from tasksprint.local.errors import LocalError
-from tasksprint.storage.disk import TEMPORARY, holder
+from tasksprint.storage.disk import holder
 from tasksprint.transport import LinkError, parse_address
 
 
@@ -47,9 +48,8 @@ def load_settings(folder: Path, replicas: int, free_ports: Callable[[int], list[
     is_running = any(map(holder, folder.glob("coordinator-*/lock")))
     if not is_running and (settings.inode != inode or not all(map(_is_free, settings.coordinators))):
         settings.coordinators, settings.inode = [f"127.0.0.1:{port}" for port in free_ports(replicas)], inode
-        temporary = path.with_name(path.name + TEMPORARY)
-        temporary.write_bytes(msgspec.json.encode(settings) + b"\n")
-        temporary.replace(path)
+        with replacing(path) as new:
+            new.write_bytes(msgspec.json.encode(settings) + b"\n")
     return settings, secret.read_bytes().strip()
 
 

@@ -9,13 +9,13 @@ from __future__ import annotations
 import contextlib
 import itertools
 import os
-import secrets
 import shutil
 from collections import deque
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from tasksprint.api.jobs.command_files import ELSEWHERE, candidate_paths, is_inside, local_path
+from tasksprint.atomic_files import replacing
 from tasksprint.shell_map.errors import MapError
 
 # The maximum number of the user's subdirectories that are recreated on the cluster even if no command names them. It is
@@ -54,17 +54,14 @@ def save_written_file(source: Path | None, name: str, *, executable: bool, argum
     is_allowed = not target.is_absolute() or any(target.is_relative_to(folder) for folder in beside)
     if not name or "\0" in name or not is_inside(name) or not is_allowed:
         raise MapError(f"refusing to write {name!r}: it is outside the working directory and not next to an argument")
-    new = target.with_name(f".tasksprint-{secrets.token_hex(8)}")
     try:
         (target if source is None else target.parent).mkdir(parents=True, exist_ok=True)
         if source is not None:
-            shutil.copyfile(source, new)
-            new.chmod(new.stat().st_mode | (0o111 if executable else 0))
-            new.replace(target)
+            with replacing(target, durable=False) as new:
+                shutil.copyfile(source, new)
+                new.chmod(new.stat().st_mode | (0o111 if executable else 0))
             source.unlink()
     except OSError as error:
-        with contextlib.suppress(OSError):
-            new.unlink()
         raise MapError(f"cannot write {target}: {error.strerror}") from None
 
 

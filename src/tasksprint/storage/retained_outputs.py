@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from tasksprint.atomic_files import replacing
 from tasksprint.names import folder_name, is_id
 from tasksprint.storage.unreadable import set_aside
 
@@ -60,10 +61,8 @@ class RetainedOutputStore:
         folder = self.folder(job_id)
         for file in files:
             _sync(folder / file.name)
-        new = folder / f"{MANIFEST}.new"
-        new.write_bytes(_encode(files))
-        _sync(new)
-        new.replace(folder / MANIFEST)
+        with replacing(folder / MANIFEST) as new:
+            new.write_bytes(_encode(files))
         _sync(folder)
 
     def size(self, job_id: str) -> int | None:

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.transfer.fetch import Fetcher, FetchRequest
+from tasksprint.transfer.fetch import Fetcher, FetchFailed
 from tasksprint.transport import Identity
 from tasksprint.wire import messages as wire
-from tasksprint.wire.results import Piece
 
 
 class UnknownToClient(ClusterError):
@@ -46,23 +43,11 @@ class ClientLogReader:
 
     async def read(self, address: str, job_id: str, what: str, offset: int = 0) -> bytes:
         """Return a log, selected by the fields of `wire.GetLog`. Raises ClusterError if the client does not answer."""
-        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-
-        def arrived(digest: bytes, piece: Piece) -> None:
-            future.set_result(piece.value or b"")
-
-        def failed(kind: str, reason: str) -> None:
-            future.set_exception(UnknownToClient(reason) if kind == "unknown" else ClusterError(reason))
-
-        fetch_request = FetchRequest(
-            lambda request: wire.GetLog(request, job_id, offset, what), address, arrived, failed, None
-        )
-        self._fetcher.fetch(fetch_request)
         try:
-            return await future
-        except asyncio.CancelledError:
-            self._fetcher.stop(fetch_request)
-            raise
+            piece = await self._fetcher.get(address, lambda request: wire.GetLog(request, job_id, offset, what))
+        except FetchFailed as failed:
+            raise (UnknownToClient if failed.kind == "unknown" else ClusterError)(str(failed)) from None
+        return piece.value or b""
 
     def close(self) -> None:
         self._fetcher.close()

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError, NotHeld, NotReached
-from tasksprint.transfer.fetch import Fetcher, FetchRequest
+from tasksprint.transfer.fetch import Fetcher, FetchFailed, FetchRequest
 from tasksprint.transfer.large import LargeFile
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
@@ -163,23 +163,13 @@ async def fetch_from(
     fetcher: Fetcher, address: str, job_id: str, task: int, attempt: int, key: str, to: Destination
 ) -> Piece:
     """Fetch a piece of an attempt's result from the client at `address`. Raises ClusterError."""
-    found: asyncio.Future[Piece] = asyncio.get_running_loop().create_future()
-    fetch_request = FetchRequest(
-        make=lambda request: wire.Fetch(request, job_id, task, attempt, key),
-        address=address,
-        on_piece=lambda digest, piece: found.set_result(piece),
-        on_failed=lambda kind, reason: found.set_exception(
-            {"missing_key": ClusterError, "disk": CannotWrite}.get(kind, NotReached)(
-                f"the result of task {task} cannot be fetched: {reason}"
-            )
-        ),
-        file=None,
-        place=to.place,
-        memory_bytes=to.memory_bytes,
-    )
-    fetcher.fetch(fetch_request)
     try:
-        return await found
-    except asyncio.CancelledError:
-        fetcher.stop(fetch_request)
-        raise
+        return await fetcher.get(
+            address,
+            lambda request: wire.Fetch(request, job_id, task, attempt, key),
+            place=to.place,
+            memory_bytes=to.memory_bytes,
+        )
+    except FetchFailed as failed:
+        kind = {"missing_key": ClusterError, "disk": CannotWrite}.get(failed.kind, NotReached)
+        raise kind(f"the result of task {task} cannot be fetched: {failed}") from None

@@ -91,6 +91,14 @@ class FetchRequest:
         return FetchRequest(address=self.address, file=None, **fields)
 
 
+class FetchFailed(Exception):
+    """`Fetcher.get` has failed. `kind` is the code that `FetchRequest.on_failed` receives."""
+
+    def __init__(self, kind: str, reason: str) -> None:
+        super().__init__(reason)
+        self.kind = kind
+
+
 @dataclass(slots=True)
 class SupplierConnection:
     """One connection to a supplier, and the requests that are pending on it."""
@@ -136,6 +144,24 @@ class Fetcher:
     def fetch(self, wanted: FetchRequest) -> None:
         """Start a fetch. One of its two callbacks is called later, unless `stop` or `close` is called first."""
         self.fetch_all([wanted])
+
+    async def get(self, address: str, make: Callable[[int], Request], file: Path | None = None, **fields: Any) -> Piece:
+        """Fetch one piece and return it. `fields` are further fields of `FetchRequest`. Raises FetchFailed."""
+        found: asyncio.Future[Piece] = self._loop.create_future()
+        wanted = FetchRequest(
+            make,
+            address,
+            lambda digest, piece: found.set_result(piece),
+            lambda kind, reason: found.set_exception(FetchFailed(kind, reason)),
+            file,
+            **fields,
+        )
+        self.fetch(wanted)
+        try:
+            return await found
+        except asyncio.CancelledError:
+            self.stop(wanted)
+            raise
 
     def fetch_all(self, wanted: Sequence[FetchRequest], answered: Callable[[], None] = lambda: None) -> None:
         """Request at most FETCHES_MAX pieces from one supplier in one message.

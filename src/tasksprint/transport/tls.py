@@ -14,9 +14,11 @@ import hashlib
 import os
 import ssl
 import tempfile
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
+from tasksprint.atomic_files import replacing
 from tasksprint.wire.frames import HEADER_BYTES
 
 # The size of one TLS record. `read` returns one record at a time, and a larger buffer makes it three times slower.
@@ -165,15 +167,10 @@ def generate_key(path: Path) -> Path:
 
 def _save_key(generated: Path, path: Path) -> None:
     """Save the key file for later processes. If saving fails, each process generates its own key."""
-    temporary = path.with_name(f"{path.name}.{os.getpid()}.tmp")
-    try:
+    with suppress(OSError):
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(generated.read_bytes())
-        temporary.replace(path)
-    except OSError:
-        temporary.unlink(missing_ok=True)
+        with replacing(path, private=True) as new:
+            new.write_bytes(generated.read_bytes())
 
 
 def _certificate(pem: str) -> str:

@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 import secrets
 import shutil
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
@@ -14,6 +12,7 @@ from typing import BinaryIO
 import msgspec
 
 from tasksprint.api.admin.members import list_members
+from tasksprint.atomic_files import replacing
 from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.coordinator.shell import backups
 from tasksprint.local.member_file import MANAGED, MemberFile
@@ -40,24 +39,11 @@ class RestoredCluster:
 
 async def write_backup(connection: ClusterConnection, path: Path) -> int:
     """Atomically write a backup to `path`, and return its size in bytes. Raises ClusterError."""
-    with _replacing(path) as file:
-        return await _download(connection, file)
-
-
-@contextmanager
-def _replacing(path: Path) -> Iterator[BinaryIO]:
-    """Yield a private temporary file that replaces `path` if the block succeeds."""
-    partial = path.with_name(f".{path.name}.part")
     try:
-        with open(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
-            yield file
-            file.flush()
-            os.fsync(file.fileno())
-        os.replace(partial, path)
+        with replacing(path, private=True) as new, new.open("wb") as file:
+            return await _download(connection, file)
     except OSError as error:
-        raise ClusterError(f"cannot write {error.filename or path}: {error.strerror}") from None
-    finally:
-        partial.unlink(missing_ok=True)
+        raise ClusterError(f"cannot write {path}: {error.strerror}") from None
 
 
 async def _download(connection: ClusterConnection, file: BinaryIO) -> int:

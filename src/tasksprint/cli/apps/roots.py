@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import functools
 import importlib.util
-import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -19,6 +18,7 @@ import click
 from tasksprint.api.jobs.definition import JobDefinition, app_module, from_app
 from tasksprint.api.jobs.logs import SchedulerLogTail
 from tasksprint.api.jobs.results import result_of
+from tasksprint.atomic_files import replacing
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.run import cluster_options, run_job, trace_option
 from tasksprint.cli.jobs.run_dashboard import dashboard_option
@@ -184,22 +184,14 @@ def finish(outcome: Outcome, seconds: float, output: Path | None, plot: Path | N
         click.echo(line)
     try:
         if output is not None:
-            write_atomically(output, lambda path: path.write_bytes(report.as_json(values)))
+            with replacing(output) as new:
+                new.write_bytes(report.as_json(values))
         if plot is not None:
-            write_atomically(plot, lambda path: draw(values, path))
+            with replacing(plot) as new:
+                draw(values, new)
     except OSError as error:
         raise Failure(f"cannot write {error.filename}: {error.strerror}") from None
     click.echo(f"{outcome.update.done} tasks in {seconds:.1f} s", err=True)
-
-
-def write_atomically(path: Path, write: Callable[[Path], Any]) -> None:
-    """Call `write` on a temporary file and rename that file to `path`, so that no partial file is left."""
-    partial = path.with_name(f".{os.getpid()}-{path.name}")
-    try:
-        write(partial)
-        partial.replace(path)
-    finally:
-        partial.unlink(missing_ok=True)
 
 
 async def show_new_roots(

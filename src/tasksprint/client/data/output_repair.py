@@ -12,7 +12,7 @@ from pathlib import Path
 from tasksprint.storage.retained_outputs import RetainedFile
 from tasksprint.storage.unreadable import set_aside
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.transfer.fetch import Fetcher, FetchRequest
+from tasksprint.transfer.fetch import Fetcher, FetchFailed
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Piece
 
@@ -41,21 +41,11 @@ async def repair(connection: ClusterConnection, fetcher: Fetcher, job_id: str, f
         new.unlink(missing_ok=True)
 
 
-async def _fetch(fetcher: Fetcher, address: str, job_id: str, file: RetainedFile, target: Path) -> Piece | None:
-    found: asyncio.Future[Piece | None] = asyncio.get_running_loop().create_future()
-    wanted = FetchRequest(
-        make=lambda request: wire.Fetch(request, job_id, file.task, 0, file.key),
-        address=address,
-        on_piece=lambda digest, piece: found.set_result(piece),
-        on_failed=lambda kind, reason: found.set_result(None),
-        file=target,
-    )
-    fetcher.fetch(wanted)
+async def _fetch(fetcher: Fetcher, address: str, job_id: str, file: RetainedFile, new: Path) -> Piece | None:
     try:
-        return await found
-    except asyncio.CancelledError:
-        fetcher.stop(wanted)
-        raise
+        return await fetcher.get(address, lambda number: wire.Fetch(number, job_id, file.task, 0, file.key), file=new)
+    except FetchFailed:
+        return None
 
 
 def _sync(path: Path) -> None:

@@ -144,9 +144,6 @@ class Callers:
         self.job_changed(job)
         self.feed(job.number)
 
-    def job_of(self, link: int) -> int:
-        return next((job for job, caller in self._callers.items() if caller.link == link), 0)
-
     # --- Messages from the caller ---
 
     def calls(self, link: int, message: wire.SendCalls) -> None:

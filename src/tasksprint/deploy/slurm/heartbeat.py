@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from tasksprint.atomic_files import replacing
 from tasksprint.deploy.deployment import Report
 from tasksprint.deploy.slurm.batch import cluster_folder
 
@@ -38,10 +39,9 @@ def login_folder(cluster: str) -> Path:
 
 
 def write(cluster: str) -> None:
-    new = _path(cluster).with_suffix(".new")
-    with suppress(OSError):  # A full disk must not stop the autoscaler. Writing the next heartbeat may succeed.
+    # A full disk must not stop the autoscaler. Writing the next heartbeat may succeed.
+    with suppress(OSError), replacing(_path(cluster), durable=False) as new:
         new.write_bytes(msgspec.json.encode(Heartbeat(os.uname().nodename, time.time())))
-        new.replace(_path(cluster))
 
 
 def remove(cluster: str) -> None:
