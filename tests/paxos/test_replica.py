@@ -234,7 +234,7 @@ def test_the_leader_counts_itself_only_after_its_write_is_durable() -> None:
     replica.propose(b"b")
     assert sent_to(replica.take(), 2) == [messages.Accept(1, replica.ballot, 2, [b"b"], 1, ((2, 1), (3, 0), (1, 1)))]
     replica.tick(replica.next_wake())
-    assert sent_to(replica.take(), 2) == [messages.Heartbeat(1, replica.ballot, 1, 2)]
+    assert sent_to(replica.take(), 2) == [messages.Heartbeat(1, replica.ballot, 1, 2, ((2, 1), (3, 0), (1, 1)))]
 
 
 def test_two_followers_decide_without_the_leaders_disk() -> None:

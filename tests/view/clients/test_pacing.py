@@ -6,8 +6,7 @@ import pytest
 from tests.view.stage import ViewHarness
 
 from tasksprint import limits
-from tasksprint.view import Machine
-from tasksprint.view.clients import pacing
+from tasksprint.view import Machine, vocabulary
 from tasksprint.view.operations import Leave
 from tasksprint.view.state.records import Pacing
 
@@ -16,7 +15,7 @@ TIMEOUT_TICKS = limits.CLIENT_TIMEOUT_MS // 100
 
 @pytest.fixture
 def ten_per_stretch(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pacing, "CLIENTS_PER_STRETCH", 10)
+    monkeypatch.setattr(vocabulary, "CLIENTS_PER_STRETCH", 10)
 
 
 def cluster(clients: int, rules: int = 6) -> ViewHarness:
@@ -33,7 +32,7 @@ def leave(stage: ViewHarness, clients: range) -> None:
 
 @pytest.mark.parametrize(("clients", "stretch"), [(0, 1), (499, 1), (500, 2), (10_000, 21)])
 def test_the_stretch_grows_with_the_number_of_clients(clients: int, stretch: int) -> None:
-    assert pacing.stretch_for(clients) == stretch
+    assert vocabulary.stretch_for(clients) == stretch
 
 
 @pytest.mark.usefixtures("ten_per_stretch")

@@ -30,8 +30,8 @@ from tasksprint.storage import result_log, result_store, snapshots
 from tasksprint.submitter import caller_job as submitter_calls
 from tasksprint.transfer import serve
 from tasksprint.transport import connection_budget, effect_loop, link, server
-from tasksprint.view import invariants
-from tasksprint.view.clients import client_sync, draining, pacing
+from tasksprint.view import invariants, vocabulary
+from tasksprint.view.clients import client_sync, draining
 from tasksprint.view.clients import clients as view_clients
 from tasksprint.view.jobs import decisions, events, jobs
 from tasksprint.view.jobs import retained_outputs as kept
@@ -194,7 +194,7 @@ def shrink_large_cluster(world: World, patch: Patch) -> None:
         return
     # Use a separate random generator, so that the run's other random draws are unaffected.
     rng = World(world.seed ^ LARGE_STREAM)
-    patch.set(pacing, "CLIENTS_PER_STRETCH", rng.between(1, 3))
+    patch.set(vocabulary, "CLIENTS_PER_STRETCH", rng.between(1, 3))
     patch.set(server, "HANDSHAKES_AT_ONCE", rng.between(0, 2))
     patch.set(server, "HANDSHAKES_PER_STEP", rng.between(1, 2))
 
