@@ -25,6 +25,7 @@ from setuptools.command.build_py import build_py
 from setuptools.errors import BaseError, CCompilerError, CompileError
 
 NATIVE = Path("src/_native")
+GENERATED = "build/cython"
 EXTENSIONS = {  # name: what it includes (changes rebuild it)
     "genome": ["genome.h"],
     "leaves": ["leaves.h"],
@@ -71,6 +72,25 @@ def extension(name: str, includes: list[str]) -> Extension:
     )
 
 
+def translated(extensions: list[Extension]) -> list[Extension]:
+    """Run Cython. A C file that comes out unchanged keeps its time, so that it is not compiled again.
+
+    Cython translates again in every isolated build, because its own files are new there. It records an extension's
+    flags in the C file, so a change of flags still causes a compilation.
+    """
+    before = {path: (path.read_bytes(), path.stat().st_mtime_ns) for path in Path(GENERATED).rglob("*.c")}
+    modules = cythonize(
+        extensions,
+        build_dir=None if TRACE else GENERATED,
+        compiler_directives=directives,
+        annotate=policy.switched_on("TASKSPRINT_ANNOTATE"),
+    )
+    for path, (content, time_ns) in before.items():
+        if path.read_bytes() == content:
+            os.utime(path, ns=(time_ns, time_ns))
+    return modules
+
+
 class WithLanguages(build_py):
     """The package takes the kits for other languages along: `tasksprint new` copies them."""
 
@@ -108,10 +128,5 @@ import_module("nonce_generate").main(NATIVE)  # writes nonce_generated_*.h
 setup(
     cmdclass={"build_ext": WithFallbacks, "build_py": WithLanguages},
     options={"build_ext": {"parallel": os.cpu_count()}},
-    ext_modules=cythonize(
-        [extension(name, includes) for name, includes in EXTENSIONS.items()],
-        build_dir=None if TRACE else "build/cython",
-        compiler_directives=directives,
-        annotate=policy.switched_on("TASKSPRINT_ANNOTATE"),
-    ),
+    ext_modules=translated([extension(name, includes) for name, includes in EXTENSIONS.items()]),
 )
