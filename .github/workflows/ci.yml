@@ -1,0 +1,33 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The compatibility tests check out earlier releases.
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11" # Types, and CPython's own tests, are checked only on the oldest supported version.
+          cache: pip
+      - name: Cache the programs that the tests download or build
+        uses: actions/cache@v4
+        with:
+          path: ~/.cache/tasksprint-peers
+          key: peers-${{ runner.os }}-${{ hashFiles('tests/peers/fetching.py', 'tests/compat/releases.py') }}
+      - run: .ci/run
