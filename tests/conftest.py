@@ -1,5 +1,7 @@
-"""Settings for all tests: Hypothesis, a clean environment, skipping of slow tests, and pytest-xdist."""
+"""Settings for all tests: Hypothesis, a clean environment, slow tests, the summary, and pytest-xdist."""
 
+import fcntl
+import gc
 import os
 import signal
 import sys
@@ -47,6 +49,41 @@ def pytest_runtest_setup(item):
     """Skip slow tests unless TASKSPRINT_TEST_ALL=1, so that a first test run takes only a few minutes."""
     if os.environ.get(SWITCH) != "1" and item.get_closest_marker("slow"):
         pytest.skip(f"slow test: run pytest with {SWITCH}=1")
+
+
+def pytest_terminal_summary(terminalreporter):
+    """Explain all skipped tests in one line."""
+    skipped = terminalreporter.stats.get("skipped", [])
+    if skipped and not terminalreporter.hasopt("s"):
+        slow = sum(SWITCH in str(report.longrepr) for report in skipped)
+        reasons = [f"{slow} slow tests, which {SWITCH}=1 runs"] if slow else []
+        reasons += [f"{len(skipped) - slow} that need more than is installed here"] if len(skipped) > slow else []
+        terminalreporter.write_line(f"Skipped {', and '.join(reasons)}. Option -rs lists them.")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Collection creates many objects and frees few, so garbage collection would only cost time."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    """Let one xdist worker rewrite a module's assertions, while the others wait and then load the cached result."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with open(collector.path) as module:
+        try:
+            fcntl.flock(module, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            fcntl.flock(module, fcntl.LOCK_SH)
+        except OSError:
+            pass  # This file system has no locks.
+        return (yield)
 
 
 def pytest_xdist_auto_num_workers(config):

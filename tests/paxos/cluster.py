@@ -59,12 +59,22 @@ class Cluster:
         self.journals[voter], self.disks[voter] = [], self.disks[voter] + 100
 
     def run(self, length_ms: int) -> None:
-        for _ in range(length_ms):
-            self.now += 1
-            for replica in self.up.values():
-                replica.tick(self.now)
-            while self._turn():
-                pass
+        end_ms = self.now + length_ms
+        if length_ms:
+            self._advance(self.now + 1)  # This performs what the test has done since the last run.
+        while self.now < end_ms:
+            self._advance(self._next_wake(end_ms))
+
+    def _next_wake(self, end_ms: int) -> int:
+        """Return the next time at which a replica has something to do, or `end_ms` if that is earlier."""
+        return max(self.now + 1, min([end_ms, *(replica.next_wake() for replica in self.up.values())]))
+
+    def _advance(self, now_ms: int) -> None:
+        self.now = now_ms
+        for replica in self.up.values():
+            replica.tick(now_ms)
+        while self._turn():
+            pass
 
     def _turn(self) -> bool:
         moved = False
@@ -107,11 +117,13 @@ class Cluster:
         return sorted(self.voters, key=lambda voter: not self.up[voter].is_leader)
 
     def leader(self, within_ms: int = 1_000) -> Replica:
-        for _ in range(within_ms):
-            self.run(1)
+        end_ms, next_ms = self.now + within_ms, self.now + 1
+        while self.now < end_ms:
+            self._advance(next_ms)
             for replica in self.up.values():
                 if replica.is_leader:
                     return replica
+            next_ms = self._next_wake(end_ms)
         raise AssertionError("no leader was elected")
 
     def assert_no_leader(self, length_ms: int = 20 * REJOIN_TIMEOUT_MS) -> None:

@@ -39,7 +39,8 @@ class Measure(Node):
 """
 
 
-def simulated(*words: str, folder: Path = ROOT, hashes: str = "1") -> subprocess.CompletedProcess[str]:
+def simulated(*words: str, folder: Path = ROOT, hashes: str = "0") -> subprocess.CompletedProcess[str]:
+    """Run the command. With any other hash seed than 0, it starts a second time."""
     command, environment = [sys.executable, "-m", "tasksprint", "sim", *words], {**os.environ, "PYTHONHASHSEED": hashes}
     return subprocess.run(
         command, cwd=folder, env=environment, capture_output=True, text=True, timeout=280, check=False
@@ -65,7 +66,7 @@ def test_a_bundled_program_gives_the_same_answer_in_every_seed(words: list[str],
 
 def test_a_faulty_program_is_detected_and_replays_in_another_process(tmp_path: Path) -> None:
     (tmp_path / "longest.py").write_text(WRONG)
-    done = simulated("longest.py", "--args", '{"tasks": 20}', "--seeds", "2", folder=tmp_path)
+    done = simulated("longest.py", "--args", '{"tasks": 20}', "--seeds", "2", folder=tmp_path, hashes="1")
     assert done.returncode == 1
     assert re.fullmatch(r"tasksprint: [12] of 2 seeds went wrong; the first is \d\n", done.stderr)
     assert "(longest) answers {" in done.stdout

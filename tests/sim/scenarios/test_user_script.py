@@ -44,9 +44,11 @@ os.remove("data.txt")
 """
 
 
-def sim(*words):
+def sim(*words, hashes="0"):
+    """Run the command. With any other hash seed than 0, it starts a second time."""
+    environment = {**os.environ, "PYTHONHASHSEED": hashes}
     command = [sys.executable, "-m", "tasksprint", "sim", *map(str, words)]
-    return subprocess.run(command, capture_output=True, text=True, timeout=250, check=False)
+    return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=250, check=False)
 
 
 @pytest.mark.parametrize(
@@ -65,7 +67,7 @@ def test_each_example_of_a_mistake_is_found_and_its_seed_repeats_it(name, expect
     assert "(save)" not in found.stdout
     assert ("an actor is restored" in found.stdout) == (name == "actor_reads_clock")
     command = found.stdout.rpartition("To repeat this run: ")[2]
-    assert sim(*shlex.split(command)[2:]).stdout == found.stdout
+    assert sim(*shlex.split(command)[2:], hashes="1").stdout == found.stdout
     assert set(MISTAKES.iterdir()) == before
 
 
