@@ -73,14 +73,14 @@ def test_connection_errors_and_errors_during_shutdown_do_not_exit_the_process() 
     assert not exit_codes
 
 
-@pytest.mark.parametrize(("hard", "expected"), [(2_048, 2_048), (100_000, 65_536), (-1, 65_536)])
+@pytest.mark.parametrize(("hard", "expected"), [(2_048, 2_048), (100_000, 65_536), (resource.RLIM_INFINITY, 65_536)])
 def test_the_limit_of_open_files_is_raised(hard: int, expected: int, monkeypatch: pytest.MonkeyPatch) -> None:
     limits_set: list[tuple[int, int]] = []
     monkeypatch.setattr(resource, "getrlimit", lambda _: (1_024, hard))
     monkeypatch.setattr(resource, "setrlimit", lambda _, limits: limits_set.append(limits))
     raise_files_limit(65_536)
     assert limits_set == [(expected, hard)]
-    monkeypatch.setattr(resource, "getrlimit", lambda _: (-1, -1))
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
     raise_files_limit(65_536)
     assert len(limits_set) == 1
 

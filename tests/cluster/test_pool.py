@@ -18,6 +18,7 @@ import psutil
 import pytest
 from tests.cluster.harness import running_cluster
 from tests.cluster.pool_calls import count_calls, fail, hold, hold_at_150, make_pool, square, square_or_die
+from tests.programs.witness import has_exited
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import CallFailed, CallKilled
@@ -35,19 +36,13 @@ def pool():
         yield pool
 
 
+def wait_until_gone(process_id):
+    wait_until(lambda: has_exited(process_id), "the worker is still running")
+
+
 def holders(folder):
     """Wait until a call of `hold` has started, and return the process ids of those that have."""
     return wait_until(lambda: [int(path.stem) for path in folder.glob("*.pid")], "no call has started")
-
-
-def wait_until_gone(process_id):
-    def is_gone():
-        try:
-            return psutil.Process(process_id).status() == psutil.STATUS_ZOMBIE
-        except psutil.NoSuchProcess:
-            return True
-
-    wait_until(is_gone, "the worker is still running")
 
 
 @pytest.mark.parametrize(

@@ -131,7 +131,7 @@ def test_an_exit_is_detected_without_pidfd_open(
     play: Play, processes: Processes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The conda-forge build of Python lacks os.pidfd_open."""
-    monkeypatch.delattr(os, "pidfd_open")
+    monkeypatch.delattr(os, "pidfd_open", raising=False)
 
     async def scenario() -> None:
         assert await Watched(["sh", "-c", "exit 3"], tmp_path, processes).has("exit") == ("exit", 3)

@@ -2,6 +2,7 @@
 
 import builtins
 import io
+import math
 import os
 import platform
 import random
@@ -15,7 +16,7 @@ from types import SimpleNamespace
 import psutil  # noqa: F401  # Import psutil before the platform is faked.
 import pytest
 from tests.loops import Play
-from tests.programs.witness import Watched
+from tests.programs.witness import Watched, gone
 
 from tasksprint.apps.commands.quoting import SHELLS
 from tasksprint.apps.commands.spawn import Spawner, Streams
@@ -39,7 +40,6 @@ CALLS = (
 )  # fmt: skip
 # Other /proc files stay, because psutil needs them.
 FILES = re.compile(r"/sys/|/proc/(sys|self|cpuinfo|\d+/(task|comm|autogroup|oom_score_adj))")
-pidfd_open = getattr(os, "pidfd_open", None)
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="these tests remove Linux features")
 
 
@@ -47,13 +47,7 @@ class FakeKqueue:
     """A fake `select.kqueue` that waits for one process to exit. The fake `select.kevent` returns its pid."""
 
     def control(self, wanted: list[int], count: int, seconds: float | None = None) -> list[object]:
-        poll = select.poll()
-        descriptor = pidfd_open(wanted[0])
-        poll.register(descriptor, select.POLLIN)
-        try:
-            return poll.poll(None if seconds is None else seconds * 1_000)
-        finally:
-            os.close(descriptor)
+        return wanted if gone(wanted, math.inf if seconds is None else seconds) else []
 
     def close(self) -> None: ...
 
@@ -63,7 +57,7 @@ def fake_macos(monkeypatch):
     """Make this system look like macOS."""
     monkeypatch.setattr(sys, "platform", "darwin")
     for name in CALLS:
-        monkeypatch.delattr(os, name)
+        monkeypatch.delattr(os, name, raising=False)  # Some builds of Python lack pidfd_open already.
     monkeypatch.setattr(select, "kqueue", FakeKqueue, raising=False)
     monkeypatch.setattr(select, "kevent", lambda pid, *how: pid, raising=False)
     for name in ("KQ_FILTER_PROC", "KQ_EV_ADD", "KQ_NOTE_EXIT"):

@@ -1,11 +1,12 @@
 """Fake owners of programs, which record their callbacks and let tests wait for them."""
 
 import asyncio
-import os
-import select
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+
+import psutil
+from tests.waiting import wait_until
 
 from tasksprint.programs.node_process import NodeProcess, Run
 from tasksprint.programs.processes import Processes
@@ -108,28 +109,20 @@ class FakeSchedulerOwner(FakeOwner):
         self.record("closed")
 
 
+def has_exited(pid: int) -> bool:
+    """Return whether a process, which need not be a child of this one, has exited."""
+    try:
+        return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True
+
+
 def gone(pids: list[int], within_s: float = WAIT_S) -> bool:
-    """Return whether these processes, which need not be children of this one, all exit in time."""
-    poll = select.poll()
-    waiting = set()
-    for pid in pids:
-        try:
-            descriptor = os.pidfd_open(pid)
-        except ProcessLookupError:
-            continue
-        waiting.add(descriptor)
-        poll.register(descriptor, select.POLLIN)
-    everyone = set(waiting)
-    while waiting:
-        ended = poll.poll(within_s * 1000)
-        if not ended:
-            break
-        for descriptor, _ in ended:
-            poll.unregister(descriptor)
-            waiting.discard(descriptor)
-    for descriptor in everyone:
-        os.close(descriptor)
-    return not waiting
+    """Return whether these processes all exit in time."""
+    try:
+        return wait_until(lambda: all(map(has_exited, pids)), timeout_s=within_s)
+    except AssertionError:
+        return False
 
 
 class Watched(FakeOwner):

@@ -161,7 +161,7 @@ def test_a_value_nested_too_deeply_is_rejected(depth: int) -> None:
 @pytest.mark.parametrize("head", [b'{"type":"log","text":"x","more":', b'{"type":"what","more":', b'{"more":', b""])
 def test_deep_nesting_in_an_ignored_field_is_rejected(head: bytes) -> None:
     with pytest.raises(NodeError):
-        node_protocol.decode(head + nested(100_000) + (b"}" if head else b""))
+        node_protocol.decode(head + nested(1_000_000) + (b"}" if head else b""))
 
 
 def test_a_value_at_the_depth_limit_passes_through_client_and_sdk() -> None:

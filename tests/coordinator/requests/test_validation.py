@@ -67,7 +67,7 @@ TREE = b"[" * (JSON_DEPTH + 1) + b"]" * (JSON_DEPTH + 1)
         (wire.CollectedRequest(1, "../x"), "is not a valid job id"),
         (wire.WatchJob(1, "../x", 0), "is not a valid job id"),
         (spec(args=TREE), f"nested more than {JSON_DEPTH} deep"),
-        (spec(args=b"[" * 100_000), "nested too deeply"),
+        (spec(args=b"[" * 400_000), "nested too deeply"),
         (spec(args=b"{"), "not valid JSON"),
         (spec(args=b'"\xff"'), "not valid JSON"),
         (spec(args=b"{}\n{}"), "not valid JSON"),

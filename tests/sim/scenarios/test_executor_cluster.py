@@ -2,6 +2,7 @@
 
 import psutil
 import pytest
+from tests.sim.seeds import find
 
 from tasksprint.sim.lockstep.guest_process import SERVER
 from tasksprint.sim.runtime.plant_registry import EXECUTOR
@@ -17,7 +18,8 @@ def test_a_program_of_each_kind_gives_the_outcomes_of_plain_python(kind):
 
 
 def test_a_bug_is_planted_in_the_script_and_its_failure_is_reproducible():
-    one, other = (run_seed(0, plant="started-call-cancelled") for _ in range(2))
+    one = find("started-call-cancelled")  # Which seeds find it depends on the version of Python.
+    other = run_seed(one.seed, plant="started-call-cancelled")
     assert "has run, although cancel() returned True" in one.failure
     assert (one.failure, one.trace_hash) == (other.failure, other.trace_hash)
     servers = [child for child in psutil.Process().children() if SERVER in child.cmdline()]
