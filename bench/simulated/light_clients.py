@@ -51,7 +51,7 @@ class LightAgent:
         self.running_tasks: dict[tuple[int, int], Assign] = {}
         self.link: Link | None = None
         self.session = ClientSession(self.name, 1, f"{self.name}:1", self.slots, [], [coordinator], self.now_ms())
-        self.session.dial(self.now_ms())
+        self.session.search.dial(self.now_ms())
         self._timer: asyncio.TimerHandle | None = None
         self._perform()
 
@@ -60,7 +60,7 @@ class LightAgent:
 
     def has_replaced(self, link: Link | None) -> bool:
         """Return whether the client has a session on a connection other than `link`."""
-        return self.link is not link and self.session.link_up and bool(self.session.incarnation)
+        return self.link is not link and self.session.search.link_up and bool(self.session.incarnation)
 
     def _beat(self) -> None:
         self._timer = None
@@ -69,7 +69,8 @@ class LightAgent:
 
     def _perform(self) -> None:
         self.session.flush(self.now_ms())
-        wanted, self.session.effects = self.session.effects, []
+        wanted = self.session.effects.copy()
+        self.session.effects.clear()
         for effect in wanted:
             if isinstance(effect, Dial):
                 self.spawn(self._dial(effect))
@@ -83,7 +84,7 @@ class LightAgent:
 
     async def _dial(self, dial: Dial) -> None:
         await asyncio.sleep(dial.delay_ms / 1_000)
-        if dial.number != self.session.current:
+        if dial.number != self.session.search.current:
             return
         if self.link is not None:
             self.link.close()
@@ -107,9 +108,9 @@ class LightAgent:
         self._perform()
 
     def _messages(self, link: Link, payloads: list[bytes]) -> None:
-        if link is not self.link or not self.session.link_up:
+        if link is not self.link or not self.session.search.link_up:
             return
-        self.session.fresh(self.now_ms())
+        self.session.search.fresh(self.now_ms())
         for payload in payloads:
             match wire.decode_from_coordinator(payload):
                 case wire.Registered() as message:
@@ -126,7 +127,7 @@ class LightAgent:
                     if message.incarnation == self.session.incarnation:
                         self._register_again()
                 case wire.NotLeader():
-                    self.session.next_coordinator(self.now_ms())
+                    self.session.search.next_coordinator(self.now_ms())
                 case wire.Coordinators():
                     pass  # Ignore the list of coordinators, because this cluster has only one and it never changes.
                 case other:
@@ -141,9 +142,9 @@ class LightAgent:
         self.session.register([], [])
 
     def _acknowledged(self, sequence: int) -> None:
-        before = self.session.unacknowledged
-        self.session.acknowledged(sequence)
-        if self.session.unacknowledged < before:
+        before = len(self.session.reports)
+        self.session.reports.acknowledged(sequence)
+        if len(self.session.reports) < before:
             self.longest_wait_ms = max(self.longest_wait_ms, self.now_ms() - self._waits_since_ms)
             self._waits_since_ms = self.now_ms()
 
@@ -167,7 +168,7 @@ class LightAgent:
         self.done += 1
         run_us = self.task_ms * 1_000
         report = Done(assign.job, assign.task, assign.attempt, b"%016d" % assign.task, 1, 0, run_us, {}, [])
-        if not self.session.unacknowledged:
+        if not len(self.session.reports):
             self._waits_since_ms = self.now_ms()
         self.session.report(report, self.now_ms())
         self._run()

@@ -113,7 +113,7 @@ class Agent:
         self.fetch_queue = FetchQueue(self.fetcher, self.job_folder, self, self.logs.fetched)
         self._disk_space, self._trace = disk.FreeSpaceCheck(config.folder, self.loop.time), Trace(config.trace, self.id)
         self.output_store = OutputStore(
-            self, config.folder / "kept", self.result_store.remover, lambda: self.core.session.coordinators
+            self, config.folder / "kept", self.result_store.remover, lambda: self.core.session.search.coordinators
         )
         self.core: ClientCore
         self.server: Server
@@ -260,7 +260,7 @@ class Agent:
                 self.identity.timeouts.learn(message.election_ms, message.client_timeout_ms)
                 self.dialer.adopt_timeouts()
                 if self.config.learns_coordinators:
-                    save_coordinators(self.config.folder, self.core.session.learn(message.addresses))
+                    save_coordinators(self.config.folder, self.core.session.search.learn(message.addresses))
             else:
                 self.core.message(message, self.now_ms())
                 if isinstance(message, wire.View | wire.Registered):

@@ -148,7 +148,7 @@ def test_the_stretch_of_an_earlier_connection_does_not_apply_to_the_lease() -> N
     began, session = harness.now, harness.client.session
     start_tasks(harness)
     harness.receive(wire.Pace(3))
-    harness.client.disconnected(session.current, harness.now)
-    assert harness.client.connected(session.current, harness.now)
+    harness.client.disconnected(session.search.current, harness.now)
+    assert harness.client.connected(session.search.current, harness.now)
     confirm_heartbeat(harness, began + 100)
-    assert (session.lease.ends_ms, session.stretch) == (began + 100 + LENGTH_MS, 1)
+    assert (session.lease.ends_ms, session.search.stretch) == (began + 100 + LENGTH_MS, 1)

@@ -7,7 +7,8 @@ import pytest
 from tasksprint import limits
 from tasksprint.client.core.effects import Dial, SendCoordinator
 from tasksprint.client.core.redial import Overload
-from tasksprint.client.core.session import BATCHES_IN_FLIGHT, ClientSession
+from tasksprint.client.core.report_queue import BATCHES_IN_FLIGHT
+from tasksprint.client.core.session import ClientSession
 from tasksprint.view.operations import Done, Lost, Running
 from tasksprint.wire import messages as wire
 
@@ -16,7 +17,7 @@ NAMES = ["k1:1", "k2:1", "k3:1"]
 
 def make(*, registered: bool = True, now: int = 1_000) -> ClientSession:
     session = ClientSession("me", 1, "me:1", 2, [], NAMES, now)
-    session.dial(now)
+    session.search.dial(now)
     if registered:
         session.connected(1, now)
         session.register([], [])
@@ -56,9 +57,9 @@ def test_coordinators_are_tried_round_robin_with_growing_backoff() -> None:
 
 def test_suggested_leader_is_tried_next() -> None:
     session = make()
-    session.next_coordinator(1_000, "k3:1")
-    session.next_coordinator(1_000, "k3:1")
-    session.next_coordinator(1_000, "stranger:1")
+    session.search.next_coordinator(1_000, "k3:1")
+    session.search.next_coordinator(1_000, "k3:1")
+    session.search.next_coordinator(1_000, "stranger:1")
     assert [dial.address for dial in dials(session)] == ["k3:1", "k1:1", "k2:1"], (
         "the coordinator that has just refused is never tried next"
     )
@@ -66,16 +67,16 @@ def test_suggested_leader_is_tried_next() -> None:
 
 def test_events_from_an_abandoned_dial_are_ignored() -> None:
     session = make()
-    session.next_coordinator(1_000)
+    session.search.next_coordinator(1_000)
     session.connected(1, 1_000)
-    assert not session.link_up
+    assert not session.search.link_up
     session.disconnected(1, 1_000)
     assert len(dials(session)) == 1
 
 
 def test_silent_coordinator_is_abandoned_after_the_timeout() -> None:
     session = make()
-    session.fresh(1_000)
+    session.search.fresh(1_000)
     session.advance(1_000 + limits.CLIENT_SWITCH_MS - 1)
     assert not dials(session)
     assert session.next_wake() <= 1_000 + limits.CLIENT_SWITCH_MS
@@ -88,9 +89,9 @@ def test_silent_leader_is_skipped_even_if_followers_suggest_it() -> None:
     now = 1_000 + limits.CLIENT_SWITCH_MS
     session.advance(now)
     for _ in range(3):
-        session.next_coordinator(now, "k1:1")
+        session.search.next_coordinator(now, "k1:1")
     assert [dial.address for dial in dials(session)] == ["k2:1", "k3:1", "k2:1", "k3:1"]
-    session.next_coordinator(now + limits.CLIENT_TIMEOUT_MS, "k1:1")
+    session.search.next_coordinator(now + limits.CLIENT_TIMEOUT_MS, "k1:1")
     assert [dial.address for dial in dials(session)] == ["k1:1"], (
         "the leader is tried again later, as it may have recovered"
     )
@@ -104,7 +105,7 @@ def test_suggested_leader_is_tried_immediately_after_a_network_outage() -> None:
         session.advance(now)
     (*_, dial) = dials(session)
     session.connected(dial.number, now)
-    session.next_coordinator(now, "k3:1")
+    session.search.next_coordinator(now, "k3:1")
     assert [dial.address for dial in dials(session)] == ["k3:1"], (
         "the leader is not skipped, because all coordinators timed out"
     )
@@ -137,7 +138,7 @@ def test_slow_connection_is_used_even_though_the_next_dial_has_started() -> None
     assert session.connected(first.number, now)
     assert not session.connected(second.number, now)
     assert session.next_wake() == now + needed_ms, "the first response may take as long as connecting did"
-    session.fresh(now)
+    session.search.fresh(now)
     assert session.next_wake() == now + limits.CLIENT_SWITCH_MS, "the normal timeout applies after the first response"
     session.expired({})
     session.register([], [])
@@ -152,16 +153,16 @@ def test_earlier_dial_replaces_a_connection_that_has_had_no_response(has_answere
     far, near = dials(session)
     assert session.connected(near.number, now)
     if has_answered:
-        session.fresh(now)
+        session.search.fresh(now)
     assert session.connected(far.number, now + 1) is not has_answered
-    assert session.current == (near if has_answered else far).number
+    assert session.search.current == (near if has_answered else far).number
 
 
 def test_heartbeats_are_sent_regularly_regardless_of_pending_polls() -> None:
     session = make()
     said = []
     for now in range(1_000, 2_500, 10):
-        session.fresh(now)
+        session.search.fresh(now)
         session.advance(now)
         said += [now for message in sent(session) if isinstance(message, wire.Alive)]
     assert said == [1_000 + number * limits.ALIVE_MS for number in range(1, 5)]
@@ -187,7 +188,7 @@ def test_reports_are_delayed_while_more_short_tasks_are_queued_than_reports() ->
         session.report(done(task), 1_000, waiting=9 - task)
         session.flush(1_000 + limits.REPORT_MS - 1)
     assert batches(session) == [(1, 5)], "half of the tasks are done, so the leader must assign more"
-    session.acknowledged(1)
+    session.reports.acknowledged(1)
     session.report(done(6), 1_100, waiting=9)
     session.flush(1_100)
     assert batches(session) == []
@@ -219,7 +220,7 @@ def test_unacknowledged_batches_are_resent_in_order_with_the_same_sequence_numbe
         session.report(Lost(1, now, 1), now)
         session.flush(now + limits.GATHER_MS)
     first = sent(session)
-    session.acknowledged(1)
+    session.reports.acknowledged(1)
     session.disconnected(1, 1_030)
     session.report(Lost(1, 9, 1), 1_030)
     session.flush(1_030)
@@ -231,7 +232,7 @@ def test_unacknowledged_batches_are_resent_in_order_with_the_same_sequence_numbe
     assert isinstance(again[2], wire.Poll)
     session.flush(1_050)
     assert batches(session) == [(4, 1)]
-    assert session.unacknowledged == 3
+    assert len(session.reports) == 3
 
 
 def done(task: int, job: int = 1) -> Done:
@@ -247,7 +248,7 @@ def test_expired_session_keeps_only_its_done_reports() -> None:
     for report in (Lost(1, 9, 1), done(2), done(3, job=2), done(4), Lost(1, 4, 1)):
         session.report(report, 1_000)
     session.expired({1: "one"})
-    assert (session.nonce, session.incarnation, session.known, session.unacknowledged) == (2, 0, 0, 2)
+    assert (session.nonce, session.incarnation, session.known, len(session.reports)) == (2, 0, 0, 2)
     for _ in range(2):  # The response to the first registration may be lost with its connection.
         session.register([], [Running("one", 7, 1)])
         register = sent(session)[-1]
@@ -292,9 +293,9 @@ def test_due_heartbeat_bypasses_the_effect_queue() -> None:
 def test_only_a_client_without_a_session_waits_long_after_a_full_coordinator(registered: bool, delay_ms: int) -> None:
     session = make(registered=registered)
     session.effects.clear()
-    session.disconnected(session.current, 1_010, Overload.FULL)
+    session.disconnected(session.search.current, 1_010, Overload.FULL)
     assert [dial.delay_ms for dial in dials(session)] == [delay_ms]
-    session.disconnected(session.current, 7_000)
+    session.disconnected(session.search.current, 7_000)
     assert [dial.delay_ms for dial in dials(session)] == [0], "another kind of failure is retried at once"
 
 
@@ -314,7 +315,7 @@ def test_the_clients_of_a_large_cluster_spread_their_return(stretch: int, most_m
     delays = []
     for number in range(100):
         session = ClientSession(f"client-{number}", 1, "me:1", 2, [], NAMES, 0)
-        session.dial(0)
+        session.search.dial(0)
         session.connected(1, 0)
         session.paced(wire.Pace(stretch))
         session.disconnected(1, 10)
@@ -326,6 +327,6 @@ def test_a_new_client_backs_off_while_its_handshakes_are_dropped() -> None:
     session = make(registered=False)
     session.effects.clear()
     for _ in range(30):
-        session.disconnected(session.current, 1_000, Overload.DROPPED)
+        session.disconnected(session.search.current, 1_000, Overload.DROPPED)
     delays = [dial.delay_ms for dial in dials(session)]
     assert delays[:2] == [0, 0] and 5_000 < max(delays) < 10_100

@@ -65,7 +65,7 @@ class CoordinatorDialer:
     def adopt_timeouts(self) -> None:
         """Pass the timeouts that follow from the cluster's timing options to the session."""
         session, timeouts = self._agent.core.session, self._agent.identity.timeouts
-        session.switch_ms, session.connect_ms = timeouts.switch_ms, timeouts.to_coordinator(CONNECT_MS)
+        session.search.switch_ms, session.search.connect_ms = timeouts.switch_ms, timeouts.to_coordinator(CONNECT_MS)
         session.update_ms = timeouts.to_client(FETCH_UNKNOWN_MS)
 
     def reject(self, link: Link, reason: str) -> None:
@@ -75,7 +75,7 @@ class CoordinatorDialer:
 
     def _is_wanted(self, effect: Dial) -> bool:
         """Return whether this connection attempt is still needed. An earlier one may have succeeded meanwhile."""
-        return effect.number == self._agent.core.session.current
+        return effect.number == self._agent.core.session.search.current
 
     def _disconnect(self) -> None:
         if self.link is not None:

@@ -43,7 +43,7 @@ class HeartbeatThread:
     def sent(self, heartbeat: wire.Alive, session: ClientSession) -> None:
         """Record the client's latest heartbeat, so that the thread can repeat it if the event loop stalls."""
         repeated = wire.Alive(heartbeat.client, heartbeat.incarnation, [], heartbeat.sent_ms)
-        self._last = _LastHeartbeat(repeated, tuple(session.coordinators), session.heartbeat_interval_ms)
+        self._last = _LastHeartbeat(repeated, tuple(session.search.coordinators), session.heartbeat_interval_ms)
 
     @property
     def is_suspended(self) -> bool:

@@ -115,7 +115,7 @@ class ClientCore:
             self._effects, self.numbers, self.results.get, self.live, lambda: self.session.update_ms
         )
         self.session.memory = self.slots.memory = memory
-        self.session.dial(now_ms)
+        self.session.search.dial(now_ms)
 
     # --- Time and effects ---
 
@@ -191,7 +191,7 @@ class ClientCore:
     def message(self, message: wire.FromCoordinator, now_ms: int) -> None:
         """Handle a message from a coordinator."""
         self.now_ms = now_ms
-        if not self.session.link_up:
+        if not self.session.search.link_up:
             return  # The client abandoned this connection while it handled an earlier message of the same batch.
         match message:
             case wire.View():
@@ -199,19 +199,19 @@ class ClientCore:
             case wire.Pace():
                 self.session.paced(message)
             case wire.Registered():
-                self.session.fresh(now_ms)
+                self.session.search.fresh(now_ms)
                 if self.session.registered(message):
                     self.session.offer(self._inventory.parts())
             case wire.Offered():
-                self.session.fresh(now_ms)
+                self.session.search.fresh(now_ms)
                 if message.incarnation == self.session.incarnation:
                     self._offered(message.part)
             case wire.NotLeader():
-                self.session.next_coordinator(now_ms, message.address)
+                self.session.search.next_coordinator(now_ms, message.address)
             case wire.Unregistered():
                 # Ignore the message if it refers to an earlier session.
                 if message.incarnation == self.session.incarnation:
-                    self.session.fresh(now_ms)
+                    self.session.search.fresh(now_ms)
                     self._unregistered()
 
     def leave(self, now_ms: int) -> None:
@@ -246,7 +246,7 @@ class ClientCore:
     # --- Updates from the coordinators ---
 
     def _view(self, view: wire.View) -> None:
-        self.session.fresh(self.now_ms)
+        self.session.search.fresh(self.now_ms)
         if self.session.confirmed(view):
             self._side_effects.extended()
             # The lease was extended, so a waiting attempt with side effects may be able to start.
@@ -255,7 +255,7 @@ class ClientCore:
             return  # This update comes from a deposed leader and may list jobs that have ended.
         update = self._assembler.take(view)
         if update is not None:
-            self.session.acknowledged(view.acked)
+            self.session.reports.acknowledged(view.acked)
             self._reconcile(update)
             self.session.known = view.number
 

@@ -98,10 +98,10 @@ def reconcile(update: Update, jobs: Mapping[int, JobRecord], session: ClientSess
     if update.scope is Scope.EVERYTHING:
         # Keep the results of attempts that are still assigned here, and the copies of results whose reports the leader
         # has not acknowledged. The coordinators may still record this client as their holder.
-        steps.append(PruneResults(named | session.copied()))
+        steps.append(PruneResults(named | session.reports.copied()))
     # If this client has given up an attempt, the coordinators may reassign its task at any moment. So do not start that
     # attempt here again, even if the update still lists it.
-    given_up = session.given_up()
+    given_up = session.reports.given_up()
     return steps + [one for one in update.changes if not (isinstance(one, Assign) and _attempt(one) in given_up)]
 
 

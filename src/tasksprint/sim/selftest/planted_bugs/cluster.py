@@ -8,6 +8,7 @@ from typing import Any
 
 from tasksprint import limits
 from tasksprint.client.core.client import ClientCore
+from tasksprint.client.core.coordinator_search import CoordinatorSearch
 from tasksprint.client.core.effects import DropLeftovers
 from tasksprint.client.core.session import ClientSession
 from tasksprint.client.program_cache import ProgramCache
@@ -159,10 +160,10 @@ def folder_thought_there(patch: Patch) -> None:
 def reports_not_repeated(patch: Patch) -> None:
     def make(old: Old) -> Old:
         def resume(self: ClientSession) -> None:
-            batches = list(self._batches)
-            self._batches.clear()
+            batches = list(self.reports.batches)
+            self.reports.batches.clear()
             old(self)
-            self._batches.extend(batches)
+            self.reports.batches.extend(batches)
 
         return resume
 
@@ -173,9 +174,9 @@ def reports_not_repeated(patch: Patch) -> None:
 def session_kept_after_death(patch: Patch) -> None:
     def make(old: Old) -> Old:
         def expired(self: ClientSession, *arguments: Any) -> None:
-            sequence = self._sequence
+            sequence = self.reports._sequence
             old(self, *arguments)
-            self._sequence = sequence
+            self.reports._sequence = sequence
 
         return expired
 
@@ -187,7 +188,7 @@ def every_refusal_obeyed(patch: Patch) -> None:
     def make(old: Old) -> Old:
         def message(self: ClientCore, message: wire.FromCoordinator, now_ms: int) -> None:
             if isinstance(message, wire.NotLeader):
-                self.session.next_coordinator(now_ms, message.address)
+                self.session.search.next_coordinator(now_ms, message.address)
             elif isinstance(message, wire.Unregistered):
                 self._unregistered()
             else:
@@ -256,12 +257,12 @@ def quiet_for_ever(patch: Patch) -> None:
 @plant("refused-client-waits", "a client that all coordinators have refused waits five seconds before it retries")
 def refused_client_waits(patch: Patch) -> None:
     def make(old: Old) -> Old:
-        def dial(self: ClientSession, now_ms: int, *, delay_ms: int = 0) -> None:
+        def dial(self: CoordinatorSearch, now_ms: int, *, delay_ms: int = 0) -> None:
             old(self, now_ms, delay_ms=5_000 if delay_ms else 0)
 
         return dial
 
-    patch.wrap(ClientSession, "dial", make)
+    patch.wrap(CoordinatorSearch, "dial", make)
 
 
 @plant("mistakes-let-in", "requests enter the log without validation", "visitors")
