@@ -54,6 +54,8 @@ MACHINE_VARIABLES = (
     "PATH", "HOME", "TMPDIR",
     # Python itself may need these library paths in order to start, for example after `module load`.
     "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "DYLD_FALLBACK_LIBRARY_PATH",
+    # An administrator sets these where OpenBLAS misjudges the processor, and would crash or compute wrong results.
+    "OPENBLAS_CORETYPE", "OPENBLAS_L2_SIZE",
     # Without these GPU variables, a program would use GPUs that are allocated to other users.
     gpus.VARIABLE, "CUDA_DEVICE_ORDER", "CUDA_MPS_ACTIVE_THREAD_PERCENTAGE", "CUDA_MPS_PIPE_DIRECTORY",
     "GPU_DEVICE_ORDINAL", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "ZE_AFFINITY_MASK",
