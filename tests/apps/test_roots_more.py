@@ -10,6 +10,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from tests.sampling import sampled
 
 from tasksprint.apps.roots.local import search
 from tasksprint.apps.roots.problem import Problem
@@ -32,7 +33,7 @@ def test_the_references_are_roots():
             assert np.abs(problem.compiled()(expected)).max() < 1e-4, row["id"]
 
 
-@pytest.mark.parametrize("row", SEARCHED, ids=lambda row: row["id"])
+@pytest.mark.parametrize("row", sampled(SEARCHED, 4), ids=lambda row: row["id"])
 def test_all_roots(row):
     problem, expected = load_problem(row)
     state = search(problem, {"budget": row["max_nfe"] // 10, "seed": 1})

@@ -99,6 +99,12 @@ class ClusterHarness:
 
         return await wait_until_async(find, "no coordinator leads")
 
+    async def wait_for_clients(self, count: int) -> None:
+        async def has_count() -> bool:
+            return len((await self.status("cluster"))["clients"]) == count
+
+        await wait_until_async(has_count, f"the cluster does not have {count} live clients")
+
     def pid(self, name: str) -> int:
         child = self.cluster.members[name].child
         assert child is not None

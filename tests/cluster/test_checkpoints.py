@@ -15,7 +15,8 @@ pytestmark = pytest.mark.cluster
 STEPS = 60
 
 
-@pytest.mark.parametrize("all_die", [False, True])
+# test_running_calls.py also resumes from the copy on a surviving client.
+@pytest.mark.parametrize("all_die", [pytest.param(False, marks=pytest.mark.slow), True])
 def test_the_next_attempt_resumes_from_the_checkpoint(tmp_path: Path, all_die: bool) -> None:
     """The checkpoint is a 100 KB file that the other client has copied. If both clients are killed, both restart."""
 

@@ -31,8 +31,7 @@ def test_a_job_that_needs_more_than_the_budget_needs_another_client(tmp_path: Pa
             with_one_client = await harness.end(await harness.start(SHUFFLE))
             assert with_one_client.state == "failed" and "--disk allows 1.0" in with_one_client.error
             harness.cluster.add_client("client-2")
-            while len((await harness.status("cluster"))["clients"]) < 2:
-                pass
+            await harness.wait_for_clients(2)
             with_two_clients = await harness.end(await harness.start(SHUFFLE))
             assert with_two_clients.state == "done", with_two_clients.error
 

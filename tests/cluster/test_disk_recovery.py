@@ -16,6 +16,8 @@ from tests.cluster.harness import ClusterHarness, running_cluster
 from tests.cluster.token_cluster import TokenCluster
 from tests.waiting import TIMEOUT_S, wait_until, wait_until_async
 
+pytestmark = pytest.mark.cluster
+
 
 async def wait_for_status(harness: ClusterHarness, number: int, name: str, value: Any) -> None:
     """Wait until the status of coordinator `number` has `value` in the field `name`."""

@@ -92,6 +92,7 @@ async def _kill_children(harness: ClusterHarness, job: str, name: str, text: str
     async with asyncio.timeout(TIMEOUT_S):
         while not fresh and (await harness.status(f"job:{job}"))["state"] == "running":
             fresh = {child.pid for child in harness.children(name, text)} - old
+            await asyncio.sleep(0.01)  # Poll interval.
     assert victims
     assert not any(victim.is_running() for victim in victims)
     return fresh
@@ -168,6 +169,7 @@ def test_all_coordinators_restart_from_their_data_directories(on_cluster: OnClus
     on_cluster(scenario)
 
 
+@pytest.mark.slow  # The word count survives the same kills, and the simulator runs this example under faults.
 def test_the_estimate_of_pi_does_not_depend_on_failures(on_cluster: OnCluster) -> None:
     """With the same seed, examples/montecarlo gives the same digits with and without faults."""
 

@@ -11,6 +11,8 @@ import pytest
 from tests.cluster import jobs
 
 pytestmark = pytest.mark.cluster
+# test_killed_processes.py kills these during a word count, and the simulator does so during a MapReduce job.
+KILLS = [pytest.param(fault, marks=pytest.mark.slow) for fault in ("kill_client", "kill_node")]
 
 # A sitecustomize module that kills one client during the shuffle. No user function runs in that phase, so the fault is
 # injected into the client itself. Clients on one machine fetch by hard link, so the hook watches os.link.
@@ -67,7 +69,7 @@ def undisturbed(tmp_path_factory: pytest.TempPathFactory) -> list[bytes]:
 
 
 @pytest.mark.parametrize("phase", ["map", pytest.param("reduce", marks=pytest.mark.slow)])
-@pytest.mark.parametrize("fault", ["kill_client", "kill_node", "exhaust_memory", "exhaust_disk", "hang"])
+@pytest.mark.parametrize("fault", [*KILLS, "exhaust_memory", "exhaust_disk", "hang"])
 def test_a_fault_does_not_change_the_output(fault: str, phase: str, undisturbed: list[bytes], tmp_path: Path) -> None:
     assert output_of(tmp_path, fault, phase) == undisturbed
     assert (tmp_path / "reached").exists()

@@ -61,8 +61,7 @@ def test_a_cluster_grows_shrinks_restarts_and_is_restored_from_a_backup(cluster:
     assert "a is alive" in cluster.command("members", "replace", "a", code=1)
     cluster.processes["a"].kill()
     cluster.processes["a"].wait()
-    while cluster.members()["a"]["state"] != "does not answer":
-        pass
+    wait_until(lambda: cluster.members()["a"]["state"] == "does not answer", cluster.members)
     assert "cannot decide" in cluster.command("members", "remove", "b", code=1)
     cluster.coordinator("d", "--join", cluster.command("members", "replace", "a").split()[-1])
     cluster.wait_for_voters("b", "c", "d")

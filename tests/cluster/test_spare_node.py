@@ -6,6 +6,8 @@ from pathlib import Path
 
 import psutil
 import pytest
+from tests.programs.witness import has_exited
+from tests.waiting import wait_until
 
 from tasksprint import Executor
 from tasksprint.sdk import inheritance
@@ -31,10 +33,10 @@ def test_an_unused_spare_node_ends_with_its_client():
     before = set(psutil.Process().children(recursive=True))
     with Executor(1) as executor:
         executor._session.opened.result()
-        spares: list[psutil.Process] = []
-        while not spares:
+
+        def spares() -> list[psutil.Process]:
             started = set(psutil.Process().children(recursive=True)) - before
-            spares = [each for each in started if each.cmdline()[-1:] == ["node"]]
-    # The orphan stays a zombie if the init process does not reap it.
-    while spares[0].is_running() and spares[0].status() != psutil.STATUS_ZOMBIE:
-        psutil.wait_procs(spares, timeout=0.05)
+            return [each for each in started if each.cmdline()[-1:] == ["node"]]
+
+        spare = wait_until(spares, "no spare node has started")[0]
+    wait_until(lambda: has_exited(spare.pid), "the spare node is still running")

@@ -39,6 +39,7 @@ def test_a_client_that_cannot_write_its_trace_keeps_its_session(tmp_path: Path) 
             while not done or now_ms < since_ms + 2 * CLIENT_TIMEOUT_MS:
                 cluster, count = await harness.status("cluster"), (await harness.status(f"job:{job}"))["done"]
                 now_ms = cluster["time_ms"]
+                await asyncio.sleep(0.05)  # Poll interval.
                 if count > done:
                     done, since_ms = count, now_ms
             assert done < TASKS, "the client did not stall"

@@ -10,17 +10,10 @@ from pathlib import Path
 import pytest
 import uvloop
 from tests.cluster import jobs
-from tests.cluster.harness import ClusterHarness, running_cluster
+from tests.cluster.harness import running_cluster
 from tests.waiting import TIMEOUT_S, wait_until_async
 
 pytestmark = pytest.mark.cluster
-
-
-async def wait_for_client_count(harness: ClusterHarness, count: int) -> None:
-    async def has_count() -> bool:
-        return len((await harness.status("cluster"))["clients"]) == count
-
-    await wait_until_async(has_count, f"the cluster does not have {count} clients")
 
 
 def test_a_client_that_was_declared_dead_comes_back_with_its_running_task(tmp_path: Path) -> None:
@@ -37,9 +30,9 @@ def test_a_client_that_was_declared_dead_comes_back_with_its_running_task(tmp_pa
             await wait_until_async(has_reported)
             for _ in range(4):
                 os.kill(harness.pid("client-1"), signal.SIGSTOP)
-                await wait_for_client_count(harness, 0)
+                await harness.wait_for_clients(0)
                 os.kill(harness.pid("client-1"), signal.SIGCONT)
-                await wait_for_client_count(harness, 1)
+                await harness.wait_for_clients(1)
             assert "as attempt 1" in await harness.status(f"why:{job}:1")
             gate.touch()
             outcome = await harness.end(job)

@@ -11,7 +11,7 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
-@pytest.mark.expands
-@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.slow)])
+@pytest.mark.slow  # The simulator compares generated programs with plain Python too.
+@pytest.mark.parametrize("seed", [1, 2])
 def test_a_generated_program_has_the_outcomes_of_a_process_pool(cluster, tmp_path, seed):
     assert differences(generate(seed, 20, is_large=False), tmp_path, cluster) == []

@@ -8,9 +8,10 @@ import contextlib
 import json
 import re
 import shutil
-import time
+from functools import partial
 
 import psutil
+from tests import waiting
 from tests.machines import hosts
 from tests.soak.daemons import Daemon
 from tests.soak.disks import Disk
@@ -22,17 +23,12 @@ TIMEOUT_S = 180  # The limit for a command, and for a step of a repair.
 OUTPUTS_QUOTA = "50M"  # Beyond this total size, the oldest outputs of ended jobs are deleted.
 ENTRIES_BEHIND = 200  # A coordinator that lags by fewer log entries counts as caught up.
 
+wait_until = partial(waiting.wait_until, timeout_s=TIMEOUT_S)
+
 
 def unsupported_reason():
     """Return why the soak test cannot run on this machine, or "" if it can."""
     return hosts.unsupported_reason() or ("" if shutil.which("nft") else "nft is not installed")
-
-
-def wait_until(condition, what, timeout_s=TIMEOUT_S):
-    deadline_s = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline_s, f"waited {timeout_s} s in vain until {what}"
-        time.sleep(0.5)
 
 
 class Site:

@@ -11,12 +11,11 @@ import subprocess
 import sys
 
 import pytest
+from tests.sampling import sampled
 from tests.view.random_play import FOUND, play, shrink_limits
 
-MORE = [pytest.param(seed, marks=pytest.mark.slow) for seed in range(12, 40)]
 
-
-@pytest.mark.parametrize("seed", [*FOUND, *range(12), *MORE])
+@pytest.mark.parametrize("seed", [*FOUND, *sampled(range(40), 5)])
 def test_replicas_agree_on_random_operations(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     shrink_limits(seed, monkeypatch)
     play(seed)

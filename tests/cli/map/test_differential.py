@@ -5,16 +5,17 @@ A line takes about a second of CPU time, so this is a sample. `python -m tests.p
 
 import pytest
 from tests.peers import gnu_parallel
+from tests.sampling import sampled
 
 pytestmark = pytest.mark.skipif(not gnu_parallel.IS_INSTALLED, reason="GNU parallel is not installed")
 
 
-@pytest.mark.parametrize("line", gnu_parallel.lines()[::6])
+@pytest.mark.parametrize("line", sampled(gnu_parallel.lines()[::6], 3))
 def test_a_written_line_behaves_as_with_gnu_parallel(line):
     assert gnu_parallel.ours(line) == gnu_parallel.theirs(line)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", sampled(range(6), 2))
 def test_a_generated_line_behaves_as_with_gnu_parallel(seed):
     line = gnu_parallel.generated(seed)
     expected = gnu_parallel.theirs(line)

@@ -6,7 +6,6 @@ import re
 import time
 
 import pytest
-from tests.cluster.isolated import isolated_cluster
 from tests.waiting import wait_until
 
 from tasksprint.executor.actors import saving
@@ -15,32 +14,36 @@ from tasksprint.submitter.caller_job import CallerJob
 pytestmark = pytest.mark.cluster
 
 
-def test_a_later_script_gets_the_calls_but_not_the_steps_of_an_earlier_one(tmp_path, monkeypatch):
-    with isolated_cluster(tmp_path, clients=1, slots=2) as cluster:
-        with cluster.executor(name="shop") as executor:
-            executor.submit(abs, -1).result()
-            orders = executor.named_actor("orders", list)
-            for number in range(200):
-                orders.append(number).result()
-                if number == 100:
-                    executor.submit(abs, -2).result()
-
-        names, ends = [], CallerJob.ends
-
-        async def recording(self, **options):
-            found = await ends(self, **options)
-            names.extend(end.name for end in found)
-            return found
-
-        monkeypatch.setattr(CallerJob, "ends", recording)
-        with cluster.executor(name="shop") as executor:
-            assert [future.result() for future in executor.futures()] == [1, 2]
-            assert len(names) < 10
-            assert executor.get_actor("orders").copy().result() == list(range(200))
-            assert len(executor.futures()) == 2
+@pytest.fixture(scope="module")
+def cluster_options():
+    return {"clients": 1, "slots": 2}
 
 
-def test_the_large_arguments_of_an_actor_are_released_once_it_is_saved(tmp_path, monkeypatch):
+def test_a_later_script_gets_the_calls_but_not_the_steps_of_an_earlier_one(cluster, monkeypatch):
+    with cluster.executor(name="shop") as executor:
+        executor.submit(abs, -1).result()
+        orders = executor.named_actor("orders", list)
+        for number in range(200):
+            orders.append(number).result()
+            if number == 100:
+                executor.submit(abs, -2).result()
+
+    names, ends = [], CallerJob.ends
+
+    async def recording(self, **options):
+        found = await ends(self, **options)
+        names.extend(end.name for end in found)
+        return found
+
+    monkeypatch.setattr(CallerJob, "ends", recording)
+    with cluster.executor(name="shop") as executor:
+        assert [future.result() for future in executor.futures()] == [1, 2]
+        assert len(names) < 10
+        assert executor.get_actor("orders").copy().result() == list(range(200))
+        assert len(executor.futures()) == 2
+
+
+def test_the_large_arguments_of_an_actor_are_released_once_it_is_saved(cluster, monkeypatch):
     monkeypatch.setattr(saving, "INTERVAL_S", 1_000)
 
     class Sizes:
@@ -51,9 +54,9 @@ def test_the_large_arguments_of_an_actor_are_released_once_it_is_saved(tmp_path,
 
     def stored_arguments():
         with contextlib.suppress(FileNotFoundError):  # A file was removed just now.
-            return sum(path.stat().st_size >= 4 << 20 for path in tmp_path.glob("*/client-1/data/jobs/*/tasks/*/*"))
+            return sum(path.stat().st_size >= 4 << 20 for path in cluster.folder.glob("client-1/data/jobs/*/tasks/*/*"))
 
-    with isolated_cluster(tmp_path, clients=1) as cluster, cluster.executor(name="sizes") as executor:
+    with cluster.executor(name="sizes") as executor:
         sizes = executor.named_actor("sizes", Sizes)
         for _ in range(5):
             sizes.add(bytes(4 << 20)).result()
@@ -62,21 +65,20 @@ def test_the_large_arguments_of_an_actor_are_released_once_it_is_saved(tmp_path,
         wait_until(lambda: stored_arguments() == 0, "the arguments were not released")
 
 
-def test_a_later_script_is_told_of_calls_that_were_dropped_without_a_script(tmp_path, caplog):
+def test_a_later_script_is_told_of_calls_that_were_dropped_without_a_script(cluster, caplog):
     class Log(list):
         def crash(self, gate):
             while not gate.exists():
                 time.sleep(0.01)
             os._exit(1)
 
-    with isolated_cluster(tmp_path, clients=1) as cluster:
-        executor = cluster.executor(name="log")
-        log = executor.named_actor("log", Log)
-        log.append(1).result()
-        log.crash(cluster.shared / "gate")
-        log.append(2)
-        executor.__exit__(SystemExit, None, None)
-        (cluster.shared / "gate").touch()
-        with cluster.executor(name="log") as executor:
-            assert executor.get_actor("log").copy().result() == [1]
+    executor = cluster.executor(name="log")
+    log = executor.named_actor("log", Log)
+    log.append(1).result()
+    log.crash(cluster.shared / "gate")
+    log.append(2)
+    executor.__exit__(SystemExit, None, None)
+    (cluster.shared / "gate").touch()
+    with cluster.executor(name="log") as executor:
+        assert executor.get_actor("log").copy().result() == [1]
     assert re.search("the calls after it were dropped: .*Log.crash: crash: the node exited with code 1", caplog.text)

@@ -15,7 +15,7 @@ def cluster_options():
     ("seed", "faults"),
     [
         (2, ["coordinator", "machine"]),
-        (3, ["client", "worker"]),
+        pytest.param(3, ["client", "worker"], marks=pytest.mark.slow),  # test_failures.py has these faults too.
         *(pytest.param(seed, None, marks=pytest.mark.slow) for seed in (0, 1, 4, 5, 6, 7)),
     ],
 )

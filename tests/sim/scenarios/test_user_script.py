@@ -135,6 +135,7 @@ with tasksprint.Executor() as executor:
 """
 
 
+@pytest.mark.slow  # A shorter correct script gives no alarm either, and the next test has long calls.
 def test_a_correct_script_with_long_calls_gives_no_alarm(tmp_path):
     (tmp_path / "script.py").write_text(TRAINING.replace("NEXT", "epoch + 1"))
     found = sim(tmp_path / "script.py", "--from-seed", 6)

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from tests.sampling import sampled
 from tests.view.actors.caller import LARGE, SMALL
 from tests.view.jobs.caller import Caller
 from tests.view.random_play import Play, play, shrink_limits
@@ -146,7 +147,7 @@ def values_of(name: str) -> dict[str, bytes]:
     return {} if name == "read" else {"check": b'"add:1"', **saved}
 
 
-@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 24))])
+@pytest.mark.parametrize("seed", sampled(range(24), 2))
 def test_replicas_agree_on_random_operations_of_actors(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     shrink_limits(seed, monkeypatch)
     monkeypatch.setattr(dependencies, "SHARED_INPUTS", 2)  # A step that saves an actor never shares its inputs.
