@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from tasksprint.executor.executor import Executor
+from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.libraries import require
 
 _graph_numbers = itertools.count()
@@ -35,7 +35,7 @@ def scheduler(executor: Executor) -> Callable[..., Any]:
     from tasksprint.executor.dask.scheduler import compute
 
     def get(dsk: Any, keys: Any, **options: Any) -> Any:
-        return compute(executor, dsk, keys, **options)
+        return compute(submission_of(executor), dsk, keys, **options)
 
     get.persist = executor.persist  # type: ignore[attr-defined]
     return get

@@ -39,7 +39,7 @@ def executor(request):
 
 
 def folder_of(executor):
-    return executor._session.folder
+    return executor._session.job.cluster.result().folder
 
 
 def test_changing_an_argument_or_a_result_changes_no_other_copy(executor):

@@ -81,7 +81,9 @@ def ranges(monkeypatch):
 def outcomes(executor, function, *iterables):
     """Return the value or the exception of every item, whereas `map` stops at the first exception."""
     submitter = executor._submitter(function, None, None)
-    with executor._session.lock:  # This keeps the session from sending the first items before the others are there.
+    with (
+        executor._session.thread.lock
+    ):  # This keeps the session from sending the first items before the others are there.
         items = [submitter.submit(each) for each in zip(*iterables, strict=True)]
     return [item.exception(TIMEOUT_S) or item.result() for item in items]
 
@@ -115,7 +117,7 @@ if sys.argv[1:]:
     RangeSizer.size = lambda *_: random.choice([1, 2, 9, 40])
 with Executor(2, seed=2**63 + 5) as ex:
     print(list(ex.map(draw, range(150))), ex.submit(draw, 0).result(), list(ex.map(draw, iter(range(150)))))
-    assert not sys.argv[1:] or ex._session.calls.next_task < 200
+    assert not sys.argv[1:] or ex._session.job.calls.next_task < 200
 """
 
 
@@ -127,9 +129,9 @@ def test_random_numbers_are_those_of_release_0_2(tmp_path):
 
 
 def test_short_calls_need_few_tasks_without_a_chunksize(local):
-    first = local._session.calls.next_task if local.submit(int).result() == 0 else None
+    first = local._session.job.calls.next_task if local.submit(int).result() == 0 else None
     assert list(local.map(abs, range(20_000))) == list(range(20_000))
-    assert local._session.calls.next_task - first < 2_000
+    assert local._session.job.calls.next_task - first < 2_000
 
 
 def test_each_item_has_its_own_value_or_exception(executor, ranges):
@@ -238,7 +240,7 @@ def until(path):
 
 def test_a_slow_item_holds_up_neither_earlier_results_nor_later_items(executor, ranges, folder):
     wait = until(folder / "go")
-    with executor._session.lock:
+    with executor._session.thread.lock:
         results = executor.map(logged(folder, lambda n, _: wait() if n == 10 else n), range(20), timeout=TIMEOUT_S)
     assert list(itertools.islice(results, 10)) == list(range(10))
     wait_until(lambda: (folder / "11").exists(), "the item after the slow one has run")
@@ -263,7 +265,7 @@ def test_tasks_that_are_queued_behind_a_slow_item_move_to_an_idle_worker(local, 
 def test_a_timeout_cancels_the_items_that_have_not_started(ranges, tmp_path):
     wait = until(tmp_path / "go")
     with Executor(1) as executor:
-        with executor._session.lock:
+        with executor._session.thread.lock:
             results = executor.map(logged(tmp_path, lambda n, _: n != 10 or wait()), range(COUNT), timeout=0)
         wait_until((tmp_path / "10").exists, "the slow item has started")
         with pytest.raises(TimeoutError):
@@ -275,7 +277,7 @@ def test_a_timeout_cancels_the_items_that_have_not_started(ranges, tmp_path):
 def test_shutdown_cancels_the_items_that_have_not_started(ranges, tmp_path):
     wait = until(tmp_path / "go")
     with Executor(1) as executor:
-        with executor._session.lock:
+        with executor._session.thread.lock:
             results = executor.map(logged(tmp_path, lambda n, _: n != 10 or wait()), range(COUNT))
         wait_until((tmp_path / "10").exists, "the slow item has started")
         executor.shutdown(wait=False, cancel_futures=True)
@@ -397,7 +399,7 @@ def test_a_map_is_complete_when_a_machine_dies_during_a_slow_item(tmp_path, rang
                 wait()
             return number
 
-        with executor._session.lock:
+        with executor._session.thread.lock:
             results = executor.map(logged(folder, slow_once), range(COUNT), timeout=TIMEOUT_S)
         assert list(itertools.islice(results, 10)) == list(range(10))
         machine = folder / "machine"

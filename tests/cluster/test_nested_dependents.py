@@ -48,8 +48,8 @@ def test_a_chain_of_calls_fails_when_a_nested_call_crashes(executor):
 
 def test_a_call_is_sent_again_if_it_fails_before_the_end_of_its_argument_is_known(executor, monkeypatch):
     """A client may fetch the input from another one, and report that it has no value, before that one reports."""
-    session, held, reordered = executor._session, [], []
-    on_task_end = session._on_task_end
+    job, held, reordered = executor._session.job, [], []
+    on_task_end = job._on_task_end
 
     def dependent_first(end):
         if "left" in end.values and not reordered:
@@ -60,7 +60,7 @@ def test_a_call_is_sent_again_if_it_fails_before_the_end_of_its_argument_is_know
             reordered.append(end)
             on_task_end(held.pop())
 
-    monkeypatch.setattr(session, "_on_task_end", dependent_first)
+    monkeypatch.setattr(job, "_on_task_end", dependent_first)
     assert executor.submit(abs, executor.submit(twice, executor, slow_one)).result(TIMEOUT_S) == 2
     assert reordered
 

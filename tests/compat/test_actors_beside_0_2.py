@@ -1,4 +1,4 @@
-"""Actors and streams avoid clients of release 0.2, and fail clearly where they cannot."""
+"""Actors and streams fail clearly while the rules of release 0.2 are in force."""
 
 import pytest
 from tests.compat.releases import Installation, checkout
@@ -42,12 +42,4 @@ def start(releases, coordinator, *clients):
 def test_an_old_coordinator_refuses_actors_but_runs_calls(releases):
     *refusals, last = releases["new"].python("-c", SCRIPT, start(releases, "old", "new")).stdout.splitlines()
     assert ["coordinators all have TaskSprint 0.3 or later" in line for line in refusals] == [True] * 3
-    assert last == "1"
-
-
-def test_actors_avoid_an_old_client_or_ask_for_its_upgrade(releases):
-    address = start(releases, "new", "old", "new")
-    assert releases["new"].python("-c", SCRIPT, address).stdout == "1\n1\n[0, 1, 2]\n1\n"
-    *refusals, last = releases["new"].python("-c", SCRIPT, address, "old").stdout.splitlines()
-    assert ["the clients have an older TaskSprint" in line for line in refusals] == [True] * 3
     assert last == "1"

@@ -11,6 +11,8 @@ from tasksprint.client.logs.report_buffer import ReportBuffer
 from tasksprint.executor.futures import Call
 from tasksprint.executor.reports import report_relay
 from tasksprint.executor.reports.report_relay import ReportRelay
+from tasksprint.executor.runtime import log_poller
+from tasksprint.submitter import client_list
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.wire.call_reports import CallReport
 from tasksprint.wire.messages import CallEnd
@@ -19,17 +21,21 @@ LIMIT_S = 60
 
 
 class FakeCluster:
-    """Stands in for the session, its connection and the clients. A client's address is its id."""
-
-    unfinished = 0
+    """Stands in for the Executor's job, its connection and the clients. A client's address is its id."""
 
     def __init__(self, loop):
         self._loop, self._by_task = loop, {}
-        self.connection, self.calls = self, SimpleNamespace(job_id="job")
+        self.thread = SimpleNamespace(
+            loop=loop, post=loop.call_soon_threadsafe, in_background=loop.create_task, notify=lambda: None
+        )
         self.clients = {"old": ReportBuffer()}
         self.refusals = 0  # The number of requests to clients that will fail.
-        self.relay = ReportRelay(self)
-        self.relay._reader = self
+        self.relay = ReportRelay(self, SimpleNamespace(calls={}), self._by_task)
+
+    def log_poller(self, what, take):
+        poller = log_poller.LogPoller(client_list.ClientList(self.query), None, "job", what, take)
+        poller._reader = self
+        return poller
 
     async def query(self, _):
         return {"clients": [{"client": name, "address": name} for name in self.clients]}
@@ -43,12 +49,6 @@ class FakeCluster:
     def close(self):
         pass
 
-    def _post(self, action, argument):
-        self._loop.call_soon_threadsafe(action, argument)
-
-    def _end_if_over(self):
-        pass
-
     def run(self, client, count, state="done"):
         """Run a call that makes `count` reports on a client, and return its future."""
         task = len(self._by_task) + 1
@@ -59,7 +59,7 @@ class FakeCluster:
                 report = CallReport(task, 1, step + 1, f'{{"step":{step}}}')
                 self.clients.setdefault(client, ReportBuffer()).add(report, 0)
             values, holder = ({"reported": b"true"}, client) if state == "done" else ({}, "")
-            self.relay.on_task_end(call, CallEnd(task, state, values, "", 0, holder), may_have_reported=True)
+            self.relay.on_task_end(call, CallEnd(task, state, values, "", 0, holder))
             call.set_result(None)
 
         asyncio.run_coroutine_threadsafe(run(), self._loop).result()
@@ -71,8 +71,9 @@ class FakeCluster:
 
 @pytest.fixture
 def cluster(monkeypatch):
-    monkeypatch.setattr(report_relay, "INTERVAL_S", 0.001)
-    monkeypatch.setattr(report_relay, "CLIENT_REFRESH_S", 10 * LIMIT_S)
+    monkeypatch.setattr(log_poller, "INTERVAL_S", 0.001)
+    monkeypatch.setattr(log_poller, "ClientLogReader", lambda identity: None)
+    monkeypatch.setattr(client_list, "REFRESH_S", 10 * LIMIT_S)
     monkeypatch.setattr(report_relay, "LAST_REPORTS_S", LIMIT_S)
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)

@@ -22,7 +22,7 @@ STATUS = {"unplaceable": WHY, "unplaceable_tasks": ROWS}
 CALLS: Any = {2: "call 1 (f)", 3: "call 2 (f)"}
 
 
-def run_checks(times: int, fail: Any, status: Any = STATUS) -> list[str]:
+def run_checks(times: int, fail: Any) -> list[str]:
     """Run the stall check until it has made `times` queries, and return the queries."""
     asked: list[str] = []
 
@@ -36,11 +36,9 @@ def run_checks(times: int, fail: Any, status: Any = STATUS) -> list[str]:
                 asked.append(make(1).what)
                 if len(asked) == times:
                     enough.set()
-                return json.dumps(status).encode()
+                return json.dumps(STATUS).encode()
 
-        explaining = asyncio.create_task(
-            stall_warnings.report_stalls(FakeConnection(), "abc", lambda: (1, 2), CALLS, fail)
-        )  # type: ignore[arg-type]
+        explaining = asyncio.create_task(stall_warnings.report_stalls(FakeConnection(), "abc", CALLS, fail))  # type: ignore[arg-type]
         await enough.wait()
         explaining.cancel()
 
@@ -65,9 +63,3 @@ def test_a_call_that_no_machine_can_run_fails_on_a_local_cluster(monkeypatch, ca
     run_checks(3, lambda call, why: failed.append((call, why)))
     assert failed == [("call 1 (f)", NEEDS)]
     assert not caplog.records
-
-
-def test_the_messages_of_a_release_0_2_leader_are_logged(monkeypatch, caplog) -> None:
-    monkeypatch.setattr(stall_warnings, "CHECK_S", 0)
-    run_checks(2, None, {"unplaceable": WHY})
-    assert [record.getMessage() for record in caplog.records] == WHY

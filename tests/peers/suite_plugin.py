@@ -28,11 +28,12 @@ def _recording(function):
 def _install():
     from tasksprint import Executor
     from tasksprint.executor.map.items import ItemSubmitter
+    from tasksprint.executor.submission import Submission
 
-    mapped = Executor._mapped
+    mapped = Submission.mapped
     Executor.submit = _recording(Executor.submit)
     ItemSubmitter.submit = _recording(ItemSubmitter.submit)
-    Executor._mapped = lambda *args, **kwargs: _recording(mapped(*args, **kwargs))
+    Submission.mapped = lambda *args, **kwargs: _recording(mapped(*args, **kwargs))
     if os.environ.get("SUITE") == "joblib":
         import tasksprint.joblib
 

@@ -17,7 +17,7 @@ from tasksprint.apps.files.copies import MANIFEST
 from tasksprint.apps.files.node import KEPT, Files
 from tasksprint.apps.inputs.listing import grouped, listed
 from tasksprint.programs.child import expanded
-from tasksprint.submitter import input_files
+from tasksprint.submitter import client_list, input_files
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
@@ -108,7 +108,7 @@ Scenario = Callable[[SubmittedFiles], Coroutine[Any, Any, None]]
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     cluster = FakeCluster(tmp_path)
     monkeypatch.setattr(input_files, "CallerJob", cluster)
-    monkeypatch.setattr(input_files, "POLL_INTERVAL_S", 0.01)
+    monkeypatch.setattr(client_list, "REFRESH_S", 0.01)
     monkeypatch.setattr(input_files, "REPORT_TIMEOUT_S", 0.03)
     (tmp_path / "texts").mkdir()
     for name in ("a", "b"):

@@ -1,12 +1,15 @@
 """`tasksprint.Executor`: run Python functions on a cluster through the interface of `concurrent.futures`.
 
-- `executor`, `options`, `futures`, `map_iterator`, `progress`, `mapreduce` and `collection` are the public interface.
-  `outcomes` defines the exceptions of failed calls.
-- `requests` serializes a call in the thread that submits it, using `pickling`, `cache_key` and `cache_key_0_2`.
-- `caller_code/` captures the script, modules and settings that the workers need.
-- `runtime/` is the background thread that sends calls to the cluster and resolves their futures.
-- `integrations/` contains the joblib backend and the Dask scheduler.
-- `pool/` is `tasksprint.Pool`, which offers the interface of `multiprocessing.Pool`.
+From the top down, as the import contract orders them:
+
+- `pool/` is `tasksprint.Pool`, and `integrations/` is the joblib backend.
+- `executor` is the public class. `dask/`, `mapreduce` and `collection` implement its methods for whole computations.
+- `submission` pickles a call in the user's thread and hands it to the `session`, which owns all the parts below.
+- `map/`, `actors/`, `reports/` and `kept_results` are one feature each, and know nothing of one another.
+- `runtime/` is what they share: the background thread, the job, the unresolved futures and ordinary calls.
+- `requests` serializes a call, using `pickling/`, `caching/` and `caller_code/`, which captures the script, modules and
+  settings that the workers need.
+- `futures`, `options` and `outcomes` define the futures, their options and their exceptions.
 
 `submit` pickles the arguments before it returns, so later changes to them have no effect. Every call gets exactly one
 outcome, regardless of failures.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import contextlib
 import copy
 import functools
 import math
@@ -15,28 +14,28 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from concurrent import futures
 from concurrent.futures import Future
 from pathlib import Path
-from pickle import PicklingError
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, Unpack, overload
 
 from tasksprint.api.connect import resolve_address
 from tasksprint.executor.actors.creation import Actors
 from tasksprint.executor.actors.handles import Actor, Stream
 from tasksprint.executor.actors.interface import NO_NESTED_ACTORS, ActorMethods
-from tasksprint.executor.actors.residents import ActorSession
 from tasksprint.executor.caller_code.context import Preparation
 from tasksprint.executor.futures import NO_NESTED_REPORTS, Call, InnerCall
 from tasksprint.executor.libraries import require
 from tasksprint.executor.map import map_iterator
-from tasksprint.executor.map.items import CallSubmitter, ItemSubmitter, OnDone, Submitter, allow_ranges
+from tasksprint.executor.map.items import OnDone, Submitter
 from tasksprint.executor.map.progress import ItemCounter, bar_for
-from tasksprint.executor.options import DEFAULTS, CallOptions, keeps_results, updated
-from tasksprint.executor.pickling.pickles import LARGE_ARRAY_BYTES, Arrays, pickled
-from tasksprint.executor.requests import Function, Requests, name_of
+from tasksprint.executor.options import CallOptions, Options
+from tasksprint.executor.pickling.pickles import LARGE_ARRAY_BYTES, Arrays
+from tasksprint.executor.requests import Requests, name_of
 from tasksprint.executor.runtime.backends import Backend, LocalBackend, RemoteBackend
+from tasksprint.executor.session import Session
 from tasksprint.executor.settings import ExecutorSettings
+from tasksprint.executor.submission import NestedSubmission, Submission
 from tasksprint.programs.cores import available_cores
 from tasksprint.submitter.caller_job import GRACE_S
-from tasksprint.worker import inner, running
+from tasksprint.worker import inner
 from tasksprint.worker.pickling import given
 
 if TYPE_CHECKING:
@@ -80,11 +79,6 @@ class Executor(ActorMethods, futures.Executor):
         ValueError: An argument is out of range, or the address is malformed.
     """
 
-    # In a copy made by `options`, this reference keeps the original Executor, and thus the session, alive.
-    _original: Executor | None = None
-    _crash_retries = 0
-    _sends_ranges = False
-
     def __init__(
         self,
         address: str | int | None = None,
@@ -113,7 +107,6 @@ class Executor(ActorMethods, futures.Executor):
             raise TypeError("initializer must be a callable")
         preparation = Preparation(environment, requirements, files, max_tasks_per_child)
         self._max_workers = max_workers or available_cores()
-        self._options = DEFAULTS
         self._unread = map_iterator.UnreadMaps()
         if address is None:
             settings = ExecutorSettings(name, seed, workers=self._max_workers, grace_s=math.inf)
@@ -124,24 +117,23 @@ class Executor(ActorMethods, futures.Executor):
                 name, seed, workers=max_workers or 0, in_flight_max=max_workers or 0, grace_s=grace_s
             )
             backend = RemoteBackend(resolve_address(address, cluster, secret_file))
-        self._is_local = address is None
-        # Whether `map` may run many calls in one task. A named Executor cannot, because it needs one task for each
-        # future. Nor can an Executor with `max_tasks_per_child`, because a worker counts tasks and not calls.
-        self._sends_ranges = not name and max_tasks_per_child is None
         self._where = "this machine" if address is None else address
-        self._session = ActorSession(backend, settings)
-        self._end = weakref.finalize(self, self._session.close, wait=False)
-        self._end.atexit = False
-        _sessions.add(self._session)
+        self._session = session = Session(backend, settings)
+        session.start()
+        _sessions.add(session)
         try:
             if address is not None or name:
-                self._session.opened.result()  # Report connection problems now instead of at the first call.
-            self._requests = Requests(self._session, preparation, self._session.spool)
-            self._actors = Actors(self._session, self._requests)
+                session.opened.result()  # Report connection problems now instead of at the first call.
+            requests = Requests(session.data, preparation, session.data.spool)
+            # `map` cannot run many calls in one task for a named Executor, which needs one task for each future, nor
+            # with `max_tasks_per_child`, because a worker counts tasks and not calls.
+            sends_ranges = not name and max_tasks_per_child is None
+            self._submission = Submission(session, requests, is_local=address is None, sends_ranges=sends_ranges)
+            self._actors = Actors(session.residents, requests)
             if initializer is not None:
-                self._requests.initialize_with(initializer, initargs)
+                requests.initialize_with(initializer, initargs)
         except BaseException:
-            self._session.close(wait=True, at_once=True)
+            session.close(wait=True, at_once=True)
             raise
 
     # --- Calls ---
@@ -180,11 +172,7 @@ class Executor(ActorMethods, futures.Executor):
             ValueError: The `cache` option is set, but the call cannot be cached (for example, `fn` is a lambda).
         """
         self._before_calls()
-        try:
-            function = self._requests.function(fn, self._options)
-        except PicklingError as error:
-            return self._session.failed(name_of(fn), error)
-        return self._submit(function, args, kwargs)
+        return self._submission.submit(fn, args, kwargs)
 
     def map(
         self,
@@ -233,7 +221,7 @@ class Executor(ActorMethods, futures.Executor):
         if bar is not None:
             counter = ItemCounter(bar, chunksize)
             arguments, on_done = counter.reading(arguments), counter.on_done
-        called = fn if chunksize == 1 else Chunk(fn)
+        called = fn if chunksize == 1 else map_iterator.Chunk(fn)
         if chunksize > 1:
             arguments = map_iterator.in_chunks(arguments, chunksize)
         # If many calls share a large array, send the array only once. Doing so keeps the array in memory until the map
@@ -299,15 +287,7 @@ class Executor(ActorMethods, futures.Executor):
             RuntimeError: The Executor has been shut down.
             BrokenProcessPool: The cluster is lost, or the initializer has failed.
         """
-        arrays = Arrays(LARGE_ARRAY_BYTES, in_place=True)
-        made = pickled(data, self._session, lambda: f"data of type {type(data).__name__}", arrays)
-        return self._session.give(made)
-
-    def _put_private(self, data: Any) -> Any:
-        """Like `put`, but each call gets its own writable copy, as with an ordinary argument."""
-        shared = self._session.give(pickled(data, self._session, lambda: f"data of type {type(data).__name__}"))
-        shared.is_private = True
-        return shared
+        return self._submission.put(data, Arrays(LARGE_ARRAY_BYTES, in_place=True))
 
     def mapreduce(
         self,
@@ -378,7 +358,7 @@ class Executor(ActorMethods, futures.Executor):
         Raises:
             BrokenProcessPool: The cluster was lost before the earlier calls were loaded.
         """
-        return self._session.all_calls()
+        return self._session.named.all()
 
     def options(self, **options: Unpack[CallOptions]) -> Executor:
         """Change the options for some calls: `ex.options(cores=2).submit(f, x)`.
@@ -413,21 +393,13 @@ class Executor(ActorMethods, futures.Executor):
             TypeError: An option is unknown or has the wrong type.
             ValueError: An option is out of range.
         """
-        changed = updated(self._options, options)
-        if changed["quorum"] > 1 and self._is_local:
-            raise ValueError(f"quorum={changed['quorum']} needs that many machines, but this Executor runs on one")
         view = copy.copy(self)
-        view._options, view._original = changed, self
+        view._submission = self._submission.with_options(options)
         return view
 
-    def _retrying_crashes(self, count: int) -> Executor:
-        """Return a copy of this Executor that retries a call `count` times if its worker process dies.
-
-        Calls that have a time limit are not retried in this way.
-        """
-        view = self.options()
-        view._crash_retries = count
-        return view
+    @property
+    def _options(self) -> Options:
+        return self._submission.options
 
     def kill(self, future: Future[Any] | Actor | Stream[Any]) -> None:
         """Stop a call, even if it is running. Its future raises `CallKilled`, unless the call finishes first.
@@ -492,7 +464,7 @@ class Executor(ActorMethods, futures.Executor):
         require("dask")
         from tasksprint.executor.dask.scheduler import compute
 
-        return compute(self, graph, keys, **options)
+        return compute(self._submission, graph, keys, **options)
 
     def persist(self, collections: Any, **options: Any) -> Any:
         """Compute Dask collections, and keep their chunks on the cluster for later computations.
@@ -517,52 +489,11 @@ class Executor(ActorMethods, futures.Executor):
         return persist(self, collections, **options)
 
     def _before_calls(self) -> None:
-        self._session.check_open()
+        self._submission.check_open()
         self._unread.submit_rest(only_dropped=True)
 
-    def _cancel_soon(self, calls: Sequence[Future[Any]]) -> None:
-        self._session.cancel_soon(calls)
-
     def _submitter(self, function: Callable[..., Any], arrays: Arrays | None, on_done: OnDone | None) -> Submitter:
-        """Pickle `function` once, and return the object that submits its calls for a `map`."""
-        if self._sends_ranges and not self._crash_retries and allow_ranges(self._options):
-            # If the function cannot be pickled, fall back to separate calls, each of which fails with the
-            # PicklingError.
-            with contextlib.suppress(PicklingError):
-                once = self._requests.function(function, self._options)
-                return ItemSubmitter(self._session, self._requests, once, self._options, arrays, on_done, self)
-        return CallSubmitter(self._mapped(function, arrays), self._cancel_soon, on_done)
-
-    def _mapped(
-        self, function: Callable[..., Any], arrays: Arrays | None = None, *, stays: bool = False
-    ) -> Callable[[tuple[Any, ...]], Future[Any]]:
-        """Pickle `function` once, and return a callable that takes a tuple of arguments and submits one call.
-
-        `arrays` collects the large arrays among the arguments, so that each array is sent only once. If `stays` is
-        true, the results remain on the cluster, and the futures are useful only as arguments of other calls.
-        """
-        try:
-            once = self._requests.function(function, self._options)
-        except PicklingError as error:
-            reason = error
-            return lambda _: self._session.failed(name_of(function), reason)
-        return lambda arguments: self._submit(once, arguments, {}, arrays, stays)
-
-    def _submit(
-        self,
-        function: Function,
-        args: tuple[Any, ...],
-        kwargs: dict[str, Any],
-        arrays: Arrays | None = None,
-        stays: bool = False,
-    ) -> Call[Any]:
-        try:
-            request = self._requests.request(function, args, kwargs, self._options, arrays)
-        except PicklingError as error:
-            return self._session.failed(function.name, error)
-        request.is_kept, request.crash_retries = keeps_results(self._options), self._crash_retries
-        request.stays = request.is_kept or (stays and self._options["quorum"] == 1)
-        return self._session.submit(function.name, request)
+        return self._submission.submitter(function, arrays, on_done)
 
     # --- Shutdown and state ---
 
@@ -579,21 +510,21 @@ class Executor(ActorMethods, futures.Executor):
     @property
     def slots(self) -> int:
         """The number of calls that can run at a time."""
-        return self._session.workers
+        return self._submission.slots
 
     @property
     def _broken(self) -> str:
         """The reason why the Executor cannot run calls, or "". The standard executors have the same attribute."""
-        return self._session.broken
+        return self._submission.broken
 
     def __repr__(self) -> str:
         if not hasattr(self, "_session"):
             return "<tasksprint.Executor inside of a call>"
-        session = self._session
-        name = f" {session.settings.name!r}" if session.settings.name else ""
-        state = f"{self.slots} worker{'s' * (self.slots != 1)}, {session.unfinished} unfinished"
-        if session.is_closing or session.broken:
-            state = "shut down" if session.is_closing else f"broken ({session.broken})"
+        calls, settings = self._session.open_calls, self._session.job.settings
+        name = f" {settings.name!r}" if settings.name else ""
+        state = f"{self.slots} worker{'s' * (self.slots != 1)}, {self._session.unfinished} unfinished"
+        if calls.is_closing or calls.broken:
+            state = "shut down" if calls.is_closing else f"broken ({calls.broken})"
         return f"<tasksprint.Executor{name} on {self._where}: {state}>"
 
     def __new__(cls, *_: Any, **__: Any) -> Executor:
@@ -648,7 +579,7 @@ class NestedExecutor(Executor):
 
     def __init__(self, *_: Any, **__: Any) -> None:
         _discount_import_time()
-        self._max_workers, self._options = 1, DEFAULTS
+        self._max_workers = 1
         self._closed = False
         self._unread = map_iterator.UnreadMaps()
 
@@ -657,32 +588,16 @@ class NestedExecutor(Executor):
             raise RuntimeError("cannot schedule new futures after shutdown")
         return InnerCall(inner.current_calls().submit(fn, args, kwargs))
 
-    def _mapped(
-        self, function: Callable[..., Any], arrays: Any = None, *, stays: bool = False
-    ) -> Callable[[tuple[Any, ...]], Future[Any]]:
-        return lambda arguments: self.submit(function, *arguments)
+    @property
+    def _submission(self) -> Submission:  # type: ignore[override]
+        return NestedSubmission(self.submit)
 
     def options(self, **options: Any) -> Executor:
         return self
 
-    def _retrying_crashes(self, count: int) -> Executor:
-        return self
-
-    def _before_calls(self) -> None:
-        self._unread.submit_rest(only_dropped=True)
-
-    def _cancel_soon(self, calls: Sequence[Future[Any]]) -> None:
-        for call in calls:
-            call.cancel()
-
     @property
     def slots(self) -> int:
         return max(given.spreads, 1)
-
-    def put(self, data: Any) -> Any:
-        return data
-
-    _put_private = put
 
     def futures(self) -> Sequence[Any]:
         return []
@@ -701,10 +616,6 @@ class NestedExecutor(Executor):
 
     def as_reported(self, futures: Any, timeout: float | None = None) -> Any:
         raise RuntimeError(NO_NESTED_REPORTS)
-
-    @property
-    def _broken(self) -> str:
-        return ""
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         if not cancel_futures:
@@ -734,22 +645,12 @@ def inside() -> Executor:
     return NestedExecutor()
 
 
-class Chunk:
-    """Wraps a function so that one call processes several items of a `map`."""
-
-    def __init__(self, function: Callable[..., Any]) -> None:
-        self._function = function
-        self.__qualname__ = name_of(function)
-
-    def __call__(self, chunk: list[tuple[Any, ...]]) -> list[Any]:
-        results = []
-        for position, arguments in enumerate(chunk):
-            running.start_item(position)
-            results.append(self._function(*arguments))
-        return results
+def submission_of(executor: Executor) -> Submission:
+    """Return the Executor's internal interface, on which `Pool` and the integrations are built."""
+    return executor._submission
 
 
-_sessions: weakref.WeakSet[ActorSession] = weakref.WeakSet()
+_sessions: weakref.WeakSet[Session] = weakref.WeakSet()
 
 
 @atexit.register
@@ -759,4 +660,4 @@ def _end_all() -> None:
     for session in sessions:
         session.close(wait=False, at_once=True)
     for session in sessions:
-        session.join(EXIT_S)
+        session.thread.join(EXIT_S)

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future, InvalidStateError
-from contextlib import suppress
+from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import Any, NoReturn, Protocol, TypeVar, cast
+from typing import Any, NoReturn, Protocol, TypeVar
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.caller_code.context import SentContext
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.options import Options
 from tasksprint.executor.pickling.pickles import Pickled, Shared
-from tasksprint.executor.reports.history import ReportHistory
 from tasksprint.wire.messages import CallEnd
 from tasksprint.worker import inner
 from tasksprint.worker.pickling import blobs
@@ -27,7 +25,7 @@ _T = TypeVar("_T")
 
 
 class CallOwner(Protocol):
-    """The methods of the Executor's session (its background runtime) that a future calls."""
+    """The methods of the Executor's session that a future calls, in any thread."""
 
     def cancel(self, call: Call[Any]) -> bool: ...
 
@@ -36,10 +34,6 @@ class CallOwner(Protocol):
     def run_callbacks(self, invoke: Callable[[], None]) -> None: ...
 
     def dropped(self, task: int, size: int) -> None: ...
-
-
-class ResultReader(Protocol):
-    """The further methods of the session that the futures of the user's own calls need."""
 
     def reports_of(self, call: Call[Any], *, only_last: bool) -> list[dict[str, Any]]: ...
 
@@ -73,6 +67,11 @@ class CallRequest:
     moved: tuple[Call[Any], int] | None = None
 
     @property
+    def needs_end(self) -> bool:
+        """Whether the future keeps the end of its task: to fetch a kept result, or to measure the items of a `map`."""
+        return bool(self.is_kept or self.journal or self.short_s)
+
+    @property
     def inputs(self) -> dict[int, Any]:
         """Return the futures and uploaded data that the call needs, by number."""
         of_table = self.table.pickled.given if self.table.pickled is not None else {}
@@ -103,8 +102,9 @@ class Call(Future[_T]):
         task: The task number for commands such as `tasksprint replay`. It is 0 until the call is sent to the cluster.
     """
 
+    # Only the session's thread changes a future, except for `begun`, `withdrawn` and `fetch`, which the lock guards.
     is_data = False  # Whether the caller, and not a node, supplies the result to the calls that need it.
-    history: ReportHistory | None = None  # Set once the call is known to have reported.
+    history: Any = None  # The `ReportHistory`, once the call is known to have reported.
     end: CallEnd | None = None  # The outcome of the task, if it is needed later, as it is to fetch a kept result.
     fetch: Call[Any] | None = None  # The latest transfer of a kept result.
 
@@ -122,10 +122,7 @@ class Call(Future[_T]):
         self.identity_0_2 = request.identity_0_2 if request is not None else ""
         self.is_kept = request is not None and request.is_kept  # Whether the result is fetched only on demand.
         self.lineage = request.lineage if request is not None else ()
-        # The size of the arguments in bytes. The coordinators store them until the task is released.
-        self.arguments_size = 0
-        self.size = 0  # The size of the result in bytes.
-        self.is_suspended = False  # Whether the call was aborted, to be restarted when its nested calls have finished.
+        self.size = 0  # The bytes that the cluster stores for the task's arguments and result until it is released.
         self.begun = False  # Whether it is too late to cancel the call.
         self.withdrawn = False  # Whether the call was cancelled before it started.
 
@@ -144,7 +141,7 @@ class Call(Future[_T]):
             Exception: The exception that the function raised.
         """
         try:
-            return self._reader.kept_result(self, timeout) if self.is_kept else super().result(timeout)
+            return self.owner.kept_result(self, timeout) if self.is_kept else super().result(timeout)
         finally:
             del self  # The traceback of the call's exception would otherwise form a reference cycle with the future.
 
@@ -177,16 +174,12 @@ class Call(Future[_T]):
         A report arrives after about 0.1 s. Once the call has ended, the list includes its last report. After a retry,
         it continues from the call's checkpoint, or starts again if there is none.
         """
-        return self._reader.reports_of(self, only_last=False)
+        return self.owner.reports_of(self, only_last=False)
 
     @property
     def reported(self) -> dict[str, Any]:
         """The values of the call's latest `tasksprint.report`, or an empty dictionary."""
-        return next(iter(self._reader.reports_of(self, only_last=True)), {})
-
-    @property
-    def _reader(self) -> ResultReader:
-        return cast(ResultReader, self.owner)
+        return next(iter(self.owner.reports_of(self, only_last=True)), {})
 
     def set_cancelled(self) -> None:
         """Mark the future as cancelled and wake its waiters. This is for the Executor's internal use."""
@@ -202,7 +195,7 @@ class Call(Future[_T]):
     def __del__(self) -> None:
         """Allow the cluster to release the result, which can no longer be requested."""
         if self.task:
-            self.owner.dropped(self.task, self.arguments_size + self.size)
+            self.owner.dropped(self.task, self.size)
 
     def __str__(self) -> str:
         return f"call {self.number} ({self.name})" if self.name else f"call {self.number}"
@@ -214,8 +207,8 @@ class Call(Future[_T]):
             state = "running" if self._seems_running() else "pending"
         elif (error := self.exception()) is not None:
             state = f"raised {type(error).__name__}"
-        elif self.is_kept:
-            state = f"returned {self.size:,} bytes, kept on the cluster"
+        elif self.is_kept and self.end is not None:
+            state = f"returned {self.end.size:,} bytes, kept on the cluster"
         else:
             state = f"returned {type(self.result()).__name__}"
         return f"<Future of {self}: {state}>"
@@ -265,9 +258,3 @@ class InnerCall(Future[Any]):
             inner.current_calls().forget(self._call)
             self._call = None
         return super().cancel()
-
-
-def settle(set_outcome: Callable[[Any], None], outcome: Any) -> None:
-    """Set the outcome of a future, unless it was cancelled meanwhile."""
-    with suppress(InvalidStateError):
-        set_outcome(outcome)

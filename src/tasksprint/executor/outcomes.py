@@ -82,18 +82,8 @@ def with_sources(trace: str) -> str:
     return re.sub(r'^  File "(?P<file>[^"\n]+)", line (?P<line>\d+), in .*\n(?!    )', completed, trace, flags=re.M)
 
 
-def is_from_older_node(error: str) -> bool:
-    """Return whether a task failed because its node runs release 0.2, which does not accept the current arguments.
-
-    That release sends no error code for this case, so the text of its TypeError must be matched.
-    """
-    return "Calls.__call__() got an unexpected keyword argument" in error
-
-
 def failure(call: Any, error: str) -> Exception:
     """Return the exception for a call whose task failed with `error`, so that it neither returned nor raised."""
-    if is_from_older_node(error):
-        return CallFailed(f"{call} failed: the clients have an older TaskSprint than this script; upgrade them")
     kind, description = split_failure(error)
     if kind == "timeout":
         return CallTimeout(f"{call}: {description}")

@@ -26,11 +26,11 @@ from tasksprint.apps.inputs.plan import files
 from tasksprint.apps.inputs.ranges import COPIES, decoded
 from tasksprint.limits import ARGS_BYTES, MIB, NAME_CHARS
 from tasksprint.submitter.caller_job import CallerJob, End
+from tasksprint.submitter.client_list import ClientList
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.replication import replicate
 from tasksprint.view.operations import JobSpec, StartTask
-from tasksprint.wire import queries
 
 NODE = ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.files.node", "node"]
 NO_COPIES_YET = "this client takes no tasks of the job until the input files have been copied to it"
@@ -42,7 +42,6 @@ GUARD = (
     f'touch -c "$1"; test -e {COPIES} || ln -s "$1" {COPIES} 2>/dev/null; shift; exec "$@"'
 )
 HASHED_BYTES_PER_S = 20 * MIB  # The assumed rate at which a slow client verifies its copies.
-POLL_INTERVAL_S = 1.0  # The interval between two polls of the list of clients.
 # A client that takes longer than this to say which input files it can see is skipped for now.
 REPORT_TIMEOUT_S = 30.0
 
@@ -63,6 +62,7 @@ class SubmittedFiles:
         # The spec of the auxiliary job that checks and copies the files. Users see its name in job lists.
         self._spec = JobSpec(f"input files of {job}"[:NAME_CHARS], [], NODE, b"null", 0)
         self._files = [(decoded(path), size) for path, size, _ in files(listing)]
+        self._clients = ClientList(connection.query)
         self._calls: CallerJob
         self._answers: dict[int, asyncio.Future[End]] = {}
         self._tasks: list[asyncio.Task[None]] = []
@@ -81,7 +81,7 @@ class SubmittedFiles:
         """
         self._calls = await CallerJob.open(self._connection, self._spec)
         self._tasks.append(asyncio.create_task(self._dispatch_outcomes()))
-        clients = await self._clients()
+        clients = await self._clients.get()
         await self._put_large_listing()
         args = {} if self._listed else {"listing": self._listing}
         seen = await self._run_on_each(clients, "look", args, self._listed, limit_s=REPORT_TIMEOUT_S)
@@ -150,10 +150,6 @@ class SubmittedFiles:
 
     # --- clients ------------------------------------------------------------------------------------------
 
-    async def _clients(self) -> list[str]:
-        status = await self._connection.query(queries.ClusterStatus())
-        return [row["client"] for row in status["clients"]]
-
     async def _send_copies(self, clients: Collection[str]) -> None:
         """Send copies of the input files to each of `clients` whose copies are missing or damaged."""
         size = sum(size for _, size in self._files)
@@ -172,10 +168,10 @@ class SubmittedFiles:
     async def _send_copies_to_new_clients(self) -> None:
         """Keep sending copies of the input files to new clients, and to clients that failed to store them."""
         while True:
-            await asyncio.sleep(POLL_INTERVAL_S)
+            await asyncio.sleep(self._clients.interval_s)
             # Ignore cluster errors here, because the code that follows the job's progress reports them.
             with contextlib.suppress(ClusterError):
-                if lacking := set(await self._clients()) - self._served:
+                if lacking := set(await self._clients.get()) - self._served:
                     await self._send_copies(sorted(lacking))
 
     async def _run_on_each(
@@ -187,27 +183,24 @@ class SubmittedFiles:
         limit_s: float = math.inf,
     ) -> dict[str, Any]:
         """Run a task on each client and return the answers by client, omitting clients that die, fail or time out."""
-        waiting: dict[str, tuple[int, asyncio.Future[End]]] = {}
-        text = json.dumps(args).encode()
-        for client in clients:
+
+        async def ask(client: str) -> End:
             task = self._calls.next_task
-            answer = self._answers[task] = asyncio.get_running_loop().create_future()
-            waiting[client] = (task, answer)
+            self._answers[task] = asyncio.get_running_loop().create_future()
             self._calls.start(StartTask(task, name, text, [*inputs], ["answer"], cores=0, labels=[client]))
-        answers = [answer for _, answer in waiting.values()]
-        until = asyncio.get_running_loop().time() + limit_s
-        while answers and (await asyncio.wait(answers, timeout=POLL_INTERVAL_S))[1]:
-            living = await self._clients()
-            late = asyncio.get_running_loop().time() > until
-            for client, (task, answer) in waiting.items():
-                if not answer.done() and (late or client not in living):
-                    self._calls.kill(task)
-        found = {}
-        for client, (_, answer) in waiting.items():
-            if answer.result().state == "done":
-                found[client] = await self._value(answer.result())
+            try:
+                return await self._answers[task]
+            except asyncio.CancelledError:
+                self._calls.kill(task)
+                raise
+
+        text, found = json.dumps(args).encode(), {}
+        ends = await self._clients.ask_each(clients, ask, limit_s)
+        for client in clients:
+            if (end := ends.get(client)) is not None and end.state == "done":
+                found[client] = await self._value(end)
             else:
-                self._errors[client] = f"client {client}: {answer.result().error or 'no answer'}"
+                self._errors[client] = f"client {client}: {(end and end.error) or 'no answer'}"
         return found
 
     async def _value(self, end: End) -> Any:
@@ -221,14 +214,12 @@ class SubmittedFiles:
         try:
             while True:
                 for end in await self._calls.ends():
-                    if end.task in self._answers:
-                        self._answers.pop(end.task).set_result(end)
+                    if (answer := self._answers.pop(end.task, None)) is not None and not answer.done():
+                        answer.set_result(end)
         except ClusterError as error:
             for answer in self._answers.values():
-                answer.set_exception(error)
-                # Mark the exception as retrieved. It is raised from only one of the futures, and asyncio would log it
-                # for all the others.
-                answer.exception()
+                if not answer.done():
+                    answer.set_exception(error)
 
 
 def _concatenate(paths: Sequence[str | bytes], target: str) -> None:

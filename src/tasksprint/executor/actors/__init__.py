@@ -8,5 +8,5 @@
 - `definition` describes an actor's class, also for a later Executor.
 - `watcher` asks the cluster about actors that make no progress.
 
-`executor.runtime.actor_session` connects all this to the Executor's session.
+`residents` connects all this to the Executor's session.
 """

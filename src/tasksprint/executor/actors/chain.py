@@ -16,15 +16,15 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError
 from itertools import takewhile
 from pickle import PicklingError
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.batching import Batcher
 from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import Encoded, decoded
 from tasksprint.executor.actors.method_call import MethodCall
-from tasksprint.executor.actors.resident import Resident, SentStep, Session
-from tasksprint.executor.actors.saving import SaveSchedule
+from tasksprint.executor.actors.resident import Resident, SentStep
+from tasksprint.executor.actors.saving import SavedStates, SaveSchedule
 from tasksprint.executor.actors.step_tasks import Inputs, Setups
 from tasksprint.executor.futures import CallRequest
 from tasksprint.submitter.caller_job import End
@@ -32,6 +32,9 @@ from tasksprint.view.operations import ACTOR_FAILED
 from tasksprint.view.vocabulary import ActorState, split_failure
 from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling import blobs
+
+if TYPE_CHECKING:
+    from tasksprint.executor.actors.residents import Residents
 
 # The number of steps that may be on the cluster at a time. A step that has room for more calls is sent only if fewer
 # than SMALL_AHEAD are there. The steps of a named Executor continue without it, so it sends many more.
@@ -67,38 +70,31 @@ class Pool(Protocol):
 class ActorChain(Resident):
     """The calls and steps of one actor."""
 
-    def __init__(self, session: Session, definition: Definition, name: str = "") -> None:
-        super().__init__(session, definition.kind, definition.options, name)
+    def __init__(self, residents: Residents, definition: Definition, name: str = "") -> None:
+        super().__init__(residents, definition.kind, definition.options, name)
         self.definition = definition
-        self.modules, self.names = definition.modules, definition.names
         self.pool: Pool | None = None
         self.queue: deque[MethodCall] = deque()
-        self.batcher = Batcher(is_enabled=not (self.options["timeout_s"] or self.options["prints"]))
+        self.batcher = Batcher(is_enabled=not (definition.options["timeout_s"] or definition.options["prints"]))
         self.is_ready = False  # Whether the object is known to exist, or to be rebuilt without delay.
         self.is_dropped = False  # Whether no more calls can come.
         self._constructor: tuple[CallRequest, int] | None = None  # The constructor's request and seed, until sent.
         self._is_adopting = False  # Whether the steps of an earlier Executor must end first.
         self._tail = self._confirmed = Link(0, False)  # The latest step that was sent, and the latest that succeeded.
-        self._confirmed_s = 0.0  # When the latest step succeeded.
-        self._schedule = SaveSchedule()
-        self._save_timer_s = math.inf
-        self._saves: list[int] = []  # The steps with saved states that have not been released, oldest first.
-        self._safe = 0  # The latest step whose saved state survives the loss of a client.
-        self._history: deque[tuple[int, list[CallRequest]]] = deque()  # The steps that a replay may need.
-        self._awaiting_safety: list[tuple[int, MethodCall]] = []
+        self._schedule, self._states = SaveSchedule(), SavedStates()
         self._has_warned = False
 
     def __str__(self) -> str:
-        return f"actor {self.name!r} ({self.kind})" if self.name else f"actor {self.kind}"
+        return f"actor {self.name!r} ({self.tasks.kind})" if self.name else f"actor {self.tasks.kind}"
 
     @property
     def is_persistent(self) -> bool:
         """Whether the actor outlives this Executor."""
-        return bool(self.name and self.session.settings.name)
+        return bool(self.name and self.residents.job.settings.name)
 
     @property
     def has_calls(self) -> bool:
-        return bool(self.queue or self._awaiting_safety) or any(step.calls for step in self.flight)
+        return bool(self.queue or self._states.awaited) or any(step.calls for step in self.flight)
 
     @property
     def is_needed(self) -> bool:
@@ -112,12 +108,12 @@ class ActorChain(Resident):
 
     def adopt(self, number: int, setups: Setups) -> None:
         """Take over an actor that an earlier Executor has created."""
-        self.number, self.setups, self._is_adopting = number, setups, True
-        self.session.request_report()
+        self.number, self.tasks.setups, self._is_adopting = number, setups, True
+        self.residents.watcher.wake()
 
     def enqueue(self, call: MethodCall) -> None:
         if self.error is not None:
-            self.session.reject(call, self.error)
+            self.residents.reject(call, self.error)
             return
         self.queue.append(call)
         self.send_soon()
@@ -127,7 +123,7 @@ class ActorChain(Resident):
         step = next((step for step in self.flight if any(each is call for each in step.calls)), None)
         if step is not None:
             call.is_killed = True
-            self.session.calls.kill(step.task)
+            self.calls.kill(step.task)
         return step is not None
 
     def drop(self) -> None:
@@ -143,8 +139,10 @@ class ActorChain(Resident):
     @property
     def is_unsettled(self) -> bool:
         """Whether the actor has work left that cannot finish once this process has exited."""
-        has_uploads = any(step.requests for step in self.flight) or any(requests for _, requests in self._history)
-        return self._constructor is not None or (bool(self.flight) and (self.session.is_local or has_uploads))
+        has_uploads = any(step.requests for step in self.flight) or any(
+            requests for _, requests in self._states.history
+        )
+        return self._constructor is not None or (bool(self.flight) and (self.residents.job.is_local or has_uploads))
 
     # --- Sending ---
 
@@ -157,12 +155,12 @@ class ActorChain(Resident):
             return
         if not (self.is_ready or self.flight):
             self._send_calls([], self._tail)  # An empty step, which succeeds once the object has been rebuilt.
-        most = ahead or (NAMED_AHEAD if self.session.settings.name else AHEAD)
+        most = ahead or (NAMED_AHEAD if self.residents.job.settings.name else AHEAD)
         while len(self.flight) < most and self._is_next_ready():
             count, is_full = self.batcher.size(takewhile(self._is_plain, self.queue))
             if not (is_full or ahead or count < len(self.queue)) and len(self.flight) >= SMALL_AHEAD:
                 break
-            calls = self.session.begin([self.queue.popleft() for _ in range(count or 1)])
+            calls = self.residents.begin([self.queue.popleft() for _ in range(count or 1)])
             if calls and calls[0].op == steps.SAVE:
                 self._send_save(calls)
             elif calls:
@@ -173,7 +171,7 @@ class ActorChain(Resident):
     def _is_plain(self, call: MethodCall) -> bool:
         """Return whether the call can be sent without looking at its arguments again."""
         request = call.request
-        return request is not None and not self.session.arguments.awaits(request, self.send_soon)
+        return request is not None and not self.residents.arguments.awaits(request, self.send_soon)
 
     def _is_next_ready(self) -> bool:
         """Return whether the first call in the queue can be sent. Calls that have been cancelled are removed."""
@@ -183,33 +181,33 @@ class ActorChain(Resident):
                 self.queue.popleft()
             elif call.request is None:
                 return True
-            elif self.session.arguments.awaits(call.request, self.send_soon):
+            elif self.residents.arguments.awaits(call.request, self.send_soon):
                 return False
-            elif reason := self.session.arguments.missing(call.request):
-                self.session.reject(self.queue.popleft(), CancelledError(reason))
+            elif reason := self.residents.arguments.missing(call.request):
+                self.residents.reject(self.queue.popleft(), CancelledError(reason))
             else:
                 return True
         return False
 
     def _send_constructor(self, request: CallRequest, seed: int) -> bool:
-        if self.session.arguments.awaits(request, self.send_soon):
+        if self.residents.arguments.awaits(request, self.send_soon):
             return False
-        if reason := self.session.arguments.missing(request):
+        if reason := self.residents.arguments.missing(request):
             self.fail(reason)
             return False
         self._constructor = None
-        self.setups.add(request)
+        self.tasks.setups.add(request)
         self._describe()
         inputs = Inputs()
         inputs.add(request.inputs)
         step = steps.Step(op=steps.CREATE, calls=[[request.function.blob, seed, request.arguments.blob]])
-        task = self.tasks.task((self.number, self.number), "__init__", step, inputs, (), self.setups)
+        task = self.tasks.task((self.number, self.number), "__init__", step, inputs, (), with_setups=True)
         self._tail = Link(self.number, False)
         self.start(SentStep(self.number, steps.CREATE, [], [request] if _has_inputs(request) else []), task)
         return True
 
     def _describe(self) -> None:
-        self.define(self.definition.description(self.setups) if self.is_persistent else b"")
+        self.define(self.definition.description(self.tasks.setups) if self.is_persistent else b"")
 
     def _send_calls(
         self, calls: list[MethodCall], after: Link, *, is_oldest: bool = False, op: str = steps.READ
@@ -220,28 +218,28 @@ class ActorChain(Resident):
         for call in calls:
             request = call.request
             assert request is not None
-            row = [call.method, self.session.seed_of(call.number), request.arguments.blob]
-            if request.table.blob or not request.modules <= self.modules:
+            row = [call.method, self.residents.seed_of(call.number), request.arguments.blob]
+            if request.table.blob or not request.modules <= self.definition.modules:
                 row += [request.context.blob, request.table.blob]
                 inputs.add(request.inputs)
-                if self.setups.add(request) and self.is_persistent:
+                if self.tasks.setups.add(request) and self.is_persistent:
                     self._describe()
             elif request.arguments.given:
                 inputs.add(request.arguments.given)
             rows.append(row)
             if _has_inputs(request):
                 requests.append(request)
-        sent = SentStep(self.session.calls.next_task, op, calls, requests)
+        sent = SentStep(self.calls.next_task, op, calls, requests)
         self._start(sent, calls[0].method if calls else "", steps.Step(op=op, calls=rows), inputs, after, is_oldest)
         if op == steps.CHANGE:
             self._tail = Link(sent.task, False)
-            self._schedule.changed(self.session.now_s(), self.batcher.seconds(calls))
+            self._schedule.changed(self.now_s, self.batcher.seconds(calls))
 
     def _send_save(self, calls: list[MethodCall]) -> None:
         if self._tail.may_have_state:
             # The step after a save carries the actor's code. Such large arguments would keep a state out of the log.
             self._send_calls([], self._tail, op=steps.CHANGE)
-        sent = SentStep(self.session.calls.next_task, steps.SAVE, calls)
+        sent = SentStep(self.calls.next_task, steps.SAVE, calls)
         self._start(sent, "(save)", steps.Step(op=steps.SAVE), Inputs(), self._tail, False)
         self._tail = Link(sent.task, True)
         self._schedule.sent()
@@ -250,20 +248,19 @@ class ActorChain(Resident):
         self, sent: SentStep, method: str, step: steps.Step, inputs: Inputs, after: Link, is_oldest: bool
     ) -> None:
         chain = [(after.task, "token"), *([(after.task, "state")] if after.may_have_state else [])]
-        setups = self.setups if after.may_have_state else None
-        task = self.tasks.task((sent.task, self.number), method, step, inputs, chain, setups)
+        task = self.tasks.task((sent.task, self.number), method, step, inputs, chain, with_setups=after.may_have_state)
         self.start(sent, task, is_oldest=is_oldest)
 
     def _save_if_due(self) -> None:
-        due_s, now_s = self._schedule.due_s(), self.session.now_s()
+        due_s, now_s = self._schedule.due_s(), self.now_s
         if due_s <= now_s:
             self._send_save([])
-        elif due_s < self._save_timer_s:
-            self._save_timer_s = due_s
-            self.session.later(due_s - now_s, self._on_save_timer)
+        elif due_s < self._schedule.timer_s:
+            self._schedule.timer_s = due_s
+            self.residents.thread.later(due_s - now_s, self._on_save_timer)
 
     def _on_save_timer(self) -> None:
-        self._save_timer_s = math.inf
+        self._schedule.timer_s = math.inf
         self.send_soon()
 
     # --- Steps that have ended ---
@@ -293,14 +290,14 @@ class ActorChain(Resident):
 
     def _confirm(self, step: SentStep) -> None:
         """Make a step that has succeeded the one that a repair builds on, and release what it replaces."""
-        self.is_ready, self._confirmed_s = True, self.session.now_s()
+        self.is_ready, self._states.confirmed_s = True, self.now_s
         if step.op == steps.READ:
-            self.release(step.task)
+            self.residents.release(step.task)
             return
-        if self._confirmed.task and self._confirmed.task not in self._saves:
-            self.release(self._confirmed.task)
+        if self._confirmed.task and self._confirmed.task not in self._states.tasks:
+            self.residents.release(self._confirmed.task)
         self._confirmed = Link(step.task, step.op == steps.SAVE)
-        self._history.append((step.task, step.requests))
+        self._states.history.append((step.task, step.requests))
 
     def _created(self, step: SentStep, end: End) -> None:
         kind, value = self._decode(step, step.value, "its constructor")
@@ -317,17 +314,17 @@ class ActorChain(Resident):
         kind, found = self._decode(step, step.value, self)
         for call, outcome in zip(calls, found if kind == blobs.VALUE else [None] * len(calls), strict=True):
             if kind != blobs.VALUE:
-                self.session.reject(call, found)
+                self.residents.reject(call, found)
             elif type(outcome) is tuple:
                 self._resolve(step, call, outcome)
             else:
-                self.session.resolve(call, outcome)
+                self.residents.open_calls.resolve(call, outcome)
 
     def _resolve(self, step: SentStep, call: MethodCall, encoded: Encoded | None) -> None:
         kind, value = self._decode(step, encoded, call)
         if kind != blobs.VALUE or type(value) not in blobs.SIMPLE:
             call.encoded = encoded
-        (self.session.resolve if kind == blobs.VALUE else self.session.reject)(call, value)
+        (self.residents.open_calls.resolve if kind == blobs.VALUE else self.residents.reject)(call, value)
 
     def _decode(self, step: SentStep, encoded: Encoded | None, what: object) -> tuple[str, Any]:
         if encoded is None:
@@ -343,39 +340,36 @@ class ActorChain(Resident):
             self._schedule.failed(took_s)
             problem = f"{self} cannot be saved: {json.loads(end.values['unsaved'])}"
             for call in step.calls:
-                self.session.reject(call, PicklingError(problem))
+                self.residents.reject(call, PicklingError(problem))
             if not (step.calls or self._has_warned):
                 self._has_warned = True
                 _logger.warning("%s. %s", problem, UNSAVED_ADVICE)
             return
         self._schedule.saved(took_s, end.size)
-        self._saves.append(step.task)
-        self._awaiting_safety += [(step.task, call) for call in step.calls]
+        self._states.tasks.append(step.task)
+        self._states.awaited += [(step.task, call) for call in step.calls]
         if json.loads(end.values["saved"]) == "logged":
             self._mark_safe(step.task)
         else:
-            self.session.request_report()
+            self.residents.watcher.wake()
 
     def _mark_safe(self, task: int) -> None:
-        """Forget everything before a saved state that is safe."""
-        self._safe = task
-        while self._saves[0] < task:
-            self.release(self._saves.pop(0))
-        while self._history and self._history[0][0] <= task:
-            self._history.popleft()
-        while self._awaiting_safety and self._awaiting_safety[0][0] <= task:
-            self.session.resolve(self._awaiting_safety.pop(0)[1], None)
+        older, calls = self._states.mark_safe(task)
+        for each in older:
+            self.residents.release(each)
+        for call in calls:
+            self.residents.open_calls.resolve(call, None)
 
     def _repair(self, step: SentStep, end: End) -> None:
         """Fail the call that made a step fail, and send the other calls again."""
-        self.release(step.task)
+        self.residents.release(step.task)
         is_killed = end.state == "killed"
         again = []
         for call in step.calls:
             if call.is_killed:
-                self.session.reject(call, outcomes.CallKilled(f"{call} was killed"))
+                self.residents.reject(call, outcomes.CallKilled(f"{call} was killed"))
             elif len(step.calls) == 1 and not is_killed:
-                self.session.reject(call, outcomes.failure(call, end.error))
+                self.residents.reject(call, outcomes.failure(call, end.error))
             else:
                 call.is_alone = call.is_alone or not is_killed
                 again.append(call)
@@ -397,27 +391,27 @@ class ActorChain(Resident):
             self.abandon(step)
             calls += step.calls
         self._tail, self._schedule.in_flight = self._confirmed, 0
-        self._schedule.changed(self.session.now_s(), 0.0)
+        self._schedule.changed(self.now_s, 0.0)
         return calls
 
     def put_back(self, calls: Sequence[MethodCall]) -> None:
-        self.queue.extendleft(reversed(self.session.without_killed(calls)))
+        self.queue.extendleft(reversed(self.residents.without_killed(calls)))
 
     # --- Reports from the cluster ---
 
     @property
     def awaits_report(self) -> bool:
-        return self._is_adopting or (bool(self._saves) and self._saves[-1] > self._safe)
+        return self._is_adopting or (bool(self._states.tasks) and self._states.tasks[-1] > self._states.safe)
 
     def on_report(self, row: dict[str, Any]) -> None:
-        if row["safe"] > self._safe and row["safe"] in self._saves:
+        if row["safe"] > self._states.safe and row["safe"] in self._states.tasks:
             self._mark_safe(row["safe"])
             self.send_soon()
         if self._is_adopting and not row["steps"]:
             self._finish_adoption(row)
         elif self.pool is not None and self.is_ready and row["state"] in (ActorState.WAITING, ActorState.UNPLACEABLE):
             self._hand_back()
-        elif self._awaiting_safety and not self.flight and self.session.now_s() > self._confirmed_s + UNSAFE_S:
+        elif self._states.awaited and not self.flight and self.now_s > self._states.confirmed_s + UNSAFE_S:
             # The state may have been lost before it was copied. The cluster recomputes it only if a step needs it.
             self._send_calls([], self._tail)
 
@@ -432,10 +426,10 @@ class ActorChain(Resident):
                 self,
                 row["broken_by"],
             )
-        self._saves, self._safe = row["saves"], row["safe"]
-        self._tail = self._confirmed = Link(row["last"], row["last"] in self._saves)
+        self._states.tasks, self._states.safe = row["saves"], row["safe"]
+        self._tail = self._confirmed = Link(row["last"], row["last"] in self._states.tasks)
         if not self._tail.may_have_state and row["last"] != self.number:
-            self._schedule.changed(self.session.now_s(), 0.0)
+            self._schedule.changed(self.now_s, 0.0)
         self.send_soon()
 
     def _hand_back(self) -> None:
@@ -444,22 +438,22 @@ class ActorChain(Resident):
         self.is_ready = False
         for step in self.flight:
             if step.end is None:
-                self.session.calls.kill(step.task)
+                self.calls.kill(step.task)
         self.pool.put_back([self.queue.popleft() for _ in range(len(self.queue))])
 
     def on_stopped(self, error: BaseException) -> None:
         calls = [*(call for step in self.flight for call in step.calls), *self.queue]
-        waiting = [call for _, call in self._awaiting_safety]
-        for task in {*self._saves, self._confirmed.task} - {0}:
-            self.release(task)
-        self._constructor, self._awaiting_safety = None, []
+        waiting = [call for _, call in self._states.awaited]
+        for task in {*self._states.tasks, self._confirmed.task} - {0}:
+            self.residents.release(task)
+        self._constructor, self._states.awaited = None, []
         self.queue.clear()
-        self._history.clear()
+        self._states.history.clear()
         if self.pool is not None:
             self.pool.on_member_stopped(self, calls)
             return
         for call in (*waiting, *calls):
-            self.session.reject(call, error)
+            self.residents.reject(call, error)
 
 
 def _has_inputs(request: CallRequest) -> bool:

@@ -11,9 +11,9 @@ from typing import Any
 from tasksprint import limits
 from tasksprint.executor.actors import definition as definitions
 from tasksprint.executor.actors.chain import ActorChain
-from tasksprint.executor.actors.handles import Actor, ActorPool, Stream
+from tasksprint.executor.actors.handles import Actor, ActorPool, Stream, target_of
 from tasksprint.executor.actors.pool import PoolQueue
-from tasksprint.executor.actors.residents import ActorSession
+from tasksprint.executor.actors.residents import Residents
 from tasksprint.executor.actors.step_tasks import check_options
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.executor.caller_code.script_globals import Checked
@@ -30,17 +30,17 @@ Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 class Actors:
     """The actors and streams of one Executor. `executor` is the object that a handle keeps alive."""
 
-    def __init__(self, session: ActorSession, requests: Requests) -> None:
-        self._session, self._requests = session, requests
-        self._named: dict[str, ActorChain] = {}
+    def __init__(self, residents: Residents, requests: Requests) -> None:
+        self._residents, self._requests = residents, requests
         self._names_lock = threading.RLock()
+        self._named: dict[str, ActorChain] = {}  # Under `_names_lock`.
 
     def create(
         self, executor: object, factory: Callable[..., Any], arguments: Arguments, options: Options, name: str = ""
     ) -> Actor:
         ((chain, start),) = self._define(1, factory, arguments, options, name)
-        self._session.add_resident(chain, start)
-        handle = Actor(chain, self._session, self._requests, executor)
+        self._residents.add(chain, start)
+        handle = Actor(chain, self._requests, executor)
         if name:
             self._named[name] = chain
         else:
@@ -54,10 +54,10 @@ class Actors:
         if count < 1:
             raise ValueError(f"count={count}: a pool needs at least one actor")
         members = self._define(count, factory, arguments, options, "")
-        pool = PoolQueue(self._session, [chain for chain, _ in members])
+        pool = PoolQueue(self._residents, [chain for chain, _ in members])
         for chain, start in members:
-            self._session.add_resident(chain, start)
-        handle = ActorPool(pool, self._session, self._requests, executor)
+            self._residents.add(chain, start)
+        handle = ActorPool(pool, self._requests, executor)
         self._drop_with(handle, pool)
         return handle
 
@@ -65,36 +65,36 @@ class Actors:
         self, count: int, factory: Callable[..., Any], arguments: Arguments, options: Options, name: str
     ) -> list[tuple[ActorChain, Callable[[], None]]]:
         """Return `count` new actors, each with the function that starts it."""
-        session = self._session
+        residents = self._residents
         request, checked = self._request(count, factory, arguments, options, "actors")
         methods, read_only = definitions.methods_of(factory)
         definition = definitions.Definition(
             name_of(factory), options, methods, read_only, request.modules, request.table.classes, checked
         )
-        chains = [ActorChain(session, definition, name) for _ in range(count)]
-        return [(chain, partial(chain.construct, request, session.next_seed())) for chain in chains]
+        chains = [ActorChain(residents, definition, name) for _ in range(count)]
+        return [(chain, partial(chain.construct, request, residents.next_seed())) for chain in chains]
 
     def _request(
         self, count: int, function: Callable[..., Any], arguments: Arguments, options: Options, what: str
     ) -> tuple[CallRequest, Checked]:
         """Return the request that starts an actor or stream, and the script's globals that it has."""
-        session = self._session
-        session.check_open()
+        residents = self._residents
+        residents.open_calls.check_open()
         if not callable(function):
             raise TypeError(f"{what} need a class or a function, not an object of type {type(function).__name__}")
         check_options(options, what)
-        if session.is_local and count * options["cores"] > session.workers:
+        if residents.job.is_local and count * options["cores"] > residents.job.workers:
             raise ValueError(
-                f"the {what} need {count * options['cores']} slots, but this Executor has {session.workers}: raise "
-                "max_workers, or use options(cores=0) for work that needs little CPU time"
+                f"the {what} need {count * options['cores']} slots, but this Executor has {residents.job.workers}: "
+                "raise max_workers, or use options(cores=0) for work that needs little CPU time"
             )
-        if len(session.residents) + count > limits.ACTORS_MAX:
+        if len(residents.live) + count > limits.ACTORS_MAX:
             raise ValueError(f"an Executor can have at most {limits.ACTORS_MAX} actors and streams at a time")
         pickled = self._requests.function(function, options)
         return self._requests.request(pickled, *arguments, options), pickled.checked
 
     def _drop_with(self, handle: Actor, target: ActorChain | PoolQueue) -> None:
-        weakref.finalize(handle, self._session.post, target.drop).atexit = False
+        weakref.finalize(handle, self._residents.thread.post, target.drop).atexit = False
 
     def find_or_create(
         self, executor: object, name: str, factory: Callable[..., Any], arguments: Arguments, options: Options
@@ -103,19 +103,23 @@ class Actors:
             chain = self._find(name)
             if chain is None:
                 return self.create(executor, factory, arguments, options, name)
-        if chain.kind[: limits.NAME_CHARS] != name_of(factory)[: limits.NAME_CHARS]:
-            raise ValueError(f"the name {name!r} belongs to an actor of the class {chain.kind}, not {name_of(factory)}")
-        return Actor(chain, self._session, self._requests, executor)
+        if chain.definition.kind[: limits.NAME_CHARS] != name_of(factory)[: limits.NAME_CHARS]:
+            raise ValueError(
+                f"the name {name!r} belongs to an actor of the class {chain.definition.kind}, not {name_of(factory)}"
+            )
+        return Actor(chain, self._requests, executor)
 
     def find(self, executor: object, name: str) -> Actor:
         with self._names_lock:
             chain = self._find(name)
         if chain is None:
             hint = (
-                "" if self._session.settings.name else "; only an Executor with a name keeps actors for later scripts"
+                ""
+                if self._residents.job.settings.name
+                else "; only an Executor with a name keeps actors for later scripts"
             )
             raise LookupError(f"there is no actor with the name {name!r}{hint}")
-        return Actor(chain, self._session, self._requests, executor)
+        return Actor(chain, self._requests, executor)
 
     def _find(self, name: str) -> ActorChain | None:
         """Return the actor with this name, taking it over if an earlier Executor has created it."""
@@ -123,36 +127,40 @@ class Actors:
             raise TypeError(f"the name of an actor must be a string, not {type(name).__name__}")
         if not 0 < len(name) <= limits.NAME_CHARS or not name.isprintable():
             raise ValueError(f"the name of an actor must have 1 to {limits.NAME_CHARS} printable characters")
-        session = self._session
-        session.check_open()
-        if name not in self._named and session.settings.name and (row := session.earlier_actor(name)) is not None:
+        residents = self._residents
+        residents.open_calls.check_open()
+        if (
+            name not in self._named
+            and residents.job.settings.name
+            and (row := residents.earlier_actor(name)) is not None
+        ):
             definition, setups = definitions.from_description(row["class"], row["description"])
-            chain = self._named[name] = ActorChain(session, definition, name)
-            session.add_resident(chain, partial(chain.adopt, row["actor"], setups))
+            chain = self._named[name] = ActorChain(residents, definition, name)
+            residents.add(chain, partial(chain.adopt, row["actor"], setups))
         return self._named.get(name)
 
     def stream(
         self, executor: object, function: Callable[..., Any], arguments: Arguments, options: Options
     ) -> Stream[Any]:
         request, _ = self._request(1, function, arguments, options, "streams")
-        feed = StreamFeed(self._session, name_of(function), request, self._session.next_seed())
-        self._session.add_resident(feed, feed.send_soon)
+        feed = StreamFeed(self._residents, name_of(function), request, self._residents.next_seed())
+        self._residents.add(feed, feed.send_soon)
         return Stream(feed, executor)
 
     def save(self, actor: Actor) -> Call[None]:
         target = self._target(actor, "save")
         if not isinstance(target, ActorChain):
             raise ValueError("save() needs a single actor, not a pool")
-        return self._session.submit_method(target, steps.SAVE, "(save)", None)
+        return self._residents.submit_method(target, steps.SAVE, "(save)", None)
 
     def kill(self, actor: Actor) -> None:
         target = self._target(actor, "kill")
         with self._names_lock:
             if isinstance(target, ActorChain) and self._named.get(target.name) is target:
                 del self._named[target.name]
-        self._session.post(partial(target.stop, ActorFailed(f"the {target} has been stopped")))
+        self._residents.thread.post(partial(target.stop, ActorFailed(f"the {target} has been stopped")))
 
     def _target(self, actor: Actor, method: str) -> ActorChain | PoolQueue:
-        if not isinstance(actor, Actor) or actor._ts_session is not self._session:
+        if not isinstance(actor, Actor) or target_of(actor).residents is not self._residents:
             raise ValueError(f"{method}() needs an actor of this Executor")
-        return actor._ts_target
+        return target_of(actor)

@@ -7,10 +7,12 @@ why. Only a result that stays on the cluster (`fetch=False`) is a direct input o
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
@@ -20,8 +22,9 @@ from tasksprint.executor.actors.held_outcome import Encoded, HeldOutcome, encode
 from tasksprint.executor.futures import Call, CallRequest
 from tasksprint.executor.pickling.spool import SpoolFile
 from tasksprint.executor.runtime import task_builder
-from tasksprint.executor.runtime.session import MISSING_INPUT
-from tasksprint.submitter.caller_job import CallerJob, End
+from tasksprint.executor.runtime.call_runner import MISSING_INPUT
+from tasksprint.executor.runtime.job import ExecutorJob
+from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.worker.pickling import blobs
 from tasksprint.worker.pickling.file_memory import MAP_BYTES
@@ -31,22 +34,13 @@ INLINE_BYTES = 16 << 10
 TINY_CHARS, TINY_MAX = 64, 4_096  # It also carries up to TINY_MAX outcomes of at most TINY_CHARS each.
 
 
-class ArgumentSession(Protocol):
-    """What `FutureArguments` needs from the Executor's session."""
-
-    calls: CallerJob
-
-    def in_background(self, work: Coroutine[Any, Any, None]) -> None: ...
-
-    def new_path(self) -> Path: ...
-
-
 class FutureArguments:
     """The futures that calls and steps are waiting for. Only the session's thread may call these methods."""
 
-    def __init__(self, session: ArgumentSession) -> None:
-        self.parked: set[Call[Any]] = set()  # The ordinary calls that wait for such a future.
-        self._session = session
+    def __init__(self, job: ExecutorJob) -> None:
+        self._parked: set[Call[Any]] = set()  # The ordinary calls that wait for such a future.
+        self._job = job
+        self._file_numbers = itertools.count(1)
         # For each future that is awaited, what to call when it ends or gets a task.
         self._waiters: dict[Call[Any], dict[Callable[[], None], None]] = {}
         self._copies: WeakKeyDictionary[Call[Any], HeldOutcome] = WeakKeyDictionary()
@@ -54,6 +48,20 @@ class FutureArguments:
         self._uploading: set[HeldOutcome] = set()
 
     # --- Waiting ---
+
+    def holds_back(self, call: Call[Any], retry: Callable[[], None]) -> bool:
+        """Return whether an ordinary call must wait for an actor's outcome. If so, call `retry` when that changes."""
+        assert call.request is not None
+        is_awaiting = self.awaits(
+            call.request, partial(self._job.thread.post, self._unpark, call, retry), is_step=False
+        )
+        if is_awaiting:
+            self._parked.add(call)
+        return is_awaiting
+
+    def _unpark(self, call: Call[Any], retry: Callable[[], None]) -> None:
+        self._parked.discard(call)
+        retry()
 
     def awaits(self, request: CallRequest, retry: Callable[[], None], *, is_step: bool = True) -> bool:
         """Return whether the request must wait for a future among its inputs. If so, call `retry` when that changes."""
@@ -73,7 +81,7 @@ class FutureArguments:
     def _is_awaited(self, argument: Call[Any], inline_chars: int | None) -> bool:
         """Return whether to wait for the future. `inline_chars` is None if it is an argument of an ordinary call."""
         if not isinstance(argument, HeldOutcome):
-            return (inline_chars is not None or argument in self.parked) and not argument.done()
+            return (inline_chars is not None or argument in self._parked) and not argument.done()
         if not argument.done():
             return True
         if not (argument.is_supplied or argument.cancelled()):
@@ -99,7 +107,7 @@ class FutureArguments:
                 retry()
 
     def on_end(self, call: Call[Any]) -> None:
-        self.parked.discard(call)
+        self._parked.discard(call)
         if self._unfinished and (copy := self._unfinished.pop(call, None)) is not None:
             self._complete(call, copy)
         self.on_task(call)
@@ -125,7 +133,7 @@ class FutureArguments:
             return
         if isinstance(piece, Path):
             with contextlib.suppress(OSError):  # The result is then fetched again.
-                os.link(piece, path := self._session.new_path())
+                os.link(piece, path := self._new_path())
                 copy.encoded = SpoolFile(path)
         else:
             copy.encoded = bytes(piece) if isinstance(piece, bytearray) else piece[1:-1].decode()
@@ -139,7 +147,7 @@ class FutureArguments:
         elif call.exception() is None and type(call.result()) in blobs.SIMPLE:
             copy.set_result(call.result())
         else:
-            self._session.in_background(self._fetch(call, copy))
+            self._job.thread.in_background(self._fetch(call, copy))
             return
         self.on_task(copy)
 
@@ -149,7 +157,7 @@ class FutureArguments:
         if not isinstance(error, outcomes.CallFailed | outcomes.CallKilled):
             try:
                 end = End(call.task, "done", {}, "", 0, "")
-                encoded = encoded_piece(await self._session.calls.read_only_piece(end, "value", MAP_BYTES))
+                encoded = encoded_piece(await self._job.calls.read_only_piece(end, "value", MAP_BYTES))
             except (ClusterError, OSError) as fault:
                 error = fault
         if encoded is None:
@@ -163,18 +171,21 @@ class FutureArguments:
 
     def _supply(self, held: HeldOutcome, text: str) -> None:
         """Send an outcome to the cluster, as the result of a new task. `text` is the outcome if it is small."""
-        calls, held.is_supplied = self._session.calls, True
+        calls, held.is_supplied = self._job.calls, True
         if text:
-            held.task, held.arguments_size = calls.next_task, len(text)
+            held.task, held.size = calls.next_task, len(text)
             calls.start(replace(task_builder.data_task(held.task, text), cores=0))
             return
         self._uploading.add(held)
-        self._session.in_background(self._upload(held))
+        self._job.thread.in_background(self._upload(held))
+
+    def _new_path(self) -> Path:
+        return self._job.cluster.result().folder / f"outcome-{next(self._file_numbers)}"
 
     async def _upload(self, held: HeldOutcome) -> None:
         with contextlib.suppress(ClusterError, OSError):  # The calls that need the outcome will fail.
-            source = held.as_file(self._session.new_path())
+            source = held.as_file(self._new_path())
             held.size = len(source) if isinstance(source, bytes) else source.stat().st_size
-            held.task, _ = await self._session.calls.put(source)
+            held.task, _ = await self._job.calls.put(source)
         self._uploading.remove(held)
         self.on_task(held)

@@ -11,7 +11,6 @@ from tasksprint.executor import outcomes
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.held_outcome import decoded
 from tasksprint.executor.actors.pool import PoolQueue
-from tasksprint.executor.actors.residents import ActorSession
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.executor.caller_code.script_globals import GlobalsTable, redefined_classes
 from tasksprint.executor.futures import Call
@@ -32,14 +31,13 @@ class Actor:
     """
 
     # The attributes have a prefix, so that they do not hide methods of the user's class.
-    __slots__ = ("__weakref__", "_ts_executor", "_ts_function", "_ts_requests", "_ts_session", "_ts_target")
+    __slots__ = ("__weakref__", "_ts_executor", "_ts_function", "_ts_requests", "_ts_target")
 
-    def __init__(
-        self, target: ActorChain | PoolQueue, session: ActorSession, requests: Requests, executor: object
-    ) -> None:
-        self._ts_target, self._ts_session, self._ts_requests = target, session, requests
+    def __init__(self, target: ActorChain | PoolQueue, requests: Requests, executor: object) -> None:
+        self._ts_target, self._ts_requests = target, requests
         self._ts_executor = executor  # This keeps the Executor from shutting down.
-        self._ts_function = Function(target.kind, plain(None), GlobalsTable(), target.definition.globals, set(), "")
+        definition = target.definition
+        self._ts_function = Function(definition.kind, plain(None), GlobalsTable(), definition.globals, set(), "")
 
     def __getattr__(self, name: str) -> Callable[..., Call[Any]]:
         if name.startswith(("_ts_", "__")):
@@ -97,10 +95,14 @@ class ActorPool(Actor):
     __slots__ = ()
 
 
+def target_of(actor: Actor) -> ActorChain | PoolQueue:
+    return actor._ts_target
+
+
 def _call(actor: Actor, method: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Call[Any]:
     target, function = actor._ts_target, actor._ts_function
-    session, definition = actor._ts_session, target.definition
-    session.check_open()
+    residents, definition = target.residents, target.definition
+    residents.open_calls.check_open()
     function.name = f"{definition.kind}.{method}"
     try:
         request = actor._ts_requests.request(function, args, kwargs, definition.options, None, FunctionCopyingPickler)
@@ -111,8 +113,8 @@ def _call(actor: Actor, method: str, args: tuple[Any, ...], kwargs: dict[str, An
                 "create a new actor, or rename the class"
             )
     except PicklingError as error:
-        return session.failed(function.name, error)
-    return session.submit_method(
+        return residents.open_calls.failed(function.name, error)
+    return residents.submit_method(
         target, steps.READ if method in definition.read_only else steps.CHANGE, method, request
     )
 
@@ -127,7 +129,7 @@ class Stream(Iterator[_T], Generic[_T]):
 
     def __init__(self, feed: StreamFeed, executor: object) -> None:
         self._feed, self._executor = feed, executor
-        self._stop = weakref.finalize(self, feed.session.post, feed.close)
+        self._stop = weakref.finalize(self, feed.residents.thread.post, feed.close)
         self._stop.atexit = False
 
     def __next__(self) -> _T:

@@ -15,10 +15,13 @@ _T = TypeVar("_T")
 
 
 class ActorMethods:
-    """A base class of `Executor`."""
+    """A base class of `Executor`, which only documents these methods and passes them on to `Actors`."""
 
     _actors: Actors
-    _options: Options
+
+    @property
+    def _options(self) -> Options:
+        raise NotImplementedError
 
     def actor(self, cls: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Actor:
         """Create `cls(*args, **kwargs)` in a worker process of its own, and return a handle for calling its methods.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.futures import CallOwner, CallRequest
 
@@ -14,9 +15,7 @@ FIRST_NUMBER = 1 << 48
 class CallTarget(Protocol):
     """An actor or a pool, as its calls see it."""
 
-    kind: str  # The name of the class.
-    modules: set[str]
-    names: set[str]
+    definition: Definition
 
     def enqueue(self, call: MethodCall) -> None: ...
 
@@ -40,10 +39,10 @@ class MethodCall(HeldOutcome):
         method: str,
         request: CallRequest | None,
     ) -> None:
-        super().__init__(owner, number, f"{target.kind}.{method}", request)
+        super().__init__(owner, number, f"{target.definition.kind}.{method}", request)
         self.target, self.op, self.method = target, op, method
         self.lineage = ()
-        self.modules, self.names = self.modules | target.modules, self.names | target.names
+        self.modules, self.names = self.modules | target.definition.modules, self.names | target.definition.names
 
     def __str__(self) -> str:
         return f"actor call {self.number - FIRST_NUMBER} ({self.name})"

@@ -7,10 +7,13 @@ from collections import deque
 from collections.abc import Sequence
 from functools import partial
 from itertools import cycle, islice
+from typing import TYPE_CHECKING
 
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.method_call import MethodCall
-from tasksprint.executor.actors.resident import Session
+
+if TYPE_CHECKING:
+    from tasksprint.executor.actors.residents import Residents
 
 _logger = logging.getLogger("tasksprint")
 
@@ -18,10 +21,9 @@ _logger = logging.getLogger("tasksprint")
 class PoolQueue:
     """The calls of a pool that no actor has taken yet. Only the session's thread may call these methods."""
 
-    def __init__(self, session: Session, members: list[ActorChain]) -> None:
-        self.session, self.members = session, members
+    def __init__(self, residents: Residents, members: list[ActorChain]) -> None:
+        self.residents, self.members = residents, members
         self.definition = members[0].definition
-        self.kind, self.modules, self.names = self.definition.kind, self.definition.modules, self.definition.names
         self.error: BaseException | None = None
         self.queue: deque[MethodCall] = deque()
         self._size = len(members)
@@ -31,7 +33,7 @@ class PoolQueue:
             member.pool = self
 
     def __str__(self) -> str:
-        return f"pool of {self._size} actor{'s' * (self._size != 1)} ({self.kind})"
+        return f"pool of {self._size} actor{'s' * (self._size != 1)} ({self.definition.kind})"
 
     @property
     def is_stuck(self) -> bool:
@@ -41,15 +43,15 @@ class PoolQueue:
     def enqueue(self, call: MethodCall) -> None:
         self._waiting.pop(call, None)
         if self.error is not None:
-            self.session.reject(call, self.error)
-        elif call.request is not None and self.session.arguments.awaits(call.request, partial(self.enqueue, call)):
+            self.residents.reject(call, self.error)
+        elif call.request is not None and self.residents.arguments.awaits(call.request, partial(self.enqueue, call)):
             self._waiting[call] = None
         else:
             self.queue.append(call)
         self.send_soon()
 
     def put_back(self, calls: Sequence[MethodCall]) -> None:
-        self.queue.extendleft(reversed(self.session.without_killed(calls)))
+        self.queue.extendleft(reversed(self.residents.without_killed(calls)))
         self.send_soon()
 
     def kill(self, call: MethodCall) -> bool:
@@ -64,7 +66,7 @@ class PoolQueue:
         for member in list(self.members):
             member.stop(error)
         for call in (*self.queue, *self._waiting):
-            self.session.reject(call, self.error)
+            self.residents.reject(call, self.error)
         self.queue.clear()
         self._waiting.clear()
 
@@ -81,7 +83,7 @@ class PoolQueue:
     def send_soon(self) -> None:
         if not self._is_send_scheduled:
             self._is_send_scheduled = True
-            self.session.soon(self._send)
+            self.residents.thread.soon(self._send)
 
     def _send(self) -> None:
         self._is_send_scheduled = False

@@ -3,23 +3,22 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any
 
-from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.held_outcome import Encoded, encoded_piece
 from tasksprint.executor.actors.method_call import MethodCall
-from tasksprint.executor.actors.step_tasks import Setups, StepTasks
+from tasksprint.executor.actors.step_tasks import StepTasks
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import Options
 from tasksprint.executor.outcomes import ActorFailed
-from tasksprint.executor.settings import ExecutorSettings
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.view.operations import EndActor, StartTask
+from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
-RELEASE_S = 0.2  # Releases wait this long for a step that they can share a log entry with.
+if TYPE_CHECKING:
+    from tasksprint.executor.actors.residents import Residents
 
 
 @dataclass(slots=True, eq=False)
@@ -36,46 +35,24 @@ class SentStep:
     fetch_error: str = ""
 
 
-class Session(Protocol):
-    """What actors and streams need from the Executor's session. `runtime.actor_session` documents these members."""
-
-    settings: ExecutorSettings
-    calls: CallerJob
-    arguments: FutureArguments
-    residents: dict[Resident, None]
-    gate: str
-    broken: str
-    is_local: bool
-
-    def post(self, action: Callable[[], None]) -> None: ...
-    def now_s(self) -> float: ...
-    def soon(self, action: Callable[[], None]) -> None: ...
-    def later(self, delay_s: float, action: Callable[[], None]) -> None: ...
-    def in_background(self, work: Coroutine[Any, Any, None]) -> None: ...
-    def can_have_actors(self) -> bool: ...
-    def request_report(self) -> None: ...
-    def start_step(self, resident: Resident, step: SentStep, task: StartTask) -> None: ...
-    def forget_step(self, task: int) -> None: ...
-    def remove_resident(self, resident: Resident) -> None: ...
-    def seed_of(self, number: int) -> int: ...
-    def begin(self, calls: list[MethodCall]) -> list[MethodCall]: ...
-    def without_killed(self, calls: Sequence[MethodCall]) -> list[MethodCall]: ...
-    def resolve(self, call: MethodCall, value: Any) -> None: ...
-    def reject(self, call: MethodCall, error: BaseException) -> None: ...
-
-
 class Resident:
     """An actor or a stream. Only the session's thread may call these methods."""
 
-    def __init__(self, session: Session, kind: str, options: Options, name: str = "") -> None:
-        self.session, self.kind, self.options, self.name = session, kind, options, name
+    def __init__(self, residents: Residents, kind: str, options: Options, name: str = "") -> None:
+        self.residents, self.name = residents, name
+        self.tasks = StepTasks(kind, options, is_durable=bool(residents.job.settings.name), gate=residents.job.gate)
         self.number = 0  # The actor's number on the cluster, or 0 until it is defined there.
         self.error: BaseException | None = None  # Why no more steps can be sent.
         self.flight: deque[SentStep] = deque()  # The steps whose ends have not been handled, in order.
-        self.setups = Setups()
-        self.tasks = StepTasks(kind, options, is_durable=bool(session.settings.name), gate=session.gate)
-        self._releases: list[int] = []
-        self._is_send_scheduled = self._is_release_scheduled = False
+        self._is_send_scheduled = False
+
+    @property
+    def calls(self) -> CallerJob:
+        return self.residents.job.calls
+
+    @property
+    def now_s(self) -> float:
+        return self.residents.thread.loop.time()
 
     # --- For subclasses ---
 
@@ -105,34 +82,34 @@ class Resident:
     def send_soon(self) -> None:
         if not self._is_send_scheduled:
             self._is_send_scheduled = True
-            self.session.soon(self._send_now)
+            self.residents.thread.soon(self._send_now)
 
     def _send_now(self) -> None:
         self._is_send_scheduled = False
-        if self.error is None and self.session.can_have_actors():
+        if self.error is None and self.residents.can_have_actors():
             self.send()
 
     def define(self, description: bytes = b"", *, is_stream: bool = False) -> None:
         """Create the actor on the cluster, or update its description. A new actor's first step must follow at once."""
-        self.number = self.number or self.session.calls.next_task
-        self.session.calls.change_actor(self.tasks.definition(self.number, self.name, description, is_stream=is_stream))
+        self.number = self.number or self.calls.next_task
+        self.calls.change_actor(self.tasks.definition(self.number, self.name, description, is_stream=is_stream))
 
     def start(self, step: SentStep, task: StartTask, *, is_oldest: bool = False) -> None:
         (self.flight.appendleft if is_oldest else self.flight.append)(step)
-        self.session.start_step(self, step, task)
-        self.flush_releases()
+        self.residents.start_step(self, step, task)
 
-    def on_end(self, step: SentStep, end: End, *, has_value: bool) -> None:
+    def on_end(self, step: SentStep, end: End) -> None:
         """Record the end of a step, and fetch its value if that did not come through the log."""
+        has_value = end.state == "done" and step.op != steps.SAVE and not {"broken", "diverged"} & end.values.keys()
         if has_value and "value" not in end.values:
-            self.session.in_background(self._fetch(step, end))
+            self.residents.thread.in_background(self._fetch(step, end))
             return
         step.value = end.values["value"][1:-1].decode() if has_value else None
         self._advance(step, end)
 
     async def _fetch(self, step: SentStep, end: End) -> None:
         try:
-            step.value = encoded_piece(await self.session.calls.read_only_piece(end, "value", MAP_BYTES))
+            step.value = encoded_piece(await self.calls.read_only_piece(end, "value", MAP_BYTES))
         except Exception as error:
             step.fetch_error = str(error) or type(error).__name__
         self._advance(step, end)
@@ -142,26 +119,12 @@ class Resident:
         while self.flight and (oldest := self.flight[0]).end is not None:
             self.handle(self.flight.popleft(), oldest.end)
         self._send_now()
+        self.residents.thread.notify()
 
     def abandon(self, step: SentStep) -> None:
         """Ignore the end of a step that is no longer in `flight`."""
-        self.session.forget_step(step.task)
-        self.release(step.task)
-
-    def release(self, task: int) -> None:
-        self._releases.append(task)
-        if not self._is_release_scheduled:
-            self._is_release_scheduled = True
-            self.session.later(RELEASE_S, self._release_now)
-
-    def _release_now(self) -> None:
-        self._is_release_scheduled = False
-        self.flush_releases()
-
-    def flush_releases(self) -> None:
-        if self._releases:
-            self.session.calls.release(self._releases)
-            self._releases = []
+        self.residents.job.ignore(step.task)
+        self.residents.release(step.task)
 
     # --- The end ---
 
@@ -175,9 +138,9 @@ class Resident:
         if self.error is not None:
             return
         self.error = error
-        if self.number and not self.session.broken:
-            self.session.calls.change_actor(EndActor(self.number))
-        self.session.remove_resident(self)
+        if self.number and not self.residents.open_calls.broken:
+            self.calls.change_actor(EndActor(self.number))
+        self.residents.remove(self)
         self.on_stopped(error)
         while self.flight:
             self.abandon(self.flight.pop())

@@ -1,4 +1,4 @@
-"""Decides when an actor is saved. This module does no I/O.
+"""Decides when an actor is saved, and what its saved states replace. This module does no I/O.
 
 Saving bounds both the time of a replay and the number of steps that the cluster must remember. An actor is saved
 INTERVAL_S after a change, or less often if saving would otherwise take more than a tenth of its time.
@@ -7,6 +7,10 @@ INTERVAL_S after a change, or less often if saving would otherwise take more tha
 from __future__ import annotations
 
 import math
+from collections import deque
+
+from tasksprint.executor.actors.method_call import MethodCall
+from tasksprint.executor.futures import CallRequest
 
 INTERVAL_S = 1.0
 INTERVAL_MAX_S = 3_600.0
@@ -20,6 +24,7 @@ class SaveSchedule:
     def __init__(self) -> None:
         self.interval_s = INTERVAL_S
         self.in_flight = 0  # The number of saves that were sent and have not ended.
+        self.timer_s = math.inf  # When the actor will next check whether a save is due.
         self._changed_s = math.inf  # When the first unsaved change was sent.
         self._work_s = 0.0  # The estimated duration of the unsaved calls.
 
@@ -49,3 +54,22 @@ class SaveSchedule:
         """Record that the object could not be pickled. It is tried again less and less often, once it has changed."""
         self.in_flight -= 1
         self.interval_s = min(max(2 * self.interval_s, COST_FACTOR * took_s), INTERVAL_MAX_S)
+
+
+class SavedStates:
+    """The saved states of one actor. A state is *safe* once it survives the loss of a client."""
+
+    def __init__(self) -> None:
+        self.tasks: list[int] = []  # The steps with saved states that have not been released, oldest first.
+        self.safe = 0  # The latest step whose state is safe.
+        self.awaited: list[tuple[int, MethodCall]] = []  # The user's requests to save, whose states are not safe yet.
+        self.history: deque[tuple[int, list[CallRequest]]] = deque()  # The steps that a replay may need.
+        self.confirmed_s = 0.0  # When the latest step succeeded.
+
+    def mark_safe(self, task: int) -> tuple[list[int], list[MethodCall]]:
+        """Forget everything before a safe state. Return the states to release and the requests to resolve."""
+        older, done = [each for each in self.tasks if each < task], [it for each, it in self.awaited if each <= task]
+        self.safe, self.tasks, self.awaited = task, self.tasks[len(older) :], self.awaited[len(done) :]
+        while self.history and self.history[0][0] <= task:
+            self.history.popleft()
+        return older, done

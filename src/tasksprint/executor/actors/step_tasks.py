@@ -12,13 +12,12 @@ from tasksprint import limits
 from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import DEFAULTS, Options, prints_to_log
-from tasksprint.executor.runtime.task_builder import PYTHON
+from tasksprint.executor.runtime.task_builder import PYTHON, STEP_PREFIX
 from tasksprint.view.operations import DefineActor, StartTask
 from tasksprint.wire import option_encoding
 from tasksprint.worker.actors.steps import Step
 from tasksprint.worker.caller_code.context import Blob
 
-PREFIX = "actor "  # The name of every step starts with this.
 CRASH_RETRIES = 3  # How often a step is retried at least, if its process dies.
 KEYS = ["value", "check", "took_s", "saved", "unsaved", "stale", "broken", "diverged"]
 # The options that apply to actors and streams. The others are refused.
@@ -89,7 +88,8 @@ class StepTasks:
     """Builds the steps of one actor or stream."""
 
     def __init__(self, kind: str, options: Options, *, is_durable: bool, gate: str) -> None:
-        self._kind = kind
+        self.kind, self.options = kind, options
+        self.setups = Setups()
         self._fields: dict[str, Any] = option_encoding.log_fields(options) | {
             "retries": max(options["retries"], CRASH_RETRIES)
         }
@@ -100,7 +100,7 @@ class StepTasks:
 
     def definition(self, actor: int, name: str, description: bytes, *, is_stream: bool) -> DefineActor:
         cores, labels, memory = (self._fields[each] for each in ("cores", "labels", "memory"))
-        return DefineActor(actor, name, self._kind[: limits.NAME_CHARS], cores, labels, memory, is_stream, description)
+        return DefineActor(actor, name, self.kind[: limits.NAME_CHARS], cores, labels, memory, is_stream, description)
 
     def task(
         self,
@@ -109,7 +109,8 @@ class StepTasks:
         step: Step,
         inputs: Inputs,
         chain: Sequence[tuple[int, str]],
-        setups: Setups | None,
+        *,
+        with_setups: bool,
     ) -> StartTask:
         """Return a step.
 
@@ -119,10 +120,11 @@ class StepTasks:
             step: The operation and its calls.
             inputs: The futures and data that the calls need.
             chain: The pieces of the previous step.
-            setups: The actor's code, if the step may have to run in a new process.
+            with_setups: Whether to add the actor's code, because the step may have to run in a new process.
         """
         arguments: dict[str, Any] = {"step": step, **self._flags}
-        if setups is not None:
+        if with_setups:
+            setups = self.setups
             step["setups"] = list(setups.pairs.values())
             inputs = Inputs(setups.inputs.tasks | inputs.tasks, setups.inputs.inline | inputs.inline)
             arguments |= {"python": PYTHON, "gate": self._gate}
@@ -130,7 +132,7 @@ class StepTasks:
             step["inline"] = inputs.inline
         if inputs.tasks:
             arguments["given_by"] = list(inputs.tasks)
-        name = f"{PREFIX}{self._kind}{'.' * bool(method)}{method}"[: limits.NAME_CHARS]
+        name = f"{STEP_PREFIX}{self.kind}{'.' * bool(method)}{method}"[: limits.NAME_CHARS]
         prerequisites = [*chain, *((task, "value") for task in inputs.tasks.values())]
         task, actor = numbers
         # The time limit is for calls. Saving the object may take longer.

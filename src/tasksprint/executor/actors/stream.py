@@ -10,10 +10,11 @@ import json
 import threading
 from collections import deque
 from concurrent.futures import CancelledError
+from typing import TYPE_CHECKING
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.held_outcome import decoded
-from tasksprint.executor.actors.resident import Resident, SentStep, Session
+from tasksprint.executor.actors.resident import Resident, SentStep
 from tasksprint.executor.actors.step_tasks import Inputs
 from tasksprint.executor.futures import CallRequest
 from tasksprint.submitter.caller_job import End
@@ -22,6 +23,9 @@ from tasksprint.view.vocabulary import split_failure
 from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling import blobs
 
+if TYPE_CHECKING:
+    from tasksprint.executor.actors.residents import Residents
+
 AHEAD_MIN, AHEAD_MAX, AHEAD_S = 4, 10_000, 0.5
 BUFFER_BYTES = 16 << 20  # No more items are requested while the unread ones are larger than this.
 
@@ -29,21 +33,23 @@ BUFFER_BYTES = 16 << 20  # No more items are requested while the unread ones are
 class StreamFeed(Resident):
     """The items of one stream. `next_outcome` is for the reader, and the other methods for the session's thread."""
 
-    def __init__(self, session: Session, kind: str, request: CallRequest, seed: int) -> None:
-        super().__init__(session, kind, request.options)
-        self._is_awaited = False  # Whether the reader is waiting for an item.
-        self._request: CallRequest | None = request
+    def __init__(self, residents: Residents, kind: str, request: CallRequest, seed: int) -> None:
+        super().__init__(residents, kind, request.options)
         self._seed = seed
         self._changed = threading.Condition()
+        # Under `_changed`:
+        self._is_awaited = False  # Whether the reader is waiting for an item.
         self._items: deque[steps.Outcome] = deque()
         self._ending: BaseException | None = None  # What the reader gets after the last item.
+        self._resume_at = -1  # The reader asks for more once only this many items are unread, or never if it is -1.
+        # The session's thread:
+        self._request: CallRequest | None = request
         self._received, self._fingerprint = 0, ""
         self._ahead, self._item_bytes = AHEAD_MIN, 0.0
-        self._resume_at = -1  # The reader asks for more once only this many items are unread, or never if it is -1.
         self._last_sent = (0.0, 0)  # The time of the last step, and the number of items that were read by then.
 
     def __str__(self) -> str:
-        return f"stream {self.kind}"
+        return f"stream {self.tasks.kind}"
 
     @property
     def is_needed(self) -> bool:
@@ -65,7 +71,7 @@ class StreamFeed(Resident):
             if wants_more:
                 self._resume_at = -1
         if wants_more:
-            self.session.post(self.send_soon)
+            self.residents.thread.post(self.send_soon)
         return outcome
 
     def discard(self) -> None:
@@ -80,9 +86,9 @@ class StreamFeed(Resident):
 
     def send(self) -> None:
         request = self._request
-        if self.flight or request is None or self.session.arguments.awaits(request, self.send_soon):
+        if self.flight or request is None or self.residents.arguments.awaits(request, self.send_soon):
             return
-        if reason := self.session.arguments.missing(request):
+        if reason := self.residents.arguments.missing(request):
             self.stop(CancelledError(reason))
             return
         with self._changed:
@@ -93,9 +99,9 @@ class StreamFeed(Resident):
             read = self._received - len(self._items)
         self._adapt(read)
         if not self.number:
-            self.setups.add(request)
+            self.tasks.setups.add(request)
             self.define(is_stream=True)
-        inputs, number = Inputs(), self.session.calls.next_task
+        inputs, number = Inputs(), self.calls.next_task
         inputs.add(request.inputs)
         step = steps.Step(
             op=steps.TAKE,
@@ -105,12 +111,12 @@ class StreamFeed(Resident):
             limit=max(read + self._ahead, self._received + 1),
         )
         self.start(
-            SentStep(number, steps.TAKE), self.tasks.task((number, self.number), "", step, inputs, (), self.setups)
+            SentStep(number, steps.TAKE), self.tasks.task((number, self.number), "", step, inputs, (), with_setups=True)
         )
 
     def _adapt(self, read: int) -> None:
         """Fit the number of items that the generator may be ahead to the reader's speed."""
-        now_s = self.session.now_s()
+        now_s = self.now_s
         then_s, read_then = self._last_sent
         if read > read_then or not self.number:
             wanted = int((read - read_then) * AHEAD_S / max(now_s - then_s, 1e-6))
@@ -119,7 +125,7 @@ class StreamFeed(Resident):
             self._last_sent = now_s, read
 
     def handle(self, step: SentStep, end: End) -> None:
-        self.release(step.task)
+        self.residents.release(step.task)
         kind, description = split_failure(end.error)
         if kind == ACTOR_FAILED:
             self.fail(description)

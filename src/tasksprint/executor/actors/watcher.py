@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from tasksprint.executor.actors.resident import Resident, Session
+from tasksprint.executor.actors.resident import Resident
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.operations import EndActor
 from tasksprint.view.vocabulary import ActorState
+
+if TYPE_CHECKING:
+    from tasksprint.executor.actors.residents import Residents
 
 POLL_MIN_S, POLL_S = 0.01, 1.0  # While a report is awaited, the pause between queries doubles from the first value.
 STALL_S = 1.0
@@ -22,10 +25,10 @@ _logger = logging.getLogger("tasksprint")
 
 
 class Watcher:
-    """Polls the cluster while any actor or stream has unfinished steps."""
+    """Polls the cluster while any actor or stream has unfinished steps. It belongs to the session's thread."""
 
-    def __init__(self, session: Session) -> None:
-        self._session = session
+    def __init__(self, residents: Residents) -> None:
+        self._residents, self._job = residents, residents.job
         self._woken = asyncio.Event()
         self._is_running = False
         self._oldest: dict[Resident, tuple[int, float]] = {}  # Each actor's oldest step, and when it was first seen.
@@ -36,7 +39,7 @@ class Watcher:
     def watch(self) -> None:
         if not self._is_running:
             self._is_running = True
-            self._session.in_background(self._run())
+            self._job.thread.in_background(self._run())
 
     def wake(self) -> None:
         """Query the cluster soon, because an actor has begun to await a report."""
@@ -44,8 +47,8 @@ class Watcher:
         self.watch()
 
     async def _run(self) -> None:
-        pause_s, self._busy_s = POLL_S, self._session.now_s()
-        while self.orphans or any(each.flight or each.awaits_report for each in self._session.residents):
+        pause_s, self._busy_s = POLL_S, self._job.thread.loop.time()
+        while self.orphans or any(each.flight or each.awaits_report for each in self._residents.live):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await self._woken.wait()
@@ -56,9 +59,9 @@ class Watcher:
         self._is_running, self._oldest = False, {}
 
     async def _poll(self) -> None:
-        session, now_s = self._session, self._session.now_s()
+        now_s = self._job.thread.loop.time()
         before, self._oldest = self._oldest, {}
-        for each in session.residents:
+        for each in self._residents.live:
             if each.flight or each.awaits_report:
                 task = each.flight[0].task if each.flight else 0
                 self._oldest[each] = before[each] if each in before and before[each][0] == task else (task, now_s)
@@ -67,7 +70,7 @@ class Watcher:
             self._busy_s = now_s
         if not due and not self.orphans:
             return
-        rows = {row["actor"]: row for row in await session.calls.actors() or ()}
+        rows = {row["actor"]: row for row in await self._job.calls.actors() or ()}
         if any(row["state"] in (ActorState.BUSY, ActorState.RECOVERING) for row in rows.values()):
             self._busy_s = now_s
         for each in due:
@@ -76,10 +79,10 @@ class Watcher:
         for number in sorted(self.orphans):
             if number not in rows or rows[number]["stream"] or not rows[number]["steps"]:
                 self.orphans.remove(number)
-                session.calls.change_actor(EndActor(number))
+                self._job.calls.change_actor(EndActor(number))
 
     def _handle(self, resident: Resident, row: dict[str, Any]) -> None:
-        state, reason, is_local = row["state"], row["reason"], self._session.is_local
+        state, reason, is_local = row["state"], row["reason"], self._job.is_local
         if state == ActorState.FAILED and not resident.flight:
             resident.fail(reason)
             return
@@ -93,7 +96,7 @@ class Watcher:
             is_local
             and state == ActorState.WAITING
             and resident.is_needed
-            and self._session.now_s() > self._busy_s + DEADLOCK_S
+            and self._job.thread.loop.time() > self._busy_s + DEADLOCK_S
         ):
             remedy = "close another stream" if is_stream else "stop another actor with Executor.kill"
             resident.fail(f"{reason}; {remedy}, or raise max_workers")

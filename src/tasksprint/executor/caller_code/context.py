@@ -42,7 +42,7 @@ STANDALONE_PACKAGE_BYTES = 4 * limits.MIB  # The size limit for a package that i
 
 
 class ContextOwner(pickles.Owner, Protocol):
-    """The methods of the Executor's session that `Contexts` uses to send a context to the cluster."""
+    """What `Contexts` needs in order to send a context to the cluster."""
 
     is_temporary: bool  # Whether the cluster and its files are removed when the Executor shuts down.
 

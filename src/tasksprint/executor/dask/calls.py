@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from functools import cache
-from typing import Any, Protocol, Unpack
+from typing import Any
 
 from dask._task_spec import Alias, DataNode, GraphNode, Task, TaskRef
 from dask.core import toposort
@@ -21,9 +21,8 @@ from tasksprint.executor.dask.annotations import Requirements
 from tasksprint.executor.dask.graph import Graph, Key, function_name, fused_parts
 from tasksprint.executor.dask.placement import Findings, search, stores_into_caller
 from tasksprint.executor.futures import Call
-from tasksprint.executor.kept_results import FullSession
 from tasksprint.executor.libraries import CRASH_RETRIES
-from tasksprint.executor.options import CallOptions, Options
+from tasksprint.executor.submission import Submission
 from tasksprint.worker.integrations.dask_task import Deferred, NotShared, Runner, concrete
 from tasksprint.worker.integrations.task_seeds import derive
 
@@ -33,33 +32,6 @@ CHAIN_MAX = 50
 # task.
 UPLOAD_BYTES = 16 << 10
 _logger = logging.getLogger("tasksprint")
-
-
-class GraphExecutor(Protocol):
-    """The parts of `Executor` that the Dask scheduler uses.
-
-    This protocol avoids an import cycle, since `Executor` imports the Dask scheduler.
-    """
-
-    _options: Options
-
-    @property
-    def _session(self) -> FullSession: ...
-
-    @property
-    def slots(self) -> int: ...
-
-    def options(self, **options: Unpack[CallOptions]) -> GraphExecutor: ...
-
-    def kill(self, future: Future[Any]) -> None: ...
-
-    def _retrying_crashes(self, count: int) -> GraphExecutor: ...
-
-    def _put_private(self, data: Any) -> Any: ...
-
-    def _mapped(
-        self, function: Callable[..., Any], *, stays: bool = False
-    ) -> Callable[[tuple[Any, ...]], Future[Any]]: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,9 +60,9 @@ class ReadyTask:
 class TaskCalls:
     """Starts the ready tasks of one graph, and decides for each whether it runs on the cluster or in the caller."""
 
-    def __init__(self, executor: GraphExecutor, graph: Graph, seed: int, *, keeps: bool) -> None:
+    def __init__(self, submission: Submission, graph: Graph, seed: int, *, keeps: bool) -> None:
         """With `keeps`, the results that are not fetched now can be fetched or recomputed long after the graph ends."""
-        self._executor, self._seed, self._keeps = executor, seed, keeps
+        self._submission, self._seed, self._keeps = submission, seed, keeps
         # Whether the whole graph is free of locks, open files and local directories. If so, as is usual, the individual
         # tasks need not be searched for them.
         self._is_clear = search(graph).is_clear
@@ -99,11 +71,11 @@ class TaskCalls:
         suspects = {} if self._is_clear else self._constants
         self._clear_constants = {address for address, value in suspects.items() if search(value).is_clear}
         self._uploads: dict[int, Any] = {}
-        self._threads = ThreadPoolExecutor(2 * executor.slots, "tasksprint-dask")
+        self._threads = ThreadPoolExecutor(2 * submission.slots, "tasksprint-dask")
         self._submitters: dict[tuple[str, Requirements, bool], Callable[[tuple[Any, ...]], Future[Any]]] = {}
         self._warn = cache(_logger.warning)  # The cache ensures that each distinct warning is logged only once.
         self._lock = threading.Lock()
-        self._open: set[Future[Any]] = set()
+        self._open: set[Any] = set()
         self._is_closed = False
 
     def start(self, attempt: ReadyTask) -> Future[Any]:
@@ -118,7 +90,7 @@ class TaskCalls:
 
         Return None if the task needs a call of its own.
         """
-        options = self._executor._options
+        options = self._submission.options
         if attempt.requirements.retries or options["retries"] or options["timeout_s"] or options["cache"]:
             return None
         findings = self._search(attempt.node, attempt.inputs)
@@ -146,7 +118,7 @@ class TaskCalls:
             unfinished = list(self._open)
         self._threads.shutdown(wait=False, cancel_futures=True)
         for future in unfinished:
-            self._executor.kill(future)
+            self._submission.session.kill(future)
 
     def fetch(self, attempt: ReadyTask, value: Any) -> Any:
         """Return an input of the task as a plain value, waiting for the cluster if necessary."""
@@ -167,7 +139,7 @@ class TaskCalls:
         arguments = {each: self._sendable(value) for each, value in inputs.items()}
         # Set no seed for a cached call. Such a call derives its seed from its arguments, so that the same task in a
         # later graph finds the result in the cache.
-        seed = None if self._executor._options["cache"] else derive(self._seed, key)
+        seed = None if self._submission.options["cache"] else derive(self._seed, key)
         return Deferred(node, arguments, seed, findings.directories)
 
     def _sendable(self, value: Any) -> Any:
@@ -178,7 +150,7 @@ class TaskCalls:
             return value
         with self._lock:
             if id(value) not in self._uploads:
-                self._uploads[id(value)] = self._executor._put_private(value)
+                self._uploads[id(value)] = self._submission.put(value)
             return self._uploads[id(value)]
 
     def _submit(self, attempt: ReadyTask, deferred: Deferred) -> Future[Any]:
@@ -188,8 +160,8 @@ class TaskCalls:
                 raise CancelledError
             if kind not in self._submitters:
                 options = {**requirements.options, "fetch": is_fetched or not self._keeps}
-                executor = self._executor.options(**options)._retrying_crashes(CRASH_RETRIES)
-                self._submitters[kind] = executor._mapped(Runner(name), stays=not is_fetched)
+                mapped = self._submission.with_options(options).mapped
+                self._submitters[kind] = mapped(Runner(name), stays=not is_fetched, crash_retries=CRASH_RETRIES)
             future = self._submitters[kind]((deferred,))
             self._open.add(future)
         future.add_done_callback(self._open.discard)

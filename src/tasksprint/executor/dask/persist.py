@@ -16,6 +16,7 @@ from dask._task_spec import GraphNode, Task
 
 from tasksprint.executor.dask.graph import Key
 from tasksprint.executor.pickling.kept_value import KeptValue
+from tasksprint.executor.pickling.pickles import Owner
 
 
 def persist(get: Callable[..., Any], collections: Any, **options: Any) -> Any:
@@ -45,7 +46,7 @@ class PersistedChunk(Task):
         return Task, (self.key, self.func)
 
 
-def kept_value(node: GraphNode, session: object) -> KeptValue | None:
-    """Return the value that a task stands for, if the task is a chunk that was persisted with this session."""
+def kept_value(node: GraphNode, data: Owner) -> KeptValue | None:
+    """Return the value that a task stands for, if the task is a chunk that was persisted with this Executor."""
     function = getattr(node, "func", None)
-    return function if isinstance(function, KeptValue) and function.handle.owner is session else None
+    return function if isinstance(function, KeptValue) and data.owns(function.handle) else None

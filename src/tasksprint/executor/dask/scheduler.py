@@ -29,13 +29,14 @@ from dask.order import order
 from dask.sizeof import sizeof
 
 from tasksprint.executor.dask.annotations import Annotations, Requirements
-from tasksprint.executor.dask.calls import UPLOAD_BYTES, GraphExecutor, ReadyTask, RemoteResult, TaskCalls
+from tasksprint.executor.dask.calls import UPLOAD_BYTES, ReadyTask, RemoteResult, TaskCalls
 from tasksprint.executor.dask.graph import Graph, Key, materialize
 from tasksprint.executor.dask.persist import PersistedChunk, kept_value
 from tasksprint.executor.dask.placement import search
 from tasksprint.executor.dask.shuffle import replace_disk_shuffles
 from tasksprint.executor.futures import Call
 from tasksprint.executor.options import keeps_results
+from tasksprint.executor.submission import Submission
 from tasksprint.worker import running
 from tasksprint.worker.integrations.dask_task import NO_CHECKPOINTS, NotShared
 from tasksprint.worker.integrations.task_seeds import derive
@@ -51,7 +52,7 @@ _graph_numbers: WeakKeyDictionary[Any, Iterator[int]] = WeakKeyDictionary()
 
 
 def compute(
-    executor: GraphExecutor,
+    submission: Submission,
     graph: Any,
     keys: Any,
     *,
@@ -69,8 +70,8 @@ def compute(
         with running.without_checkpoints(NO_CHECKPOINTS):
             return get_sync(graph, keys, **options)
     if graph_number is None:
-        graph_number = next(_graph_numbers.setdefault(executor._session, itertools.count()))
-    keeps = keeps and keeps_results({**executor._options, "fetch": False})
+        graph_number = next(_graph_numbers.setdefault(submission.session, itertools.count()))
+    keeps = keeps and keeps_results({**submission.options, "fetch": False})
     wanted = set(flatten([keys]))
     tasks = materialize(graph)
     replace_disk_shuffles(tasks)
@@ -84,9 +85,9 @@ def compute(
                     start(tasks)
                     tasks.update(materialize(tasks))  # `dask.cache.Cache` replaces tasks with their values.
                 started.append(finish)
-            seed = derive(executor._session.settings.seed, "dask", graph_number)
+            seed = derive(submission.session.job.settings.seed, "dask", graph_number)
             annotations = Annotations(graph, options)
-            computation = _Computation(executor, tasks, wanted, state, annotations, callbacks, seed, options, keeps)
+            computation = _Computation(submission, tasks, wanted, state, annotations, callbacks, seed, options, keeps)
             computation.run()
             has_failed = False
         finally:
@@ -137,7 +138,7 @@ class _Computation:
 
     def __init__(
         self,
-        executor: GraphExecutor,
+        submission: Submission,
         tasks: Graph,
         wanted: set[Key],
         state: dict[str, Any],
@@ -147,7 +148,7 @@ class _Computation:
         options: dict[str, Any],
         keeps: bool,
     ) -> None:
-        self._executor, self._tasks, self._wanted, self._state = executor, tasks, wanted, state
+        self._submission, self._tasks, self._wanted, self._state = submission, tasks, wanted, state
         self._annotations = annotations
         self._ranks: dict[Key, int] = order(tasks)
         _, self._start_state, self._pretask, self._posttask, _ = unpack_callbacks(callbacks)
@@ -166,7 +167,7 @@ class _Computation:
         for key in state["ready"]:
             self._ready.append(key)
         state["ready"] = self._ready
-        self._calls = TaskCalls(executor, tasks, seed, keeps=keeps)
+        self._calls = TaskCalls(submission, tasks, seed, keeps=keeps)
         self._ended: SimpleQueue[tuple[ReadyTask, Future[Any]]] = SimpleQueue()
         self._ended_at: deque[float] = deque()
         # A slot number for each running task, which `posttask` receives as the worker id.
@@ -186,16 +187,16 @@ class _Computation:
 
     def chunk(self, key: Key) -> Any:
         """Return what stands for a result in the graph of a persisted collection, after `run`."""
-        executor, value = self._executor, self._values[key]
+        submission, value = self._submission, self._values[key]
         remote = self._remote.get(key)
         if remote is not None and isinstance(remote.future, Call) and remote.future.is_kept:
-            executor._session.fetch_at_shutdown(remote.future)
-            return PersistedChunk.of(key, remote.future, remote.future.result, executor)
+            submission.session.kept.fetch_at_shutdown(remote.future)
+            return PersistedChunk.of(key, remote.future, remote.future.result, submission)
         # The value is in this process, for example because it is a constant of the graph. Upload it now, or every later
         # graph would send it again.
         if sizeof(value) > UPLOAD_BYTES and search(value).is_clear:
             with suppress(PicklingError):
-                return PersistedChunk.of(key, executor._put_private(value), lambda: value, executor)
+                return PersistedChunk.of(key, submission.put(value), lambda: value, submission)
         return value
 
     def _with_alias_targets(self, keys: set[Key]) -> set[Key]:
@@ -210,11 +211,11 @@ class _Computation:
         # If there is a `posttask` callback, submit no more tasks than can run at once. A profiler times each task from
         # `pretask` to `posttask`, and would otherwise include the time that the task waits in a queue.
         if self._posttask:
-            return self._executor.slots
+            return self._submission.slots
         since = time.monotonic() - AHEAD_S
         while self._ended_at and self._ended_at[0] < since:
             self._ended_at.popleft()
-        return 2 * self._executor.slots + len(self._ended_at)
+        return 2 * self._submission.slots + len(self._ended_at)
 
     def _start_ready_tasks(self) -> bool:
         """Start ready tasks, up to the limit on tasks in flight. Return whether any task is running."""
@@ -241,7 +242,7 @@ class _Computation:
 
     def _persisted_result(self, attempt: ReadyTask) -> RemoteResult | None:
         """Return the task's result if it is a persisted chunk that later tasks can use without a call to copy it."""
-        kept = None if attempt.is_fetched else kept_value(attempt.node, self._executor._session)
+        kept = None if attempt.is_fetched else kept_value(attempt.node, self._submission.session.data)
         return RemoteResult(kept.handle, False) if kept is not None and isinstance(kept.handle, Call) else None
 
     def _continues_in_one_task(self, attempt: ReadyTask) -> bool:

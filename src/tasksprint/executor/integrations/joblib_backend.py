@@ -15,7 +15,7 @@ from joblib import cpu_count
 from joblib.externals.loky.process_executor import TerminatedWorkerError
 from joblib.parallel import AutoBatchingMixin, FallbackToBackend, ParallelBackendBase, SequentialBackend
 
-from tasksprint.executor.executor import Executor
+from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.integrations.shared_executors import executor_for
 from tasksprint.executor.libraries import CRASH_RETRIES
 from tasksprint.executor.map.range_sizes import TARGET_MIN_S
@@ -110,7 +110,7 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         call_options = {name: keywords[name] for name in keywords.keys() & CALL_OPTIONS}
         uses_whole_cluster = keywords.get("address") and n_jobs in (None, -1)
         executor = self._executor(None if uses_whole_cluster else workers)
-        self._workers = executor.options(**call_options)._retrying_crashes(CRASH_RETRIES)
+        self._workers = executor.options(**call_options)
         self._loops[parallel] = _Loop(self._workers, keywords)
         return workers
 
@@ -158,7 +158,7 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         keywords = loop.keywords
         limit, mode = keywords.get("max_nbytes", "1M"), keywords.get("mmap_mode", "r")
         arrays = Arrays(None if limit is None else in_bytes(limit) + 1, are_mapped=mode == "r")
-        loop.submit, loop.submitted = loop.executor._mapped(run, arrays), 0
+        loop.submit, loop.submitted = submission_of(loop.executor).mapped(run, arrays, crash_retries=CRASH_RETRIES), 0
         seed = keywords.get("seed")
         number = next(_loop_numbers if seed is None else self._loop_numbers[seed])
         # A cached call derives its seed from its arguments, so that its position in the loop does not matter.

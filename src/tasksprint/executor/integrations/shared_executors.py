@@ -10,7 +10,7 @@ from typing import Any
 
 import cloudpickle
 
-from tasksprint.executor.executor import Executor
+from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.worker.pickling import given
 
 CACHED_MAX = 2
@@ -27,12 +27,12 @@ def executor_for(workers: int | None, context: object = None, /, **options: Any)
     key = _fingerprint((workers, context, sorted(options.items())))
     with _lock:
         found = _executors.pop(key, None)
-        if found is None or found._broken:
+        if found is None or submission_of(found).broken:
             found = Executor(options.pop("address", None), **{"max_workers": workers, **options})
             # The workers of joblib's and Dask's own backends do not inherit the script's warning filters or process
             # settings, so the workers of this Executor must not inherit them either.
             if not given.is_node:
-                found._requests.contexts.inherits_process_state = False
+                submission_of(found).requests.contexts.inherits_process_state = False
         _executors[key] = found  # The dict is ordered from least to most recently used.
         while len(_executors) > CACHED_MAX:
             del _executors[next(iter(_executors))]

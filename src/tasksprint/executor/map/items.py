@@ -1,6 +1,6 @@
 """The items of a `map`. An `Item` stands in for the future of one call, and is much cheaper than a future.
 
-`runtime.range_session` sends several consecutive items to the cluster in one task, which is called a *range*.
+`range_sender` sends several consecutive items to the cluster in one task, which is called a *range*.
 """
 
 from __future__ import annotations
@@ -50,19 +50,16 @@ class Submitter(Protocol):
 
 
 class ItemOwner(Protocol):
-    """The members of the Executor's session that `ItemSubmitter` uses."""
+    """The members of `range_sender.RangeSender` that `ItemSubmitter` uses."""
 
-    workers: int
+    @property
+    def workers(self) -> int: ...
 
-    def submit(self, name: str, request: CallRequest) -> Call[Any]: ...
-
-    def submit_item(self, item: Item) -> None: ...
+    def submit(self, item: Item) -> None: ...
 
     def failed(self, name: str, error: Exception) -> Call[Any]: ...
 
-    def cancel_soon(self, calls: Sequence[Any]) -> None: ...
-
-    def cancel_items(self, group: ItemGroup) -> None: ...
+    def cancel(self, group: ItemGroup, calls: Sequence[Call[Any]]) -> None: ...
 
 
 def allow_ranges(options: Options) -> bool:
@@ -163,6 +160,7 @@ class ItemSubmitter:
     def __init__(
         self,
         owner: ItemOwner,
+        submit_call: Callable[[str, CallRequest], Call[Any]],
         requests: Requests,
         function: Function,
         options: Options,
@@ -171,7 +169,7 @@ class ItemSubmitter:
         executor: object,
     ) -> None:
         """Create the submitter. `executor` is stored only to keep the Executor alive while items may be submitted."""
-        self._owner, self._requests, self._function = owner, requests, function
+        self._owner, self._submit_call, self._requests, self._function = owner, submit_call, requests, function
         self._options, self._arrays, self._executor = options, arrays, executor
         self._group = ItemGroup(function.name, on_done)
         # How many more items are submitted as ordinary calls instead of being queued to share a task. This applies to
@@ -190,7 +188,7 @@ class ItemSubmitter:
         if request is None or size >= ITEM_BYTES:
             return self._submit_pickled(arguments)
         item = Item(self._group, request, arguments, size)
-        self._owner.submit_item(item)
+        self._owner.submit(item)
         return item
 
     def _submit_pickled(self, arguments: tuple[Any, ...]) -> Outcome:
@@ -204,7 +202,7 @@ class ItemSubmitter:
         if self._plain is not None and self._plain.context is not request.context:
             self._plain = None
         if self._calls_left >= 0 or not _fits_range(request):
-            return _reporting(self._owner.submit(function.name, request), group.on_done)
+            return _reporting(self._submit_call(function.name, request), group.on_done)
         if request.table is function.table and not pickled.given:
             request = self._plain = self._plain or _without_arguments(request)
         elif self._latest is not None and _are_alike(request, self._latest):
@@ -212,13 +210,12 @@ class ItemSubmitter:
         else:
             request = self._latest = _without_arguments(request)
         item = Item(group, request, pickled, len(pickled.location) or len(pickled.data) * 4 // 3)
-        self._owner.submit_item(item)
+        self._owner.submit(item)
         return item
 
     def cancel(self, unread: Sequence[Any]) -> None:
         if unread:
-            self._owner.cancel_items(self._group)
-            self._owner.cancel_soon([each for each in unread if type(each) is not Item])
+            self._owner.cancel(self._group, [each for each in unread if type(each) is not Item])
 
 
 def _fits_range(request: CallRequest) -> bool:

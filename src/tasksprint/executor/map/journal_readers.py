@@ -8,19 +8,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping
-from pathlib import Path
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Protocol
 
-from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.executor.futures import Call
+from tasksprint.executor.runtime import task_builder
+from tasksprint.executor.runtime.call_runner import CallRunner
+from tasksprint.executor.runtime.job import ExecutorJob
+from tasksprint.executor.runtime.open_calls import OpenCalls
+from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.wire import queries
 from tasksprint.worker.map import range_journal
 
 # How long the machines of a remote cluster may take to send their journals (the files with the outcomes of `map`
 # items).
 ANSWER_S = 30.0
-RECHECK_S = 0.5  # The interval at which to check whether a client that has not answered has left the cluster.
 
 # The journal files to read. Maps each file's name to whether the task that writes the file has crashed.
 Wanted = Mapping[str, bool]
@@ -42,11 +45,11 @@ class JournalReader(Protocol):
 class LocalJournals:
     """The journals of a local cluster, which are in a directory that the caller can read."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, job: ExecutorJob) -> None:
+        self._cluster = job.cluster
 
     def name(self, number: int) -> str:
-        return f"{self._folder}/range-{number}"
+        return f"{self._cluster.result().folder}/range-{number}"
 
     async def read(self, wanted: Wanted, on_found: OnFound) -> None:
         for name, has_crashed in wanted.items():
@@ -64,41 +67,39 @@ class RemoteJournals:
     that needs no slot.
     """
 
-    def __init__(self, connection: ClusterConnection, ask: Callable[[str, Wanted], Awaitable[Any]]) -> None:
-        """Create a reader that requests the journal files from the clients.
-
-        `ask` runs a task on one client that reads its journal files, and returns the recorded outcomes by file name.
-        """
-        self._connection, self._ask = connection, ask
+    def __init__(self, job: ExecutorJob, open_calls: OpenCalls, runner: CallRunner) -> None:
+        self._job, self._owner, self._runner = job, open_calls.owner, runner
 
     def name(self, number: int) -> str:
         return f"range-{number}"
 
     async def read(self, wanted: Wanted, on_found: OnFound) -> None:
-        asking: dict[str, asyncio.Task[None]] = {}
+        with contextlib.suppress(ClusterError, TimeoutError):
+            async with asyncio.timeout(ANSWER_S):
+                rows = await self._job.clients.get(fresh=True)
+                clients = [client for client, row in rows.items() if _accepts_tasks(row)]
+                await self._job.clients.ask_each(
+                    clients, partial(self._read_on, wanted, on_found), is_able=_accepts_tasks
+                )
+
+    async def _read_on(self, wanted: Wanted, on_found: OnFound, client: str) -> None:
+        job, call = self._job, Call[Any](self._owner, 0, task_builder.JOURNALS, None)
+        call.task, ends = job.calls.next_task, asyncio.Queue[End]()
+        job.start(task_builder.journals_task(call.task, client, wanted), ends.put_nowait)
         try:
-            with contextlib.suppress(ClusterError, TimeoutError):
-                async with asyncio.timeout(ANSWER_S):
-                    for client in await self._clients():
-                        asking[client] = asyncio.create_task(self._read_on(client, wanted, on_found))
-                    while asking and (await asyncio.wait(asking.values(), timeout=RECHECK_S))[1]:
-                        for client in asking.keys() - await self._clients():
-                            asking[client].cancel()
-        finally:
-            for task in asking.values():
-                task.cancel()
-        for task in asking.values():
-            if task.done() and not task.cancelled():
-                task.result()
-
-    async def _clients(self) -> set[str]:
-        """Return the clients that accept tasks."""
-        status = await self._connection.query(queries.ClusterStatus())
-        return {row["client"] for row in status["clients"] if row["slots"] and not row.get("draining")}
-
-    async def _read_on(self, client: str, wanted: Wanted, on_found: OnFound) -> None:
-        for name, found in (await self._ask(client, wanted)).items():
-            on_found(name, found)
+            end = await ends.get()
+        except asyncio.CancelledError:
+            job.calls.kill(call.task)
+            raise
+        if end.state == "done":
+            call.size = end.size
+            await self._runner.fetch(call, end)
+            for name, found in () if call.exception() else call.result().items():
+                on_found(name, found)
 
     def stop(self, name: str) -> None:
         """Do nothing, because a remote task reaches its own time limit before a request to stop could arrive."""
+
+
+def _accepts_tasks(client: dict[str, Any]) -> bool:
+    return bool(client["slots"]) and not client.get("draining")

@@ -13,6 +13,8 @@ from contextlib import suppress
 from typing import Any
 
 from tasksprint.executor.map.items import OnDone, Outcome, Submitter
+from tasksprint.executor.requests import name_of
+from tasksprint.worker import running
 
 # The maximum number of calls that are submitted ahead of the consumed results, if the number of inputs is unknown.
 AHEAD = 1_000
@@ -28,6 +30,21 @@ def inputs(iterables: tuple[Iterable[Any], ...]) -> tuple[Iterator[tuple[Any, ..
 def in_chunks(arguments: Iterator[tuple[Any, ...]], size: int) -> Iterator[tuple[list[tuple[Any, ...]]]]:
     while chunk := list(itertools.islice(arguments, size)):
         yield (chunk,)
+
+
+class Chunk:
+    """Wraps a function so that one call processes several items of a `map`."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self._function = function
+        self.__qualname__ = name_of(function)
+
+    def __call__(self, chunk: list[tuple[Any, ...]]) -> list[Any]:
+        results = []
+        for position, arguments in enumerate(chunk):
+            running.start_item(position)
+            results.append(self._function(*arguments))
+        return results
 
 
 def _until_error(arguments: Iterator[tuple[Any, ...]], errors: list[Exception]) -> Iterator[tuple[Any, ...]]:

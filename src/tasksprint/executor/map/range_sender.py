@@ -1,4 +1,4 @@
-"""The part of the Executor's session that sends the items of `map` in batches.
+"""Sends the items of `map` in batches.
 
 A task that runs several consecutive items is called a *range*. Its node records each item's result or error in a file,
 the *journal*. Items wait in a queue, and only a few tasks for each worker (the *window*) are on the cluster at a time.
@@ -18,30 +18,27 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
-import os
 from collections import deque
-from collections.abc import Coroutine, Sequence
+from collections.abc import Sequence
 from concurrent.futures import CancelledError
 from concurrent.futures.process import BrokenProcessPool
-from functools import cached_property, partial
+from functools import partial
 from operator import attrgetter
 from typing import Any
 
 from tasksprint.executor.futures import Call
 from tasksprint.executor.map import range_calls, range_sizes
 from tasksprint.executor.map.items import PENDING, Item, ItemGroup
-from tasksprint.executor.map.journal_readers import JournalReader, LocalJournals, RemoteJournals, Wanted
+from tasksprint.executor.map.journal_readers import JournalReader, LocalJournals, RemoteJournals
 from tasksprint.executor.map.range_calls import ItemsCall
-from tasksprint.executor.runtime import task_builder
-from tasksprint.executor.runtime.backends import Backend
-from tasksprint.executor.runtime.session import ExecutorSession
-from tasksprint.executor.settings import ExecutorSettings
-from tasksprint.submitter.caller_job import End
+from tasksprint.executor.runtime.call_runner import CallRunner
+from tasksprint.executor.runtime.job import ExecutorJob
+from tasksprint.executor.runtime.open_calls import OpenCalls
 
 # The number of `map` tasks per worker that may be in flight, on a local and on a remote cluster.
 LOCAL_WINDOW, REMOTE_WINDOW = 3, 6
 ARGUMENTS_BYTES = 128 << 10  # No more items are added to a task once the total size of its arguments exceeds this.
-# The session checks for slow `map` tasks this many times during the period that one such task is allowed to run
+# The sender checks for slow `map` tasks this many times during the period that one such task is allowed to run
 # (`_limit_s`).
 CHECKS_PER_LIMIT = 5
 # The maximum pause between two requests for the progress of slow tasks on a remote cluster. The pause doubles after
@@ -49,76 +46,82 @@ CHECKS_PER_LIMIT = 5
 REMOTE_PAUSE_MAX_S = 10.0
 
 
-class RangeSession(ExecutorSession):
-    """An Executor's session that accepts the items of `map` as well as ordinary calls."""
+class RangeSender:
+    """Sends the items of all maps, and keeps ordinary calls in order with them."""
 
-    def __init__(self, backend: Backend, settings: ExecutorSettings) -> None:
-        self._queue: deque[Item | Call[Any]] = deque()
+    def __init__(self, job: ExecutorJob, open_calls: OpenCalls, runner: CallRunner) -> None:
+        self._job, self._open, self._runner = job, open_calls, runner
+        self._thread = job.thread
+        self._journals: JournalReader = LocalJournals(job) if job.is_local else RemoteJournals(job, open_calls, runner)
+        # Under the lock:
+        self._submitted = 0  # The number of items.
+        self._incoming: deque[Item] = deque()  # The items that have not reached the queue yet.
+        self._cancels_all = False
+        # The session's thread writes, and any thread reads:
+        self._ended = 0  # The number of items.
         # The `map` tasks that have been sent and still have items that are neither finished nor requeued, oldest first.
         self._sent: dict[ItemsCall, None] = {}
         self._ranges: dict[ItemsCall, None] = {}  # The tasks in `_sent` that have several items.
+        # The session's thread:
+        self._queue: deque[Item | Call[Any]] = deque()
         self._window_used = 0
-        self._items_submitted = self._items_ended = 0
-        # The number of unfinished calls (in `_open`) that are `map` tasks and not ordinary calls.
-        self._calls_of_items = 0
-        self._newest = 0  # The number of the latest ordinary call that has reached the session's thread.
         self._journal_numbers = itertools.count(1)
-        # The auxiliary tasks that read the journal files of `map` tasks on remote clients, by task number. They do not
-        # count towards `max_workers`.
-        self._readings: dict[int, tuple[Call[Any], asyncio.Event]] = {}
-        self._background: set[asyncio.Task[None]] = set()
         # How many times `_take_back_queued` has cancelled and resent waiting tasks since the last task that succeeded.
         self._take_backs = 0
-        self._is_send_scheduled = self._is_watching = self._cancels_all = False
-        super().__init__(backend, settings)
+        self._is_send_scheduled = self._is_watching = False
 
-    # --- Methods for the user's threads ---
+    # --- Any thread ---
 
-    def submit_item(self, item: Item) -> None:
-        with self.lock:
-            self.check_open()
-            item.number = next(self._numbers)
-            self._items_submitted += 1
-            self._post(self._enqueue, item)
+    @property
+    def workers(self) -> int:
+        return self._job.workers
 
-    def cancel_items(self, group: ItemGroup) -> None:
-        """Cancel the items of a map that have not started, without waiting for the cluster."""
-        if os.getpid() == self._process:
-            with self.lock:
+    @property
+    def unfinished(self) -> int:
+        """The number of items that have no outcome yet."""
+        return self._submitted - self._ended
+
+    def submit(self, item: Item) -> None:
+        with self._thread.lock:
+            self._open.check_open()
+            item.number = next(self._open.numbers)
+            self._submitted += 1
+            self._incoming.append(item)
+            self._thread.post(self._enqueue_incoming)
+
+    def failed(self, name: str, error: Exception) -> Call[Any]:
+        return self._open.failed(name, error)
+
+    def cancel(self, group: ItemGroup, calls: Sequence[Call[Any]]) -> None:
+        """Cancel the items and the ordinary `calls` of a map that have not started, without waiting for the cluster."""
+        if not self._thread.is_forked:
+            with self._thread.lock:
                 group.is_cancelled = True
-            self.cancel_soon([call for call in list(self._sent) if call.group is group])
+            self._runner.cancellation.cancel_soon([call for call in list(self._sent) if call.group is group])
             self._stop_cancelled()
+            self._runner.cancellation.cancel_soon(calls)
 
-    def close(self, *, wait: bool, cancel: bool = False, at_once: bool = False) -> None:
-        if cancel and os.getpid() == self._process:
-            with self.lock:
-                self._cancels_all = True
-            self._stop_cancelled()
-        super().close(wait=wait, cancel=cancel, at_once=at_once)
+    def cancel_all(self) -> None:
+        """Start no more items. The caller holds the lock."""
+        self._cancels_all = True
+        self._stop_cancelled()
 
     def _stop_cancelled(self) -> None:
         """Stop the running tasks whose items have been cancelled, and remove cancelled items from the queue."""
         for call in list(self._ranges):
             if call.group.is_cancelled or self._cancels_all:
                 self._journals.stop(call.journal)
-        self._post(self._send, None)
-
-    @property
-    def unfinished(self) -> int:
-        with self.lock:
-            return len(self._open) - self._calls_of_items + self._items_submitted - self._items_ended
+        self._thread.post(self._send)
 
     # --- The session's thread: sending ---
 
-    def _start(self, call: Call[Any]) -> None:
-        """Start a call, or queue it behind the items that were submitted before it."""
-        is_new = call.number > self._newest and not isinstance(call, ItemsCall)
-        if is_new:
-            self._newest = call.number
-        if is_new and (self._queue or self._must_keep_order()) and not _is_independent(call):
-            self._enqueue(call)
+    def start_in_order(self, call: Call[Any]) -> None:
+        """Start an ordinary call, or queue it behind the items that were submitted before it."""
+        if (self._queue or self._must_keep_order()) and not _is_independent(call):
+            self._queue.append(call)
+            self._send_soon()
         else:
-            super()._start(call)
+            self._runner.start(call)
 
     def _must_keep_order(self) -> bool:
         """Return whether sending must pause because a task with several items is still in flight.
@@ -128,29 +131,26 @@ class RangeSession(ExecutorSession):
         """
         return self.workers == 1 and bool(self._ranges)
 
-    def _enqueue(self, entry: Item | Call[Any]) -> None:
-        self._queue.append(entry)
-        if not self._is_send_scheduled:
+    def _enqueue_incoming(self) -> None:
+        if self._incoming:  # `fail_all` may have taken the item.
+            self._queue.append(self._incoming.popleft())
             self._send_soon()
 
     def _send_soon(self) -> None:
         if not self._is_send_scheduled:
             self._is_send_scheduled = True
-            self._loop.call_soon(self._post, self._send, None)
+            self._thread.soon(partial(self._thread.post, self._send))
 
-    def _send(self, _: None) -> None:
+    def _send(self) -> None:
         """Send items and calls from the front of the queue, until the limit on tasks in flight is reached."""
         self._is_send_scheduled = False
         queue = self._queue
-        # When the session broke, everything in the queue was marked as failed, so nothing is left to send.
-        if self.broken:
-            queue.clear()
-        window = range_sizes.FULL * self.workers * (LOCAL_WINDOW if self.is_local else REMOTE_WINDOW)
+        window = range_sizes.FULL * self.workers * (LOCAL_WINDOW if self._job.is_local else REMOTE_WINDOW)
         while queue and not self._must_keep_order():
             first = queue[0]
             if not isinstance(first, Item):
                 queue.popleft()
-                super()._start(first)
+                self._runner.start(first)
             elif self._is_cancelled(first):
                 self._drop_cancelled()
             elif self._window_used < window:
@@ -193,75 +193,28 @@ class RangeSession(ExecutorSession):
             request = range_calls.single_request(items[0], range_sizes.target_s(self.workers) / 2)
         else:
             journal = self._journals.name(next(self._journal_numbers))
-            request = range_calls.range_request(items, self.settings.seed, journal, self._limit_s)
-        call = ItemsCall(self, items, request)
-        call.share, call.sent_s = share, self._loop.time()
-        with self.lock:
+            request = range_calls.range_request(items, self._job.settings.seed, journal, self._limit_s)
+        call = ItemsCall(self._open.owner, items, request)
+        call.share, call.sent_s = share, self._thread.loop.time()
+        with self._thread.lock:
             if self._is_cancelled(items[0]):
                 self._queue.extendleft(reversed(items))
                 return
             self._sent[call] = None
             if call.journal:
                 self._ranges[call] = None
-            self._open[call.number] = call
-            self._calls_of_items += 1
+            self._open.add(call, self._collect)
         self._window_used += share
-        super()._start(call)
+        self._runner.start(call)
         if not self._is_watching:
             self._is_watching = True
-            self._in_background(self._watch())
+            self._thread.in_background(self._watch())
 
     @property
     def _limit_s(self) -> float:
         return range_sizes.LIMIT * range_sizes.target_s(self.workers)
 
-    def _in_background(self, work: Coroutine[Any, Any, None]) -> None:
-        task = self._loop.create_task(work)
-        self._background.add(task)
-        task.add_done_callback(self._background_ended)
-
-    def _background_ended(self, task: asyncio.Task[None]) -> None:
-        self._background.discard(task)
-        if not task.cancelled():
-            # If the background task failed, re-raise its exception through `_post`. An exception in a posted function
-            # marks the session as broken, so the error is not lost.
-            self._post(asyncio.Task.result, task)
-
     # --- The session's thread: finished tasks ---
-
-    def _on_task_end(self, end: End) -> None:
-        if end.task in self._readings:
-            self._conclude(self._readings[end.task][0], end)
-        else:
-            super()._on_task_end(end)
-
-    def _conclude(self, call: Call[Any], end: End) -> None:
-        if isinstance(call, ItemsCall):
-            call.end = end
-        super()._conclude(call, end)
-
-    def _may_try_newer_node(self, request: Any, error: str) -> bool:
-        """Return whether the request may be resubmitted in the hope of reaching a node of a newer release.
-
-        A task with several items may not: it would be resubmitted with retries, and a retry after a crash would repeat
-        items that have already run.
-        """
-        return not request.journal and super()._may_try_newer_node(request, error)
-
-    def _forget(self, call: Call[Any]) -> None:
-        if call.task in self._readings:
-            self._readings[call.task][1].set()
-        if not isinstance(call, ItemsCall):
-            super()._forget(call)
-            return
-        with self.lock:
-            # This method may be called twice for a cancelled call. By the second time, the call's items may have been
-            # sent again in another task with the same call number.
-            if self._open.get(call.number) is not call:
-                return
-            del self._open[call.number]
-            self._calls_of_items -= 1
-        self._collect(call)
 
     def _collect(self, call: ItemsCall) -> None:
         """Pass an ended task's results or error on to its items, and requeue the items that must be sent again."""
@@ -284,7 +237,7 @@ class RangeSession(ExecutorSession):
             found = call.result()[call.skipped :]
             self._close_task(call, self._distribute(call, found) + items[len(found) :])
         elif end is not None and end.state == "failed":
-            self._in_background(self._recover(call, end.error))
+            self._thread.in_background(self._recover(call, end.error))
         # The node failed before it ran any item. Resend each item in its own task, so that each gets its own error.
         else:
             self._close_task(call, _alone(items))
@@ -295,7 +248,7 @@ class RangeSession(ExecutorSession):
         for item, outcome in zip(call.items, found, strict=False):
             if type(outcome) is not tuple:
                 item.end(outcome)
-            elif not range_calls.apply_outcome(item, outcome, call, is_local=self.is_local):
+            elif not range_calls.apply_outcome(item, outcome, call, is_local=self._job.is_local):
                 again.append(item)
                 continue
             ended.append(item)
@@ -315,37 +268,25 @@ class RangeSession(ExecutorSession):
 
     def _announce(self, ended: Sequence[Item]) -> None:
         """Wake the threads that are waiting for the items in `ended`, and run the `on_done` callbacks of their maps."""
-        self._items_ended += len(ended)
+        self._ended += len(ended)
         for group, items in itertools.groupby(ended, attrgetter("group")):
             with group.changed:
                 group.changed.notify_all()
             if group.on_done is not None:
-                self.run_callbacks(partial(group.on_done, list(items)))
-        self._end_if_over()
+                self._thread.run_callbacks(partial(group.on_done, list(items)))
+        self._thread.notify()
 
-    def _break(self, reason: str) -> None:
-        with self.lock:
-            self.broken = self.broken or reason
-            entries = [*self._queue, *(item for call in self._sent for item in call.items)]
-            entries += [entry for _, entry in list(self._posted)]
-        for task in self._background:
-            task.cancel()
-        self._queue.clear()
-        self._sent.clear()
-        self._ranges.clear()
+    def fail_all(self, reason: str) -> None:
+        """Fail the unfinished items, because the session is broken and accepts no more."""
+        entries = [*self._queue, *(item for call in self._sent for item in call.items), *self._incoming]
+        for emptied in (self._queue, self._sent, self._ranges, self._incoming):
+            emptied.clear()
         items = [each for each in entries if isinstance(each, Item) and each.value is PENDING]
         for item in items:
             item.end(None, BrokenProcessPool(f"{item} has no outcome: {reason}"))
         self._announce(items)
-        super()._break(reason)
-        self._calls_of_items = 0
 
     # --- The session's thread: tasks that are held up, or have crashed ---
-
-    @cached_property
-    def _journals(self) -> JournalReader:
-        opened = self._backend_opened.result()
-        return LocalJournals(opened.folder) if self.is_local else RemoteJournals(opened.connection, self._ask_client)
 
     async def _watch(self) -> None:
         """Periodically requeue items that are stuck behind a slow item or task, while any `map` task is in flight."""
@@ -356,36 +297,37 @@ class RangeSession(ExecutorSession):
             # it has not yet opened its journal (the file that records its items' outcomes). `_stop_cancelled` also
             # sends more items if the limit on tasks in flight has grown.
             self._stop_cancelled()
-            now_s = self._loop.time()
+            now_s = self._thread.loop.time()
             # On a remote cluster, wait four times as long before treating a task as slow. Reading the task's journal
             # file is costly there, and the task may merely be queued behind other tasks.
-            before_s = now_s - self._limit_s * (1 if self.is_local else 4)
+            before_s = now_s - self._limit_s * (1 if self._job.is_local else 4)
             self._take_back_queued(now_s)
             ranges = {it.journal: it for it in self._ranges if it.sent_s < before_s and it.task and it.end is None}
             if not ranges:
                 pause_s = 0.0
-            elif self.is_local or now_s > due_s:
+            elif self._job.is_local or now_s > due_s:
                 pause_s = min(2 * max(pause_s, self._limit_s), REMOTE_PAUSE_MAX_S)
                 due_s = now_s + pause_s
-                self._in_background(
+                self._thread.in_background(
                     self._journals.read(dict.fromkeys(ranges, False), partial(self._split_off_slow_item, ranges))
                 )
         self._is_watching = False
 
     def _take_back_queued(self, now_s: float) -> None:
         """Cancel and resend the tasks that a local node has queued behind a slow task, if another worker is idle."""
-        if self._local is None or len(self._by_task) > range_sizes.FULL * self.workers:
+        running, cancellation = self._runner.by_task, self._runner.cancellation
+        if not self._job.is_local or len(running) > range_sizes.FULL * self.workers:
             return
-        started = itertools.islice(filter(self.has_started, list(self._by_task.values())), self.workers)
+        started = itertools.islice(filter(cancellation.has_started, list(running.values())), self.workers)
         if not 0 < len(list(started)) < self.workers:
             return
         # Each time that tasks are resent, double the time that a task must have waited before it is resent. The tasks
         # may be waiting for a reason that resending does not fix, such as a call that occupies several cores.
         before_s = now_s - self._limit_s * 2**self._take_backs
-        if queued := [call for call in self._sent if call.sent_s < before_s and not self.has_started(call)]:
+        if queued := [call for call in self._sent if call.sent_s < before_s and not cancellation.has_started(call)]:
             self._take_backs += 1
             # Cancel in reverse order, because each task's items return to the front of the queue.
-            self.cancel_soon(queued[::-1])
+            cancellation.cancel_soon(queued[::-1])
 
     def _split_off_slow_item(self, ranges: dict[str, ItemsCall], journal: str, found: list[Any]) -> None:
         """Take all other items away from a task that is stuck on one slow item.
@@ -396,8 +338,8 @@ class RangeSession(ExecutorSession):
         call = ranges[journal]
         if call not in self._ranges or call.end is not None:
             return
-        if self._local is not None:
-            self._local.handle_records()  # Deliver an item's log records before its result.
+        if self._job.nodes is not None:
+            self._job.nodes.handle_records()  # Deliver an item's log records before its result.
         del self._ranges[call]
         found = found[: len(call.items) - 1]
         again, rest = self._distribute(call, found), call.items[len(found) + 1 :]
@@ -413,7 +355,7 @@ class RangeSession(ExecutorSession):
         Only the item that was running counts as failed. Earlier items get their results from the task's journal file,
         and later items are sent again.
         """
-        journal: asyncio.Future[list[Any] | None] = self._loop.create_future()
+        journal: asyncio.Future[list[Any] | None] = self._thread.loop.create_future()
 
         def settle(found: list[Any] | None) -> None:
             if not journal.done():
@@ -423,7 +365,7 @@ class RangeSession(ExecutorSession):
             await self._journals.read({call.journal: True}, lambda _, found: settle(found))
             settle(None)
 
-        self._in_background(read())
+        self._thread.in_background(read())
         found = await journal
         # The file with the outcomes of the task's items is missing or incomplete, because the task never started or its
         # machine was lost.
@@ -435,20 +377,6 @@ class RangeSession(ExecutorSession):
         if rest and range_calls.apply_crash(rest[0], error):
             self._announce([rest.pop(0)])
         self._close_task(call, again + rest)
-
-    async def _ask_client(self, client: str, wanted: Wanted) -> Any:
-        """Run a task on `client` that reads journal files. Return the results recorded in each file, by its name."""
-        call: Call[Any] = Call(self, 0, task_builder.JOURNALS, None)
-        call.task, has_ended = self.calls.next_task, asyncio.Event()
-        self._readings[call.task] = call, has_ended
-        self.calls.start(task_builder.journals_task(call.task, client, wanted))
-        try:
-            await has_ended.wait()
-            return {} if call.exception() else call.result()
-        finally:
-            del self._readings[call.task]
-            if not call.done():
-                self.calls.kill(call.task)
 
 
 def _alone(items: list[Item]) -> list[Item]:

@@ -36,13 +36,15 @@ ARRAYS_KEPT = 100
 
 
 class Owner(Protocol):
-    """The methods of the Executor's session that pickling needs in order to upload and release data."""
+    """What pickling needs in order to upload and release data. See `runtime.stored_data`."""
 
     is_local: bool  # Whether the nodes can see this machine's files.
 
     def give(self, pickled: Pickled) -> Shared: ...
 
     def forget(self, shared: Shared) -> None: ...
+
+    def owns(self, handle: object) -> bool: ...
 
 
 @dataclass(slots=True)
@@ -133,7 +135,7 @@ class Arrays:
 class Pickler(by_value.Pickler):
     """Pickles a value and records its dependencies in a `Pickled`.
 
-    If `owner` (the Executor's session) is None, the pickle is self-contained: the script's globals need not be sent
+    If `owner` (the Executor's stored data) is None, the pickle is self-contained: the script's globals need not be sent
     separately.
     """
 
@@ -148,7 +150,7 @@ class Pickler(by_value.Pickler):
         kind = type(value)
         if kind is Shared:
             return self._shared(value)
-        if kind is KeptValue and value.handle.owner is self._owner:
+        if kind is KeptValue and self._owner is not None and self._owner.owns(value.handle):
             return value.reduce_to_handle()
         if issubclass(kind, Future):
             return self._future(value)
@@ -215,7 +217,7 @@ class Pickler(by_value.Pickler):
         return given.result if value.is_private else given.shared, (given.reference(value.number),)
 
     def _future(self, value: Any) -> Any:
-        if getattr(value, "owner", None) is not self._owner or self._owner is None:
+        if self._owner is None or not self._owner.owns(value):
             raise pickle.PicklingError("a future of another executor cannot be an argument: pass its result()")
         if not value.number:
             raise pickle.PicklingError(f"the future's call was never made, because {value.exception()}")

@@ -12,7 +12,7 @@ from concurrent.futures import BrokenExecutor
 from queue import SimpleQueue
 from typing import Any, Protocol
 
-from tasksprint.executor.executor import Executor
+from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.map.items import OnDone, Submitter
 from tasksprint.executor.pickling.pickles import Arrays
 
@@ -56,7 +56,7 @@ class Dispatcher:
 
         `Executor.map` and `amap` use the same object. They do not fit here, because they end at the first failed call.
         """
-        return self.executor._submitter(function, arrays, on_done)
+        return submission_of(self.executor).submitter(function, arrays, on_done)
 
     def finish(self, work: Work, complete: Callable[[], None] | None = None) -> None:
         """Record that all calls of `work` have ended, and run `complete` in the thread for callbacks."""

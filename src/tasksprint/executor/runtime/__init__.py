@@ -1,1 +1,1 @@
-"""The Executor's background thread: it submits calls, relays their output and resolves their futures."""
+"""The core of an Executor's session, on which its features build: the thread, the job and ordinary calls."""

@@ -24,7 +24,7 @@ from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport.background_loop import new_background_loop
 from tasksprint.worker.pickling import given
 
-NODE_MODULE = CALLS_NODE
+NODE = ["@python", "-m", "tasksprint.sdk", CALLS_NODE, "node"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +90,7 @@ class LocalBackend:
             slots=self.slots,
             data_dir=self.folder,
             in_memory=True,
-            spare_node=NODE_MODULE,
+            spare_node=CALLS_NODE,
             environment=self._environment,
         )
 

@@ -1,3 +1,232 @@
-"""Runs ordinary calls as tasks."""
+"""Runs ordinary calls: starts the task of each, and resolves its future when the task has ended."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import weakref
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import CancelledError
+from functools import partial
+from pathlib import Path
+from typing import Any, Protocol
+
+from tasksprint.executor import outcomes
+from tasksprint.executor.futures import Call
+from tasksprint.executor.runtime import task_builder
+from tasksprint.executor.runtime.cancellation import Cancellation
+from tasksprint.executor.runtime.job import ExecutorJob
+from tasksprint.executor.runtime.nested_calls import NestedCallTracker
+from tasksprint.executor.runtime.open_calls import OpenCalls
+from tasksprint.submitter.caller_job import End
+from tasksprint.view.operations import WITHDRAWN, StartTask
+from tasksprint.view.vocabulary import split_failure
+from tasksprint.worker.pickling import blobs
+from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 FETCHES = 64  # The maximum number of concurrent result fetches. Each needs a request to the leader and an open file.
+MISSING_INPUT = "an argument is missing: the call that computes it was cancelled, or its data could not be uploaded"
+_logger = logging.getLogger("concurrent.futures")
+
+
+class Arguments(Protocol):
+    """Supplies the futures that a task cannot refer to directly. `actors.future_arguments` documents the methods."""
+
+    def holds_back(self, call: Call[Any], retry: Callable[[], None]) -> bool: ...
+
+    def on_task(self, call: Call[Any]) -> None: ...
+
+    def on_result(self, call: Call[Any], piece: Path | bytearray | bytes) -> None: ...
+
+
+class CallRunner:
+    """The calls that are on the cluster, or wait to be sent. Only `cancellation` is for the user's threads too."""
+
+    def __init__(
+        self,
+        job: ExecutorJob,
+        open_calls: OpenCalls,
+        arguments: Arguments,
+        on_task_end: Callable[[Call[Any], End], None],
+        on_broken: Callable[[str], None],
+    ) -> None:
+        """`on_task_end` sees the end of each of a call's tasks first. `on_broken` gets the initializer's failure."""
+        self._job, self._open, self._arguments = job, open_calls, arguments
+        self._observe, self._on_broken = on_task_end, on_broken
+        self.cancellation = Cancellation(job, partial(job.thread.post, self._on_withdrawn))
+        self.by_task: dict[int, Call[Any]] = {}  # The calls that are on the cluster, by task number.
+        self._held_back: deque[Call[Any]] = deque()  # The calls that wait because of `settings.in_flight_max`.
+        # The calls whose task has failed because an argument's call was restarted, and that have no new task yet.
+        self._to_resend: weakref.WeakSet[Call[Any]] = weakref.WeakSet()
+        self._nested = NestedCallTracker(job, self._build_task, self._start_task)
+        self._fetch_slots = asyncio.Semaphore(FETCHES)
+
+    # --- Starting and killing ---
+
+    def start(self, call: Call[Any]) -> None:
+        request, most = call.request, self._job.settings.in_flight_max
+        if request is None or call.withdrawn or call not in self._open.calls:
+            return
+        if self._arguments.holds_back(call, partial(self.start, call)):
+            return
+        if most and len(self.by_task) >= most:
+            self._held_back.append(call)
+            return
+        if not all(each.task for each in request.inputs.values()):
+            self._open.reject(call, CancelledError(MISSING_INPUT))
+            return
+        if call in self._to_resend:
+            if lost := next((it for it in _argument_calls(call) if self._has_obsolete_task(it) and it.done()), None):
+                reason = f"{call} failed: it needs the result of {lost}, which has none"
+                self._open.reject(call, outcomes.CallFailed(reason))
+                return
+            self._to_resend.discard(call)
+        task = self._build_task(call)
+        with self._job.thread.lock:
+            if call.withdrawn:
+                return
+            call.task, call.size = task.task, len(task.args)
+        self._start_task(call, task)
+
+    def adopt(self, call: Call[Any]) -> None:
+        """Resolve a call whose task an earlier process has started."""
+        self.by_task[call.task] = call
+        self._job.adopt(call.task, self._on_task_end)
+
+    def _build_task(self, call: Call[Any]) -> StartTask:
+        job, is_named = self._job, bool(self._job.settings.name)
+        return task_builder.order(call, job.calls.next_task, workers=job.workers, is_named=is_named, gate=job.gate)
+
+    def _start_task(self, call: Call[Any], task: StartTask) -> None:
+        self.by_task[task.task] = call
+        prints = call.request is not None and call.request.options["prints"]
+        self._job.start(task, self._on_task_end, call if prints else None)
+        self._arguments.on_task(call)
+
+    def kill(self, call: Call[Any]) -> None:
+        if call.task in self.by_task or call in self._nested.suspended:
+            self._kill_task(call)
+        # The call has no task on the cluster: it has not been sent yet, or its result is being fetched.
+        elif not call.done():
+            self._open.reject(call, outcomes.CallKilled(f"{call} was killed"))
+
+    def fail_same_options(self, call: Call[Any], reason: str) -> None:
+        """Fail a call that can never run, and all other calls with the same options."""
+        options = call.request.options if call.request is not None else None
+        for each in list(self.by_task.values()):
+            if each is call or (options is not None and each.request is not None and each.request.options == options):
+                self._kill_task(each)
+                self._open.reject(each, outcomes.CallFailed(f"{each} {reason}"))
+
+    def _on_withdrawn(self, call: Call[Any]) -> None:
+        if call.task in self.by_task and call in self._open.calls:
+            self._kill_task(call)
+        call.request = None
+        self._open.remove(call)
+
+    def _kill_task(self, call: Call[Any]) -> None:
+        if call in self._nested.suspended:
+            self._nested.kill(call)
+            self._on_call_end(call, End(call.task, "killed", {}, "", 0, ""))
+        elif call.task:
+            self._job.calls.kill(call.task)
+
+    # --- Tasks that have ended ---
+
+    def _on_task_end(self, end: End) -> None:
+        """Handle the end of a user's call, of a group of nested calls, or of a call that must be restarted."""
+        call = self.by_task.pop(end.task)
+        self._observe(call, end)
+        if (ended := self._nested.handle_end(end, call)) is not None:
+            self._on_call_end(call, ended)
+
+    def _on_call_end(self, call: Call[Any], end: End) -> None:
+        if call in self._open.calls:
+            self._conclude(call, end)
+        while self._held_back and len(self.by_task) < self._job.settings.in_flight_max:
+            self.start(self._held_back.popleft())
+
+    def _conclude(self, call: Call[Any], end: End) -> None:
+        """Resolve a call's future with the outcome of its task, or resubmit the call."""
+        request = call.request
+        call.size, call.name = call.size + end.size, call.name or end.name
+        if request is not None and request.needs_end:
+            call.end = end
+        if not task_builder.is_call(end.name):  # The task was adopted before its name was known.
+            self._open.remove(call)
+        elif call.withdrawn or (end.state == "killed" and end.error == WITHDRAWN):
+            self.cancellation.mark_withdrawn(call)
+        elif end.state == "done":
+            call.begun = True
+            if request is not None and request.stays and "raised" not in end.values:
+                self._open.resolve(call, None)
+            elif "value" in end.values:
+                self._settle(call, end.values["value"])
+            else:
+                self._job.thread.in_background(self.fetch(call, end))
+        elif end.state == "killed":
+            self._open.reject(call, outcomes.CallKilled(f"{call} was killed"))
+        elif (source := self._restarted_argument(call, end)) is not None:
+            self._to_resend.add(call)
+            source.add_done_callback(lambda _: self._job.thread.post(self.start, call))
+        else:
+            self._open.reject(call, outcomes.failure(call, end.error))
+
+    def _restarted_argument(self, call: Call[Any], end: End) -> Call[Any] | None:
+        """Return a future among the call's arguments whose own call restarts as a new task, or None.
+
+        If there is such a future, `call` depends on the old task and must be resubmitted.
+        """
+        # A client can find that an argument's task has returned no value before the end of that task is reported.
+        lacks_value = split_failure(end.error)[0] == "missing_key"
+        for source in _argument_calls(call):
+            if self._has_obsolete_task(source) or source.task > call.task or (lacks_value and not source.done()):
+                return source
+        return None
+
+    def _has_obsolete_task(self, call: Call[Any]) -> bool:
+        """Return whether the call's task has ended without the call's result, and no new task has replaced it."""
+        return call in self._nested.suspended or call in self._to_resend
+
+    async def fetch(self, call: Call[Any], end: End) -> None:
+        """Resolve a future with the result of a task that has succeeded. Fetch the result if `end` lacks it."""
+        if "value" in end.values:
+            self._settle(call, end.values["value"])
+            return
+        try:
+            async with self._fetch_slots:
+                piece = await self._job.calls.read_only_piece(end, "value", MAP_BYTES)
+            if piece.value is not None:
+                self._settle(call, bytearray(piece.value) if piece.is_file else piece.value)
+            elif piece.path is not None:
+                self._settle(call, piece.path)
+                piece.path.unlink()  # A memory map of the file stays valid after unlinking.
+        except Exception as error:
+            self._open.reject(call, outcomes.failure(call, str(error)))
+
+    def _settle(self, call: Call[Any], piece: Path | bytearray | bytes) -> None:
+        """Load a call's result from a file, from the contents of a file or from JSON text, and resolve its future."""
+        self._arguments.on_result(call, piece)
+        try:
+            if isinstance(piece, Path):
+                kind, value = blobs.read_file(piece, own=True)
+            elif isinstance(piece, bytearray):
+                kind, value = blobs.loads(memoryview(piece))
+            else:
+                kind, value = blobs.read_text(piece[1:-1].decode())
+            outcome = value if kind == blobs.VALUE else outcomes.exception(value)
+        except BaseException as fault:  # Unpickling runs user code, which may raise anything.
+            self._open.reject(call, outcomes.unloadable(call, fault))
+            return
+        if kind == blobs.BROKEN:
+            _logger.critical("Exception in initializer:", exc_info=outcome)
+            self._on_broken("the initializer has failed, so no call can be made: " + value[1])
+        else:
+            (self._open.resolve if kind == blobs.VALUE else self._open.reject)(call, outcome)
+
+
+def _argument_calls(call: Call[Any]) -> list[Call[Any]]:
+    """Return the futures among the call's arguments."""
+    inputs = call.request.inputs.values() if call.request is not None else ()
+    return [each for each in inputs if isinstance(each, Call)]

@@ -7,46 +7,33 @@ that has the call (`view.jobs.withdrawals`). `running()` does not ask that clien
 
 from __future__ import annotations
 
-import threading
 import time
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Protocol, TypeVar
+from typing import Any
 
 from tasksprint.executor.futures import Call
-from tasksprint.executor.runtime.local_nodes import LocalNodes
-from tasksprint.submitter.caller_job import CallerJob
+from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.submitter.errors import ClusterError
 
 # How long the set of calls that are assigned to clients is cached. The cache helps scripts that poll many futures.
 FRESH_S = 0.02
-_T = TypeVar("_T")
-
-
-class SessionAccess(Protocol):
-    """The attributes and methods of the Executor's session that `Cancellation` uses."""
-
-    lock: threading.RLock  # Protects the `task`, `begun` and `withdrawn` attributes of the session's calls.
-    calls: CallerJob
-
-    def in_loop(self, work: Coroutine[Any, Any, _T], *, wait: bool = True) -> _T | None: ...
 
 
 class Cancellation:
-    """Implements `cancel()` and `running()` for the futures of one session."""
+    """Implements `cancel()` and `running()` in any thread. The lock guards a call's `task`, `begun` and `withdrawn`."""
 
-    def __init__(
-        self, session: SessionAccess, local: LocalNodes | None, on_withdrawn: Callable[[Call[Any]], None]
-    ) -> None:
+    def __init__(self, job: ExecutorJob, on_withdrawn: Callable[[Call[Any]], None]) -> None:
         """Register `on_withdrawn`, which is called for each cancelled call, possibly more than once."""
-        self._session, self._local, self._on_withdrawn = session, local, on_withdrawn
+        self._job, self._local, self._on_withdrawn = job, job.nodes, on_withdrawn
+        # Any thread. This is only a cache:
         self._assigned: set[int] = set()
         self._queried_s = 0.0
 
     def cancel(self, calls: Sequence[Call[Any]], *, wait: bool) -> None:
         """Cancel the calls that have not started. Unless `wait` is set, return before a remote cluster has replied."""
         undecided = []
-        with self._session.lock:
+        with self._job.thread.lock:
             for call in calls:
                 if call.begun or call.withdrawn or call.done():
                     continue
@@ -61,11 +48,15 @@ class Cancellation:
             if call.withdrawn:
                 self.mark_withdrawn(call)
         if undecided:
-            self._session.in_loop(self._withdraw(undecided), wait=wait)
+            self._job.thread.in_loop(self._withdraw(undecided), wait=wait)
+
+    def cancel_soon(self, calls: Sequence[Call[Any]]) -> None:
+        if not self._job.thread.is_forked:
+            self.cancel(calls, wait=False)
 
     async def _withdraw(self, calls: list[Call[Any]]) -> None:
         with suppress(ClusterError):  # The job has ended, so the calls will fail anyway.
-            tasks = await self._session.calls.withdraw([call.task for call in calls])
+            tasks = await self._job.calls.withdraw([call.task for call in calls])
             for call in calls:
                 if call.task in tasks:
                     self.mark_withdrawn(call)
@@ -76,7 +67,7 @@ class Cancellation:
         self._on_withdrawn(call)
 
     def has_started(self, call: Call[Any]) -> bool:
-        with self._session.lock:
+        with self._job.thread.lock:
             if call.begun or not call.task or call.withdrawn or call.done():
                 return call.begun
             if self._local is not None:
@@ -87,6 +78,6 @@ class Cancellation:
             return False  # The call may already be assigned to a client, but it is still waiting for its arguments.
         if call.task not in self._assigned and time.monotonic() > self._queried_s + FRESH_S:
             with suppress(ClusterError):
-                self._assigned = self._session.in_loop(self._session.calls.assigned()) or set()
+                self._assigned = self._job.thread.in_loop(self._job.calls.assigned()) or set()
             self._queried_s = time.monotonic()
         return call.begun or call.task in self._assigned

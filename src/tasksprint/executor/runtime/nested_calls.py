@@ -11,13 +11,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
+from weakref import WeakSet
 
 import msgspec
 from msgspec.structs import replace
 
 from tasksprint.executor.futures import Call
+from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.task_builder import INPUT, data_task
-from tasksprint.submitter.caller_job import CallerJob, End
+from tasksprint.submitter.caller_job import End
 from tasksprint.view.operations import StartTask
 
 # The task arguments that nested calls inherit from the outer call.
@@ -43,19 +45,23 @@ class _OuterTask:
 
 
 class NestedCallTracker:
-    """Starts the tasks for nested calls, and restarts their outer calls."""
+    """Starts the tasks for nested calls, and restarts their outer calls. It belongs to the session's thread."""
 
     def __init__(
-        self, calls: CallerJob, build_task: Callable[[Call[Any]], StartTask], on_start: Callable[[Call[Any], int], None]
+        self,
+        job: ExecutorJob,
+        build_task: Callable[[Call[Any]], StartTask],
+        start_task: Callable[[Call[Any], StartTask], None],
     ) -> None:
-        """Register callbacks: `build_task` returns a call's task, and `on_start` associates a new task with a call."""
-        self._calls, self._build_task, self._on_start = calls, build_task, on_start
+        """`build_task` returns a call's task, and `start_task` starts a task that belongs to a call."""
+        self._job, self._build_task, self._start_task = job, build_task, start_task
+        self.suspended: WeakSet[Call[Any]] = WeakSet()  # The user's calls that have aborted, and not restarted yet.
         self._restarted: dict[int, _OuterTask] = {}  # The restarted outer tasks, by their current task number.
         # For each running group of nested calls, by task number: its parent, its index in the parent, and its
         # definition.
         self._groups: dict[int, tuple[_OuterTask, int, StartTask]] = {}
 
-    def handle_end(self, end: End, call: Call[Any] | None) -> End | None:
+    def handle_end(self, end: End, call: Call[Any]) -> End | None:
         """Handle the end of a task that runs `call` or some of its nested calls.
 
         Return the outcome of the user's call if that call is now over, and None otherwise.
@@ -64,15 +70,14 @@ class NestedCallTracker:
         parent, index, start = self._groups.pop(end.task, (None, 0, None))
         if "left" in end.values:
             if waiting is None:
-                owner = parent.call if parent is not None else call
-                if owner is None:
+                if call.request is None:
                     return None  # The call has been killed in the meantime.
-                waiting = _OuterTask(owner, start or self._build_task(owner), parent, index)
+                waiting = _OuterTask(call, start or self._build_task(call), parent, index)
             self._start_groups(waiting, end)
             return None
         if waiting is not None and end.state == "done":
             used = [task for (source, _), groups in waiting.rounds for task in (source, *groups)]
-            self._calls.release([*waiting.aborted, *used])
+            self._job.calls.release([*waiting.aborted, *used])
             parent, index = waiting.parent, waiting.index
         if parent is None:
             return end
@@ -92,15 +97,15 @@ class NestedCallTracker:
         for task, (parent, _, _) in list(self._groups.items()):
             if parent.call is call:
                 del self._groups[task]
-                self._calls.kill(task)
+                self._job.calls.kill(task)
 
     def _start_groups(self, waiting: _OuterTask, end: End) -> None:
         waiting.unfinished = int(end.values["left"])
         groups: list[int] = []
         handover = end.task, "inner"
         if blob := msgspec.json.decode(end.values.get("inner", b'""')):
-            handover = self._calls.next_task, "value"
-            self._calls.start(data_task(handover[0], blob))
+            handover = self._job.calls.next_task, "value"
+            self._job.calls.start(data_task(handover[0], blob))
             waiting.aborted.append(end.task)
         waiting.rounds.append((handover, groups))
         for index in range(waiting.unfinished):
@@ -108,18 +113,19 @@ class NestedCallTracker:
             groups.append(self._start(waiting.call, start))
             self._groups[groups[-1]] = waiting, index, start
         if waiting.parent is None:
-            waiting.call.is_suspended = waiting.call.begun = True
+            waiting.call.begun = True
+            self.suspended.add(waiting.call)
 
     def _restart(self, waiting: _OuterTask) -> None:
         task = self._start(waiting.call, restart_task(waiting.start, waiting.rounds))
         self._restarted[task] = waiting
         if waiting.parent is None:
-            waiting.call.task, waiting.call.is_suspended = task, False
+            waiting.call.task = task
+            self.suspended.discard(waiting.call)
 
     def _start(self, call: Call[Any], start: StartTask) -> int:
-        task = self._calls.next_task
-        self._on_start(call, task)
-        self._calls.start(replace(start, task=task))
+        task = self._job.calls.next_task
+        self._start_task(call, replace(start, task=task))
         return task
 
 

@@ -7,43 +7,34 @@ call's output before its result.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 
-import msgspec
-
+from tasksprint.executor.runtime.log_poller import LogPoller
+from tasksprint.executor.runtime.thread import SessionThread
 from tasksprint.submitter.caller_job import End
-from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.errors import ClusterError
-from tasksprint.submitter.job_logs import ClientLogReader
-from tasksprint.wire import node_output, queries
-
-POLL_INTERVAL_S = 0.1  # The interval between two polls of the clients for new output.
-POLL_TIMEOUT_S = 2.0  # The timeout of one poll. A slower client is polled again in the next round.
-CLIENT_REFRESH_S = 1.0  # How often the list of clients is refreshed.
+from tasksprint.wire import node_output
 
 
 class OutputRelay:
-    """Polls the clients for the output of running calls, and prints each line with the name of its call."""
+    """Prints each line of the running calls with the name of its call. It belongs to the session's thread."""
 
-    def __init__(self, connection: ClusterConnection, job_id: str, ended: Callable[[End], None]) -> None:
-        """Create the relay. `ended` is called with each call's outcome once all of its output has been printed."""
-        self._connection = connection
-        self._reader = ClientLogReader(connection.identity)
-        self._job_id, self._on_end = job_id, ended
+    def __init__(
+        self,
+        thread: SessionThread,
+        log_poller: Callable[[str, Callable[[bytes], int]], LogPoller],
+        on_end: Callable[[End], None],
+    ) -> None:
+        """Create the relay. `on_end` is called with each call's outcome once all of its output has been printed."""
+        self._thread, self._log, self._on_end = thread, log_poller("said", self._print), on_end
         self._calls: dict[int, object] = {}  # The calls and streams whose output is relayed, by task number.
         self._ends: list[End] = []
         self._has_ends = asyncio.Event()
-        self._clients: dict[str, str] = {}  # The address of each client, by client id.
-        # For each client's address, the offset up to which that client's output has been read.
-        self._offsets: dict[str, int] = {}
-        self._refreshed_s = 0.0
         self._poller: asyncio.Task[None] | None = None
 
     def begin(self, call: object, task: int) -> None:
         self._calls[task] = call
         if self._poller is None:
-            self._poller = asyncio.create_task(self._poll_loop())
+            self._poller = self._thread.in_background(self._poll())
 
     def holds_back(self, end: End) -> bool:
         """If the task's output is being relayed, hold back its outcome until the next poll and return True."""
@@ -53,45 +44,26 @@ class OutputRelay:
         self._has_ends.set()
         return True
 
-    async def close(self) -> None:
+    def close(self) -> None:
         if self._poller is not None:
             self._poller.cancel()
-        self._reader.close()
+        self._log.close()
 
-    async def _poll_loop(self) -> None:
+    async def _poll(self) -> None:
         while self._calls:
             self._has_ends.clear()
             ends, self._ends = self._ends, []
-            await self._poll_clients(ends)
+            await self._log.poll(end.client for end in ends)
             for end in ends:
                 del self._calls[end.task]
                 self._on_end(end)
-            if not self._ends:
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(POLL_INTERVAL_S):
-                        await self._has_ends.wait()
+            await self._log.pause(self._has_ends)
         self._poller = None
 
-    async def _poll_clients(self, ends: list[End]) -> None:
-        now_s = asyncio.get_running_loop().time()
-        is_stale = not self._clients or any(end.client not in self._clients for end in ends)
-        if is_stale or now_s > self._refreshed_s + CLIENT_REFRESH_S:
-            self._refreshed_s = now_s
-            with contextlib.suppress(ClusterError):
-                state = await self._connection.query(queries.ClusterStatus())
-                self._clients = {row["client"]: row["address"] for row in state["clients"]}
-        await asyncio.gather(*map(self._poll_client, self._clients.values()))
-
-    async def _poll_client(self, address: str) -> None:
-        try:
-            async with asyncio.timeout(POLL_TIMEOUT_S):
-                data = await self._reader.read(address, self._job_id, "said", self._offsets.get(address, 0))
-            output = node_output.decode(data)
-        # The client is unreachable or runs an earlier release.
-        except (ClusterError, TimeoutError, msgspec.DecodeError):
-            return
-        self._offsets[address] = output.next_offset
+    def _print(self, data: bytes) -> int:
+        output = node_output.decode(data)
         for task, text in output.texts:
             if task in self._calls:
                 for line in text.removesuffix("\n").split("\n"):
                     print(f"{self._calls[task]}: {line.rpartition(chr(13))[2]}", flush=True)
+        return output.next_offset

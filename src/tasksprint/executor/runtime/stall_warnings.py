@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any
 
 from tasksprint.executor.futures import Call
@@ -23,8 +23,7 @@ _logger = logging.getLogger("tasksprint")
 async def report_stalls(
     connection: ClusterConnection,
     job_id: str,
-    state: Callable[[], tuple[int, int]],
-    calls: Mapping[int, Call[Any]],
+    calls: dict[int, Call[Any]],
     fail: Callable[[Call[Any], str], None] | None,
 ) -> None:
     """Watch for stalls until cancelled, and report each reason once.
@@ -32,8 +31,7 @@ async def report_stalls(
     Parameters:
         connection: The connection to the cluster.
         job_id: The Executor's job.
-        state: Returns the number of calls on the cluster and the latest call's task number.
-        calls: The calls by task number, so that warnings can name them.
+        calls: The calls on the cluster by task number, oldest first.
         fail: Called with a call that no machine can run and the reason, instead of logging a warning. It is given only
             for a local cluster, which cannot gain machines.
     """
@@ -42,7 +40,7 @@ async def report_stalls(
     last, stalled_s, delay_s = (0, 0), 0.0, CHECK_S
     while True:
         await asyncio.sleep(CHECK_S)
-        now = state()
+        now = len(calls), next(reversed(calls), 0)  # Any progress changes this pair.
         if not now[0] or now != last:
             last, stalled_s, delay_s = now, 0.0, CHECK_S
             continue
@@ -52,7 +50,7 @@ async def report_stalls(
         stalled_s, delay_s = 0.0, min(2 * delay_s, CHECK_MAX_S)
         with contextlib.suppress(ClusterError):  # Connection errors are reported through the calls' futures.
             report = await connection.query(queries.JobStatus(job_id))
-            for row in _unplaceable(report):
+            for row, sentence in zip(report.get("unplaceable_tasks", ()), report.get("unplaceable", ()), strict=False):
                 call, reason = calls.get(row["task"]), row["reason"]
                 if (row["task"], reason) in reported:
                     continue
@@ -61,19 +59,9 @@ async def report_stalls(
                     fail(call, reason)
                 # Do not warn that a local cluster has no client, since its client is just still starting.
                 elif fail is None or row["code"] != Obstacle.NO_CLIENT:
-                    _logger.warning("%s", f"{call} {reason}" if call is not None else row["sentence"])
+                    _logger.warning("%s", f"{call} {reason}" if call is not None else sentence)
             # Waiting for a limit is normal, so one warning is enough.
             for row in report.get("limited_tasks", ()) if fail is None else ():
                 if not has_reported_limit and (call := calls.get(row["task"])) is not None:
                     has_reported_limit = True
                     _logger.warning("%s %s", call, row["reason"])
-
-
-def _unplaceable(report: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the tasks in a job's status that no client can run.
-
-    A leader of release 0.2 sends only a sentence for each such task, so the other fields then get defaults.
-    """
-    sentences = report.get("unplaceable") or []
-    rows = report.get("unplaceable_tasks") or [{"task": 0, "code": "", "reason": each} for each in sentences]
-    return [{**row, "sentence": sentence} for row, sentence in zip(rows, sentences, strict=True)]

@@ -1,7 +1,122 @@
-"""The data that an Executor has on the cluster."""
+"""The data that an Executor has on the cluster: it uploads the user's data, and releases what nobody can ask for."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections import deque
+from collections.abc import Iterable
+from pathlib import Path
 
 from tasksprint import limits
+from tasksprint.executor.pickling.pickles import Pickled, Shared
+from tasksprint.executor.pickling.spool import Spool
+from tasksprint.executor.runtime import task_builder
+from tasksprint.executor.runtime.job import ExecutorJob
+from tasksprint.executor.runtime.open_calls import OpenCalls
+from tasksprint.executor.runtime.spare_uploads import SpareUploads, remove_file
+from tasksprint.submitter.errors import ClusterError
+from tasksprint.worker.pickling import blobs
 
 # Each release of results costs a log entry, so the results of garbage-collected futures are released in batches, once
 # their number exceeds DROPPED or their size exceeds DROPPED_BYTES.
 DROPPED, DROPPED_BYTES = 20_000, 4 * limits.MIB
+
+
+class StoredData:
+    """Uploads and releases data. A named Executor keeps its data for later ones, unless the data is private."""
+
+    def __init__(self, job: ExecutorJob, open_calls: OpenCalls) -> None:
+        self._job, self._open = job, open_calls
+        self.is_local, self.is_temporary = job.is_local, job.backend.is_temporary
+        self.spool = Spool(lambda: self._new_file()[1]) if self.is_temporary else None
+        # Any thread, without the lock, because finalizers drop futures:
+        self.numbers = itertools.count(1)
+        self._private: set[int] = set()
+        self._dropped: deque[int] = deque()  # The tasks whose futures have been garbage collected.
+        self._dropped_bytes = 0
+        self._is_release_posted = False
+        # The session's thread:
+        self._spare_uploads = SpareUploads()
+
+    # --- Any thread ---
+
+    def give(self, pickled: Pickled) -> Shared:
+        """Upload data to the cluster. It is written to a file immediately, so the caller may modify the original."""
+        shared = self._new_data(pickled)
+        pickled.write(shared.path)
+        self._job.thread.post(self._start_upload, shared)
+        return shared
+
+    def log(self, pickled: Pickled) -> Shared:
+        """Send data through the replicated log, so that the cluster can recover it without the caller."""
+        shared = self._new_data(pickled)
+        self._job.thread.post(self._log, shared, pickled.blob)
+        return shared
+
+    def write(self, pickled: Pickled) -> str:
+        """Write data to a file that the nodes of a temporary local cluster can read, and return its location."""
+        path = self._new_file()[1]
+        pickled.write(path)
+        return blobs.location(str(path), 0, path.stat().st_size, pickled.digest())
+
+    def owns(self, handle: object) -> bool:
+        """Return whether a future or an upload belongs to this Executor."""
+        owner = getattr(handle, "owner", None)
+        return owner is self or owner is self._open.owner
+
+    def forget(self, shared: Shared) -> None:
+        """Release uploaded data that no call needs any more."""
+        if not self._job.thread.is_forked:
+            self._job.thread.post(self._release_upload, shared.task, remove_file(shared.path))
+
+    def dropped(self, task: int, size: int) -> None:
+        """Release the result of a future that has been garbage collected, once enough of them have accumulated."""
+        if self._job.settings.name and task not in self._private:
+            return
+        self._private.discard(task)
+        self._dropped.append(task)
+        self._dropped_bytes += size
+        if (self._dropped_bytes > DROPPED_BYTES or len(self._dropped) > DROPPED) and not self._is_release_posted:
+            self._is_release_posted = True
+            self._job.thread.post(self._release_dropped)
+
+    def _new_data(self, pickled: Pickled) -> Shared:
+        number, path = self._new_file()
+        return Shared(self, -number, path, pickled)
+
+    def _new_file(self) -> tuple[int, Path]:
+        self._open.check_open()
+        number = next(self.numbers)
+        return number, self._job.cluster.result().folder / str(number)
+
+    # --- The session's thread ---
+
+    def mark_private(self, tasks: Iterable[int]) -> None:
+        """Record that no later Executor can need these uploads or results."""
+        self._private.update(tasks)
+
+    def _log(self, shared: Shared, blob: str) -> None:
+        shared.task = self._job.calls.next_task
+        self._job.calls.start(task_builder.data_task(shared.task, blob))
+
+    def _start_upload(self, shared: Shared) -> None:
+        async def put() -> None:
+            with contextlib.suppress(ClusterError, OSError):  # The calls that need this data will fail.
+                shared.task, _ = await self._job.calls.put(shared.path)
+
+        thread = self._job.thread
+        thread.hold()  # The actions that are posted later may need the upload's task number.
+        thread.in_background(put()).add_done_callback(lambda _: thread.resume())
+
+    def _release_upload(self, task: int, size: int) -> None:
+        if task in self._private:
+            self._private.remove(task)
+            self._job.calls.release([task])
+        elif task and not self._job.settings.name:
+            # A local cluster has only one client, so its results are not lost with a machine.
+            self._job.calls.release([task] if self.is_local else self._spare_uploads.add(task, size))
+
+    def _release_dropped(self) -> None:
+        self._dropped_bytes, self._is_release_posted = 0, False
+        self._job.calls.release([self._dropped.popleft() for _ in range(len(self._dropped))])

@@ -11,7 +11,7 @@ import msgspec
 from tasksprint import codec, limits
 from tasksprint.executor.futures import Call
 from tasksprint.executor.options import prints_to_log
-from tasksprint.view.operations import StartTask
+from tasksprint.view.operations import GIVEN, StartTask
 from tasksprint.wire import option_encoding
 
 # Each input of a call is identified by a number. The numbers of the script's own calls and uploaded data are above
@@ -21,6 +21,7 @@ INPUT = -1 << 40
 MODULES = "$modules"
 # The name of tasks that read journals on one machine. A journal records the outcomes of a batch of `map` calls.
 JOURNALS = "$journals"
+STEP_PREFIX = "actor "  # The name of every step of an actor or stream starts with this.
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
@@ -88,6 +89,11 @@ def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str
         cause=_cause(call.number),
         **fields,
     )
+
+
+def is_call(task_name: str) -> bool:
+    """Return whether a task with this name is one of the calls that a named Executor lists."""
+    return task_name not in (GIVEN, MODULES) and not task_name.startswith(STEP_PREFIX)
 
 
 def seed_of(seed: int, number: int) -> int:

@@ -63,15 +63,15 @@ class SimulatedBackend:
 
 
 class _AsLocal:
-    """Presents a session as a local one, so that its calls get the script's directory, import path and environment."""
+    """Makes an Executor seem local, so that its calls get the script's directory, import path and environment."""
 
     is_local = True
 
-    def __init__(self, session: Any) -> None:
-        self._session = session
+    def __init__(self, data: Any) -> None:
+        self._data = data
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._session, name)
+        return getattr(self._data, name)
 
 
 def main(setup: ScriptSetup) -> int:
@@ -123,7 +123,9 @@ def _redirect_executors(setup: ScriptSetup, patch: Patch) -> None:
         return lambda *fields, **named: settings(*fields, **named | {"in_flight_max": named["workers"]})
 
     def as_asked(init: Callable[..., None]) -> Callable[..., None]:
-        return lambda self, owner, *rest: init(self, _AsLocal(owner) if owner._backend.replaces_local else owner, *rest)
+        return lambda self, owner, *rest: init(
+            self, _AsLocal(owner) if owner._job.backend.replaces_local else owner, *rest
+        )
 
     patch.set(executor, "LocalBackend", lambda *_: SimulatedBackend(setup, replaces_local=True))
     patch.set(executor, "RemoteBackend", lambda _: SimulatedBackend(setup, replaces_local=False))

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tasksprint.executor.actors.step_tasks import PREFIX
+from tasksprint.executor.runtime.task_builder import STEP_PREFIX
 from tasksprint.sim.checkers.base import Checker
 from tasksprint.sim.executors.script_host import ScriptHost
 from tasksprint.sim.observers.failure_report import waits
@@ -94,14 +94,14 @@ class UserScriptCluster(ScriptCluster):
 
     def activity(self) -> Activity:
         # Only an actor has a constructor. The other steps with this prefix belong to streams.
-        steps = {name for name in self.names.values() if name.startswith(PREFIX)}
+        steps = {name for name in self.names.values() if name.startswith(STEP_PREFIX)}
         actors = {name.removesuffix(".__init__") for name in steps if name.endswith(".__init__")}
 
         def owner(name: str) -> str:
             if name not in steps:
                 return name
             actor = name if name in actors else name.rpartition(".")[0]
-            return actor if actor in actors else f"stream {name.removeprefix(PREFIX)}"
+            return actor if actor in actors else f"stream {name.removeprefix(STEP_PREFIX)}"
 
         names = (self.names.get(task, "") for task, count in self.runs.items() if count > 1)
         repeated = [name for name in names if name and not name.startswith("$")]

@@ -95,7 +95,10 @@ def large_and_random_results(program: Program) -> None:
     _call(program, twins, "add_and_export", program.random.choice((100, 70_000)))
     future = twins.actor.add_random()
     _expect(
-        program, twins, future, twins.plain.add_random(first_draw(program.executor._session.seed_of(future.number)))
+        program,
+        twins,
+        future,
+        twins.plain.add_random(first_draw(program.executor._session.residents.seed_of(future.number))),
     )
 
 

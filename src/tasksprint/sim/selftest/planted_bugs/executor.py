@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from tasksprint.executor.map import range_calls
-from tasksprint.executor.map.range_sender import RangeSession
+from tasksprint.executor.map.range_sender import RangeSender
 from tasksprint.executor.runtime import nested_calls
+from tasksprint.executor.runtime.call_runner import CallRunner
 from tasksprint.executor.runtime.cancellation import Cancellation
-from tasksprint.executor.runtime.session import ExecutorSession
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.plant_registry import EXECUTOR, plant
 from tasksprint.submitter.caller_job import CallerJob
@@ -28,21 +28,21 @@ def range_seeds_shifted(patch: Patch) -> None:
 )
 def slow_item_gets_first_result(patch: Patch) -> None:
     def make(split: Callable[..., None]) -> Callable[..., None]:
-        def forgetful(self: RangeSession, ranges: dict[str, Any], journal: str, found: list[Any]) -> None:
+        def forgetful(self: RangeSender, ranges: dict[str, Any], journal: str, found: list[Any]) -> None:
             split(self, ranges, journal, found)
             ranges[journal].skipped = 0
 
         return forgetful
 
-    patch.wrap(RangeSession, "_split_off_slow_item", make)
+    patch.wrap(RangeSender, "_split_off_slow_item", make)
 
 
 @plant("crashed-range-forgotten", "the items of a crashed range are not sent again", EXECUTOR, "crashes")
 def crashed_range_forgotten(patch: Patch) -> None:
-    async def forget(self: RangeSession, call: Any, error: str) -> None:
+    async def forget(self: RangeSender, call: Any, error: str) -> None:
         self._close_task(call, [])
 
-    patch.set(RangeSession, "_recover", forget)
+    patch.set(RangeSender, "_recover", forget)
 
 
 @plant("journal-read-backwards", "a range's journal yields its outcomes in reverse order", EXECUTOR, "crashes")
@@ -76,7 +76,7 @@ def nested_groups_dropped(patch: Patch) -> None:
     "nested",
 )
 def resent_argument_overlooked(patch: Patch) -> None:
-    patch.set(ExecutorSession, "_has_obsolete_task", lambda self, call: call.is_suspended)
+    patch.set(CallRunner, "_has_obsolete_task", lambda self, call: call in self._nested.suspended)
 
 
 @plant(

@@ -1,0 +1,109 @@
+"""The Executor's job on the cluster. Every task is started here, with the handler that gets its end."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sys
+from collections.abc import Callable
+from concurrent.futures import Future
+
+from tasksprint.executor.runtime.backends import NODE, Backend, OpenBackend
+from tasksprint.executor.runtime.log_poller import LogPoller
+from tasksprint.executor.runtime.output_relay import OutputRelay
+from tasksprint.executor.runtime.thread import SessionThread
+from tasksprint.executor.settings import ExecutorSettings
+from tasksprint.limits import NAME_CHARS
+from tasksprint.submitter.caller_job import CallerJob, End
+from tasksprint.submitter.client_list import ClientList
+from tasksprint.submitter.errors import ClusterError
+from tasksprint.view.operations import JobSpec, StartTask
+from tasksprint.wire.messages import CancelRequest
+
+INTERACTIVE = "calls"  # The job's name when there is no script, as in a notebook or an interactive interpreter.
+RECOUNT_INTERVALS = 3  # The slots are recounted once in this many of the intervals of the list of clients.
+
+
+class ExecutorJob:
+    """The cluster as the session's parts see it. Only the session's thread may call the methods."""
+
+    def __init__(self, backend: Backend, settings: ExecutorSettings, thread: SessionThread) -> None:
+        self.backend, self.settings, self.thread = backend, settings, thread
+        self.nodes = backend.nodes
+        self.is_local = self.nodes is not None
+        self.gate = self.nodes.gate_name if self.nodes is not None else ""
+        # The session's thread writes, and any thread reads:
+        self.cluster: Future[OpenBackend] = Future()  # Resolved when the cluster has been started or reached.
+        self.workers = settings.workers or 1
+        self.first_task = 1  # The number of the first task of this process.
+        # The session's thread, after `open`:
+        self.calls: CallerJob
+        self.clients: ClientList
+        self._output: OutputRelay
+        self._handlers: dict[int, Callable[[End], None]] = {}  # What to call at the end of each task.
+
+    async def open(self, cluster: OpenBackend) -> None:
+        settings = self.settings
+        if cluster.listening is not None:
+            await cluster.listening()
+        spec = JobSpec(settings.name or _script_name(), [], NODE, b"null", settings.seed)
+        self.calls = await CallerJob.open(cluster.connection, spec, settings.name, grace_s=settings.grace_s)
+        self.calls.parent_folder, self.first_task = cluster.folder, self.calls.next_task
+        self.clients = ClientList(self.calls.query)
+        self._output = OutputRelay(self.thread, self.log_poller, self._on_task_end)
+
+    async def close(self) -> None:
+        self._output.close()
+        await self.calls.close()
+
+    async def cancel(self) -> None:
+        await self.cluster.result().connection.answer(lambda request: CancelRequest(request, self.calls.job_id))
+
+    async def count_slots(self) -> None:
+        self.workers = sum(row["slots"] for row in (await self.clients.get()).values()) or 1
+
+    async def follow_slots(self, is_busy: Callable[[], bool]) -> None:
+        while True:
+            await asyncio.sleep(RECOUNT_INTERVALS * self.clients.interval_s)
+            if is_busy():
+                with contextlib.suppress(ClusterError):
+                    await self.count_slots()
+
+    def log_poller(self, what: str, take: Callable[[bytes], int]) -> LogPoller:
+        return LogPoller(self.clients, self.cluster.result().connection.identity, self.calls.job_id, what, take)
+
+    # --- Tasks ---
+
+    def start(self, task: StartTask, on_end: Callable[[End], None], prints_as: object = None) -> None:
+        """Start a task. With `prints_as`, its output is printed under that name before `on_end` is called."""
+        self._handlers[task.task] = on_end
+        if prints_as is not None:
+            self._output.begin(prints_as, task.task)
+        self.calls.start(task)
+
+    def adopt(self, task: int, on_end: Callable[[End], None]) -> None:
+        """Handle the end of a task that an earlier process has started."""
+        self._handlers[task] = on_end
+
+    def ignore(self, task: int) -> None:
+        self._handlers.pop(task, None)
+
+    def deliver(self, end: End) -> None:
+        if not self._output.holds_back(end):
+            self._on_task_end(end)
+
+    def _on_task_end(self, end: End) -> None:
+        if (handler := self._handlers.pop(end.task, None)) is not None:  # A task that only holds data has none.
+            handler(end)
+
+
+def _script_name() -> str:
+    """Return the file name of this process's script, or the name of the module that was given to `python -m`."""
+    main = sys.modules.get("__main__")
+    path = getattr(main, "__file__", None)
+    if not isinstance(path, str) or path == "<stdin>":
+        return INTERACTIVE
+    module = getattr(getattr(main, "__spec__", None), "name", "__main__")
+    name = os.path.basename(path) if module == "__main__" else module.removesuffix(".__main__")
+    return os.fsencode(name).decode("utf-8", "replace")[:NAME_CHARS] or INTERACTIVE

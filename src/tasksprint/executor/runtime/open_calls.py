@@ -1,0 +1,85 @@
+"""The unresolved futures of an Executor, whichever part of the session is going to resolve them."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable
+from concurrent.futures import BrokenExecutor, InvalidStateError
+from concurrent.futures.process import BrokenProcessPool
+from contextlib import suppress
+from typing import Any
+
+from tasksprint.executor.futures import Call, CallOwner
+from tasksprint.executor.runtime.thread import SessionThread
+
+
+class OpenCalls:
+    """Admits calls, and gives each exactly one outcome. `on_removed` is called for every call that has ended."""
+
+    def __init__(self, owner: CallOwner, thread: SessionThread, on_removed: Callable[[Call[Any]], None]) -> None:
+        self.owner, self._thread, self._on_removed = owner, thread, on_removed
+        # Changed under the lock:
+        self.is_closing = False
+        self.broken = ""  # The reason why the session cannot run calls any more, or "".
+        self.numbers = itertools.count(1)
+        self.calls: dict[Call[Any], Callable[[Any], None] | None] = {}  # Each call with its `on_end`, oldest first.
+
+    # --- Any thread ---
+
+    def check_open(self) -> None:
+        """Raise an exception if the Executor cannot accept calls."""
+        if self.is_closing:
+            raise RuntimeError("cannot schedule new futures after shutdown")
+        if self.broken:
+            raise BrokenProcessPool(self.broken)
+        if self._thread.is_forked:
+            raise BrokenExecutor("an Executor belongs to the process that created it: create a new one after a fork")
+
+    def add(self, call: Call[Any], on_end: Callable[[Any], None] | None = None) -> None:
+        """Make shutdown wait for the call. `on_end` gets it once it has ended, unless the session breaks first."""
+        with self._thread.lock:
+            self.calls[call] = on_end
+
+    def failed(self, name: str, error: Exception) -> Call[Any]:
+        """Return a future that has already failed with `error`, for a call that cannot be submitted."""
+        call: Call[Any] = Call(self.owner, 0, name, None)
+        call.set_exception(error)
+        return call
+
+    # --- The session's thread ---
+
+    def resolve(self, call: Call[Any], value: Any) -> None:
+        self._finish(call, call.set_result, value)
+
+    def reject(self, call: Call[Any], error: BaseException) -> None:
+        self._finish(call, call.set_exception, error)
+
+    def _finish(self, call: Call[Any], set_outcome: Callable[[Any], None], outcome: Any) -> None:
+        with self._thread.lock:
+            call.begun = not call.withdrawn
+        call.request = None  # This allows the call's input data to be released.
+        if call.withdrawn:
+            call.set_cancelled()
+        else:
+            with suppress(InvalidStateError):  # The call already has an outcome.
+                set_outcome(outcome)
+        self.remove(call)
+
+    def remove(self, call: Call[Any]) -> None:
+        with self._thread.lock:
+            on_end = self.calls.pop(call, None)
+        if on_end is not None:
+            on_end(call)
+        if not self.broken:
+            self._on_removed(call)
+        self._thread.notify()
+
+    def fail_all(self, reason: str) -> None:
+        """Refuse further calls, and fail the unresolved ones."""
+        with self._thread.lock:
+            self.broken = self.broken or reason
+            calls, self.calls = self.calls, {}
+            for call in calls:
+                call.begun = True
+        for call in calls:
+            self.reject(call, BrokenProcessPool(f"{call} has no outcome: {reason}"))

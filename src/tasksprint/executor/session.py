@@ -1,0 +1,270 @@
+"""An Executor's session: it creates and connects the parts, starts them, and shuts them down.
+
+Each class says which thread owns its attributes. Those that it lists under no thread never change. "The lock" is
+`SessionThread.lock`, and "the session's thread" runs the event loop, which owns the connection to the cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import logging
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from concurrent.futures.process import BrokenProcessPool
+from typing import Any
+
+from tasksprint.executor.actors.future_arguments import FutureArguments
+from tasksprint.executor.actors.method_call import MethodCall
+from tasksprint.executor.actors.residents import Residents
+from tasksprint.executor.futures import Call, CallRequest
+from tasksprint.executor.kept_results import KeptResults
+from tasksprint.executor.map.range_calls import ItemsCall
+from tasksprint.executor.map.range_sender import RangeSender
+from tasksprint.executor.reports.report_relay import ReportRelay
+from tasksprint.executor.runtime.backends import Backend, OpenBackend
+from tasksprint.executor.runtime.call_runner import CallRunner
+from tasksprint.executor.runtime.job import ExecutorJob
+from tasksprint.executor.runtime.named_calls import NamedCalls
+from tasksprint.executor.runtime.open_calls import OpenCalls
+from tasksprint.executor.runtime.stall_warnings import report_stalls
+from tasksprint.executor.runtime.stored_data import StoredData
+from tasksprint.executor.runtime.thread import SessionThread
+from tasksprint.executor.settings import ExecutorSettings
+from tasksprint.local.errors import LocalError
+from tasksprint.submitter.caller_job import End
+from tasksprint.submitter.errors import ClusterError
+from tasksprint.transport.secret import SecretError
+
+_logger = logging.getLogger("concurrent.futures")
+
+
+class Session:
+    """The parts of one Executor. Call `start` to start its thread."""
+
+    def __init__(self, backend: Backend, settings: ExecutorSettings) -> None:
+        self.thread = SessionThread(backend.new_loop(), self._on_internal_error)
+        self.job = job = ExecutorJob(backend, settings, self.thread)
+        self.open_calls = open_calls = OpenCalls(self, self.thread, self._on_call_end)
+        self.data = StoredData(job, open_calls)
+        self._arguments = FutureArguments(job)
+        self.runner = CallRunner(job, open_calls, self._arguments, self._on_task_end, self._break)
+        self.named = NamedCalls(job, open_calls, self.runner)
+        self.ranges = RangeSender(job, open_calls, self.runner)
+        self.kept = KeptResults(job, open_calls, self.runner)
+        self.reports = ReportRelay(job, open_calls, self.runner.by_task)
+        self.residents = Residents(job, open_calls, self.data, self._arguments)
+        self.opened: Future[None] = Future()  # Resolved when the cluster has accepted the job.
+        # The session's thread:
+        self._closing = asyncio.Event()
+        self._main_task: asyncio.Task[Any] | None
+        self._shutdown_task: asyncio.Task[None]
+
+    # --- Any thread ---
+
+    def start(self) -> None:
+        self.thread.start(self._main(), self._clean_up)
+
+    @property
+    def unfinished(self) -> int:
+        """The number of the user's calls that have no outcome yet."""
+        with self.thread.lock:
+            return sum(not isinstance(call, ItemsCall) for call in self.open_calls.calls) + self.ranges.unfinished
+
+    def submit(self, name: str, request: CallRequest) -> Call[Any]:
+        with self.thread.lock:
+            self.open_calls.check_open()
+            call: Call[Any] = Call(self, next(self.open_calls.numbers), name, request)
+            self.named.add(call)
+            self.thread.post(self.ranges.start_in_order, call)
+        return call
+
+    def kill(self, call: Call[Any]) -> None:
+        self.thread.post(self.residents.kill if isinstance(call, MethodCall) else self.runner.kill, call)
+
+    def run(self, work: Callable[[OpenBackend], Coroutine[Any, Any, Any]]) -> Any:
+        """Run another job on the same cluster, and wait for its result."""
+        self.opened.result()
+        self.open_calls.check_open()
+        running = asyncio.run_coroutine_threadsafe(work(self.job.cluster.result()), self.thread.loop)
+        try:
+            return running.result()
+        except BaseException:
+            running.cancel()
+            raise
+
+    def close(self, *, wait: bool, cancel: bool = False, at_once: bool = False) -> None:
+        """Stop accepting calls, and begin `_shut_down`.
+
+        With `cancel`, cancel the calls that have not started. With `at_once`, close without waiting for any call.
+        """
+        if self.thread.is_forked:
+            return
+        with self.thread.lock:
+            self.open_calls.is_closing = True
+            self.thread.post(self._begin_shutdown, at_once)
+            # As in `ProcessPoolExecutor`, the calls that the workers are about to start are not cancelled.
+            waiting = list(self.open_calls.calls)[self.job.workers if self.job.is_local else 0 :] if cancel else []
+            if cancel:
+                self.ranges.cancel_all()
+        self.runner.cancellation.cancel(waiting, wait=True)
+        if at_once:
+            self.thread.interrupt(self._abort_startup)
+        if wait:
+            self.thread.join(None)
+
+    def end(self) -> None:
+        """Cancel the job and close the session."""
+        self.opened.result()
+        self.thread.in_loop(self.job.cancel())
+        self.close(wait=True, at_once=True)
+
+    # --- Any thread: the methods of `CallOwner` ---
+
+    def cancel(self, call: Call[Any]) -> bool:
+        self.runner.cancellation.cancel([call], wait=True)
+        return call.cancelled()
+
+    def has_started(self, call: Call[Any]) -> bool:
+        return self.runner.cancellation.has_started(call)
+
+    def run_callbacks(self, invoke: Callable[[], None]) -> None:
+        self.thread.run_callbacks(invoke)
+
+    def dropped(self, task: int, size: int) -> None:
+        self.data.dropped(task, size)
+
+    def reports_of(self, call: Call[Any], *, only_last: bool) -> list[dict[str, Any]]:
+        return [] if isinstance(call, MethodCall) else self.reports.read(call, only_last=only_last)
+
+    def kept_result(self, call: Call[Any], timeout_s: float | None) -> Any:
+        return self.kept.result(call, timeout_s)
+
+    # --- The session's thread: events that several parts may need ---
+
+    def _on_task_end(self, call: Call[Any], end: End) -> None:
+        """Handle the end of one of the tasks of an ordinary call, before its future is resolved."""
+        if not isinstance(call, ItemsCall):
+            self.reports.on_task_end(call, end)
+
+    def _on_call_end(self, call: Call[Any]) -> None:
+        """Handle any future that has been resolved or cancelled. A cancelled one may be reported twice."""
+        self._arguments.on_end(call)
+
+    # --- The session's thread: startup ---
+
+    async def _main(self) -> None:
+        reason, self._main_task = "the Executor was closed", asyncio.current_task()
+        try:
+            if (nodes := self.job.nodes) is not None:
+                self.thread.loop.add_reader(nodes.records.fileno(), nodes.handle_records)
+            async with self.job.backend.open() as cluster:
+                self.job.cluster.set_result(cluster)
+                await cluster.unless_failed(asyncio.create_task(self._serve(cluster)))
+        except (ClusterError, LocalError, SecretError, OSError) as error:
+            reason = str(error)
+        except asyncio.CancelledError:
+            pass
+        except BaseException as error:
+            reason = _internal_error(error)
+            raise
+        finally:
+            self._break(reason)
+
+    async def _serve(self, cluster: OpenBackend) -> None:
+        """Open the job, handle the ends of its tasks until `_shut_down` has finished, and close it."""
+        job, runner, tasks = self.job, self.runner, []
+        await job.open(cluster)
+        try:
+            if not job.settings.workers:
+                await job.count_slots()
+                tasks.append(asyncio.create_task(job.follow_slots(lambda: bool(self.open_calls.calls))))
+            # A job that has tasks continues their numbering. For a new job, the counters may already be in use.
+            if (first := job.first_task) > 1:
+                self.open_calls.numbers, self.data.numbers = itertools.count(first), itertools.count(first)
+                self.residents.find_earlier()
+            self.named.adopt_running()
+            fail = runner.fail_same_options if job.is_local else None
+            stalls = report_stalls(cluster.connection, job.calls.job_id, runner.by_task, fail)
+            self._shutdown_task = asyncio.create_task(self._shut_down())
+            tasks += [self._shutdown_task, asyncio.create_task(self._receive_ends()), asyncio.create_task(stalls)]
+            self.opened.set_result(None)
+            self.thread.resume()
+            for task in (await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))[0]:
+                if not task.cancelled():
+                    task.result()
+        finally:
+            for task in tasks:
+                task.cancel()
+            await job.close()
+        if job.nodes is not None and not job.settings.name:  # A named job keeps running, so its nodes do not exit.
+            await job.nodes.exited()
+
+    async def _receive_ends(self) -> None:
+        while True:
+            ends = await self.job.calls.ends(or_history=not self.named.loaded.done())
+            if self.job.nodes is not None:
+                self.job.nodes.handle_records()  # Deliver a call's log records before its result.
+            for end in ends:
+                self.named.adopt_ended(end)
+                self.job.deliver(end)
+            self.named.check_loaded()
+
+    # --- The session's thread: shutdown ---
+
+    def _begin_shutdown(self, at_once: bool) -> None:
+        self._closing.set()
+        if at_once:
+            self._shutdown_task.cancel()
+        self.residents.close(at_once=at_once)
+
+    async def _shut_down(self) -> None:
+        """Finish the work that needs the cluster. `close(at_once=True)` cancels this.
+
+        Afterwards `_serve` closes the job, `_main` leaves the cluster, `_break` fails whatever is left, and
+        `_clean_up` removes the files.
+        """
+        await self._closing.wait()
+        await self._calls_ended()
+        self.kept.fetch_wanted()
+        await self.reports.fetch_last()
+        await self._calls_ended()  # The transfer of a kept result counts as a call.
+        await self.residents.save_named()
+        await self._calls_ended()  # The user may have asked for another kept result meanwhile.
+
+    async def _calls_ended(self) -> None:
+        calls = self.open_calls
+        while not calls.broken and (calls.calls or self.ranges.unfinished or not self.named.loaded.done()):
+            await self.thread.changed()
+
+    def _abort_startup(self) -> None:
+        if not self.opened.done():
+            assert self._main_task is not None
+            self._main_task.cancel()
+
+    def _on_internal_error(self, error: Exception) -> None:
+        _logger.error("internal error in the Executor", exc_info=error)
+        self._break(_internal_error(error))
+
+    def _break(self, reason: str) -> None:
+        """Mark the session as broken, and fail everything that waits for it."""
+        self.open_calls.fail_all(reason)
+        self.thread.abandon()
+        for waited in (self.job.cluster, self.opened, self.named.loaded):
+            if not waited.done():
+                waited.set_exception(BrokenProcessPool(reason))
+        self.ranges.fail_all(reason)
+        self.reports.close()
+        self.residents.fail_all(reason)
+        self.thread.notify()
+
+    def _clean_up(self) -> None:
+        if self.data.spool is not None:
+            self.data.spool.close()
+        if self.job.nodes is not None:
+            with self.thread.lock:
+                self.job.nodes.close()
+
+
+def _internal_error(error: BaseException) -> str:
+    return f"internal error in the Executor: {type(error).__name__}: {error}"

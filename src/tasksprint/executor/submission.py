@@ -1,0 +1,137 @@
+"""Submits calls with one set of options, for `Executor` and for the libraries that are built on it."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import weakref
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import Future
+from pickle import PicklingError
+from typing import Any
+
+from tasksprint.executor.futures import Call
+from tasksprint.executor.map.items import CallSubmitter, ItemSubmitter, OnDone, Submitter, allow_ranges
+from tasksprint.executor.options import DEFAULTS, keeps_results, updated
+from tasksprint.executor.pickling.pickles import Arrays, pickled
+from tasksprint.executor.requests import Function, Requests, name_of
+from tasksprint.executor.session import Session
+
+SubmitOne = Callable[[tuple[Any, ...]], Future[Any]]  # It takes the arguments of one call.
+
+
+class Submission:
+    """Pickles calls in the user's thread, and hands them to the session.
+
+    The session shuts down when this object and all its copies have been dropped.
+    """
+
+    options = DEFAULTS
+
+    def __init__(self, session: Session, requests: Requests, *, is_local: bool, sends_ranges: bool) -> None:
+        self.session, self.requests, self._is_local, self._sends_ranges = session, requests, is_local, sends_ranges
+        self._original: Submission | None = None
+        weakref.finalize(self, session.close, wait=False).atexit = False
+
+    @property
+    def slots(self) -> int:
+        return self.session.job.workers
+
+    @property
+    def broken(self) -> str:
+        return self.session.open_calls.broken
+
+    def check_open(self) -> None:
+        self.session.open_calls.check_open()
+
+    def with_options(self, changes: Mapping[str, Any]) -> Submission:
+        changed = copy.copy(self)
+        changed.options, changed._original = updated(self.options, changes), self
+        if (quorum := changed.options["quorum"]) > 1 and self._is_local:
+            raise ValueError(f"quorum={quorum} needs that many machines, but this Executor runs on one")
+        return changed
+
+    def put(self, data: Any, arrays: Arrays | None = None) -> Any:
+        """Upload data. Without `arrays`, each call gets its own writable copy, as with an ordinary argument."""
+        owner = self.session.data
+        shared = owner.give(pickled(data, owner, lambda: f"data of type {type(data).__name__}", arrays))
+        shared.is_private = arrays is None
+        return shared
+
+    def submit(self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Call[Any]:
+        try:
+            once = self.requests.function(function, self.options)
+        except PicklingError as error:
+            return self.session.open_calls.failed(name_of(function), error)
+        return self._submit(once, args, kwargs)
+
+    def submitter(self, function: Callable[..., Any], arrays: Arrays | None, on_done: OnDone | None) -> Submitter:
+        """Pickle `function` once, and return the object that submits its calls for a `map`."""
+        if self._sends_ranges and allow_ranges(self.options):
+            # If the function cannot be pickled, fall back to separate calls, each of which fails with the
+            # PicklingError.
+            with contextlib.suppress(PicklingError):
+                once, session = self.requests.function(function, self.options), self.session
+                return ItemSubmitter(
+                    session.ranges, session.submit, self.requests, once, self.options, arrays, on_done, self
+                )
+        return CallSubmitter(self.mapped(function, arrays), self._cancel_soon, on_done)
+
+    def mapped(
+        self, function: Callable[..., Any], arrays: Arrays | None = None, *, stays: bool = False, crash_retries: int = 0
+    ) -> SubmitOne:
+        """Pickle `function` once, and return a callable that submits one call of it.
+
+        `arrays` collects the large arrays among the arguments, so that each array is sent only once. If `stays` is
+        true, the results remain on the cluster, and the futures are useful only as arguments of other calls. A call
+        without a time limit is retried `crash_retries` times if its worker process dies.
+        """
+        try:
+            once = self.requests.function(function, self.options)
+        except PicklingError as error:
+            reason = error
+            return lambda _: self.session.open_calls.failed(name_of(function), reason)
+        return lambda arguments: self._submit(once, arguments, {}, arrays, stays, crash_retries)
+
+    def _submit(
+        self,
+        function: Function,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        arrays: Arrays | None = None,
+        stays: bool = False,
+        crash_retries: int = 0,
+    ) -> Call[Any]:
+        try:
+            request = self.requests.request(function, args, kwargs, self.options, arrays)
+        except PicklingError as error:
+            return self.session.open_calls.failed(function.name, error)
+        request.is_kept, request.crash_retries = keeps_results(self.options), crash_retries
+        request.stays = request.is_kept or (stays and self.options["quorum"] == 1)
+        return self.session.submit(function.name, request)
+
+    def _cancel_soon(self, calls: Sequence[Any]) -> None:
+        self.session.runner.cancellation.cancel_soon(calls)
+
+
+class NestedSubmission(Submission):
+    """Submits the calls of a `NestedExecutor`, which has no session, through its method `submit`."""
+
+    broken = ""
+    _sends_ranges = False
+
+    def __init__(self, submit: Callable[..., Future[Any]]) -> None:
+        self._submit_nested = submit
+
+    def check_open(self) -> None:
+        pass
+
+    def put(self, data: Any, arrays: Arrays | None = None) -> Any:
+        return data
+
+    def mapped(self, function: Callable[..., Any], arrays: Arrays | None = None, **_: Any) -> SubmitOne:
+        return lambda arguments: self._submit_nested(function, *arguments)
+
+    def _cancel_soon(self, calls: Sequence[Any]) -> None:
+        for call in calls:
+            call.cancel()
