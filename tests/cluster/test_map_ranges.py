@@ -18,9 +18,9 @@ from concurrent.futures.process import BrokenProcessPool
 
 import numpy
 import pytest
-from tests.cluster.harness import TIMEOUT_S, wait_until
 from tests.cluster.isolated import isolated_cluster
 from tests.compat.releases import Installation, checkout
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Executor
 from tasksprint.executor import executor as executor_module

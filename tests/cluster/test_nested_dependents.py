@@ -5,7 +5,7 @@ import time
 from functools import partial
 
 import pytest
-from tests.cluster.harness import TIMEOUT_S
+from tests.waiting import TIMEOUT_S
 
 from tasksprint import CallFailed, Executor
 from tasksprint.executor.runtime import task_builder

@@ -7,14 +7,14 @@ from collections import Counter, defaultdict
 
 import msgpack
 import pytest
-from tests.apps.test_mapreduce import failure, lines_of, run, texts  # noqa: F401
+from tests.apps.mapreduce_jobs import failure, lines_of
 
 from tasksprint.executor.collection import Collection
 from tasksprint.executor.mapreduce import job_text
 
 
 @pytest.fixture
-def read(run):  # noqa: F811
+def read(run):
     """Return a substitute for `Executor.read` that uses several tasks per stage, to test the order of items."""
 
     def mapreduce(paths, *, stages, output=None, **options):
@@ -33,14 +33,14 @@ def length(text):
     return len(text)
 
 
-def test_per_item_operations_keep_the_input_order(read, texts):  # noqa: F811
+def test_per_item_operations_keep_the_input_order(read, texts):
     folder, lines = texts
     found = read(folder).filter(lambda line: "the" in line).flat_map(words).map(lambda word: (word, {len(word)}))
     assert list(found) == [(word, {len(word)}) for line in lines if "the" in line for word in line.split()] != []
     assert list(read(folder)) == lines
 
 
-def test_group_collects_items_by_key(read, texts):  # noqa: F811
+def test_group_collects_items_by_key(read, texts):
     folder, lines = texts
     wanted = defaultdict(list)
     for line in lines:
@@ -52,7 +52,7 @@ def test_group_collects_items_by_key(read, texts):  # noqa: F811
     assert dict(again) == Counter(len(line) % 5 for line in lines)
 
 
-def test_sort_and_top(read, texts):  # noqa: F811
+def test_sort_and_top(read, texts):
     folder, lines = texts
     assert list(read(folder).sort(length)) == sorted(lines, key=len), "the sort is stable"
     assert list(read(folder).map(len).sort().map(str)) == list(map(str, sorted(map(len, lines))))
@@ -82,14 +82,14 @@ def test_each_side_of_a_join_is_read_with_its_own_options(read, tmp_path):
     assert list(orders.join(orders)) == [("1", ("pen", "pen"))]
 
 
-def test_write_produces_lines_and_tab_separated_pairs(read, texts):  # noqa: F811
+def test_write_produces_lines_and_tab_separated_pairs(read, texts):
     folder, lines = texts
     assert lines_of(read(folder).write("out")) == lines
     found = read(folder).sort(length).map(lambda line: (len(line), line)).write("out")
     assert lines_of(found) == [f"{len(line)}\t{line}" for line in sorted(lines, key=len)]
 
 
-def test_an_error_names_the_position_of_the_bad_item(run, tmp_path):  # noqa: F811
+def test_an_error_names_the_position_of_the_bad_item(run, tmp_path):
     (tmp_path / "numbers").write_text("1\n2\nthree\n4\n")
     errors = []
 
