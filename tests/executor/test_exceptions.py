@@ -84,6 +84,9 @@ def test_an_exception_keeps_its_class_text_and_attributes(error):
     assert (type(received), str(received)) == (type(error), str(error))
     assert [getattr(received, name, None) for name in FIELDS] == [getattr(error, name, None) for name in FIELDS]
     assert "trace" in str(received.__cause__)
+    if isinstance(error, urllib.error.HTTPError):  # Python 3.14 warns about one that is not closed.
+        error.close()
+        received.close()
 
 
 def test_causes_group_members_and_notes_are_preserved():

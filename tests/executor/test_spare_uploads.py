@@ -1,6 +1,6 @@
 """Uploads that the script has dropped are kept within a limit, so that lost results can be recomputed."""
 
-from tasksprint.executor.runtime.spare_uploads import KEPT_BYTES, KEPT_UPLOADS, SpareUploads
+from tasksprint.executor.runtime.stored_data import KEPT_BYTES, KEPT_UPLOADS, SpareUploads
 
 
 def test_the_oldest_uploads_are_released_when_the_total_is_too_large():

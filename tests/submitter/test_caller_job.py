@@ -157,7 +157,7 @@ def test_a_caller_redials_its_leader_after_a_reset_but_not_after_silence(
         link: Any = SimpleNamespace(up=is_up)
         calls._link = link
         if len(dialed) == 2:
-            calls._end("closed", "the test is over")
+            calls._end("the test is over")
         return False
 
     async def scenario() -> None:

@@ -89,11 +89,8 @@ class CallerJob:
         self._ends: list[End] = []
         self._changed = asyncio.Event()  # Set when the leader reports progress or the job ends.
         self._over = ""  # The reason why the job ended or was closed. Empty while it is running.
-        self._state = ""  # The job's final state.
         self._job = 0
-        self.has_history = (
-            False  # Whether the cluster has confirmed that it has sent the outcomes of earlier processes.
-        )
+        self.has_history = False  # Whether the cluster has sent all outcomes of earlier processes.
         self._last_received = 0  # The number of the last event received.
         self._last_acknowledged = 0  # The number of the last event acknowledged to the cluster.
         self._unacknowledged_bytes = 0
@@ -116,7 +113,6 @@ class CallerJob:
         self._opened = asyncio.Event()
         self._target = ""  # The leader's address from the latest redirect, if any.
         self._flushing: asyncio.Handle | None = None
-        self._flush_ms = 0
         self._connection_task: asyncio.Task[None]
         self._fetcher = Fetcher(connection.identity)
         self._linker = Fetcher(connection.identity, shares_files=connection.may_link_results)
@@ -179,7 +175,7 @@ class CallerJob:
                 while not self._over and not (self._spec.caller == "detached" and self._batches.empty):
                     self._changed.clear()
                     await self._changed.wait()
-        self._end("closed", "closed here")
+        self._end("closed here")
         self._connection_task.cancel()
         if self._flushing is not None:
             self._flushing.cancel()
@@ -408,7 +404,7 @@ class CallerJob:
                 question = NO_ROUTE if is_network_down(error) else "is a majority running?"
                 refusals.record(address, error)
                 if reason := refusals.final_reason(addresses):
-                    self._end("lost", reason)
+                    self._end(reason)
                     return
             if self._link is not None:
                 if not (self._link.up or self._was_redirected):
@@ -421,7 +417,7 @@ class CallerJob:
             timeout_s = self._connection.patience_ms / 1000
             limit_s = max(timeout_s, self._spec.grace_ms / 1000) if self._job else timeout_s
             if waited_s > limit_s:
-                self._end("lost", f"no coordinator answered within {limit_s:g} s ({last_error}): {question}")
+                self._end(f"no coordinator answered within {limit_s:g} s ({last_error}): {question}")
             pause_ms = min(pause_ms + limits.RECONNECT_MIN_MS, limits.RECONNECT_MAX_MS // 2)
 
     async def _open_at(self, address: str) -> None:
@@ -487,12 +483,12 @@ class CallerJob:
                     self._timeouts.learn(announced.election_ms, announced.client_timeout_ms)
                     self._connection.update_coordinators(announced.addresses)
                 case wire.CallsOver() as over:
-                    self._end(over.state, over.error or f"job {self.job_id} is {over.state}")
+                    self._end(over.error or f"job {self.job_id} is {over.state}")
                 case wire.NotLeader() as other:
                     self._target, self._was_redirected = other.address, True
                     self._link_failed.set()
                 case wire.Answer() as answer if answer.error:
-                    self._end("failed", answer.error)
+                    self._end(answer.error)
 
     def _kill_lost_upload(self, task: int) -> None:
         """Kill an upload whose data this process does not have, so that its dependents fail instead of hanging."""
@@ -500,7 +496,7 @@ class CallerJob:
 
     def _open(self, link: Link, opened: wire.CallsOpened) -> None:
         if opened.error:
-            self._end("failed", opened.error)
+            self._end(opened.error)
             return
         if not self._job:
             self.job_id, self._job = opened.job_id, opened.job
@@ -547,12 +543,12 @@ class CallerJob:
         self._unlimitable.remove(end.task)
         return msgspec.structs.replace(end, error=f"refused: {NO_LIMITS}")
 
-    def _end(self, state: str, reason: str) -> None:
+    def _end(self, reason: str) -> None:
         if not self._over:
             if reason.endswith(CALLER_GONE):
                 grace_s = self._spec.grace_ms / 1000
                 reason += f": its connection was closed, or this process was silent for {grace_s:g} s (the grace time)"
-            self._over, self._state = reason, state
+            self._over = reason
             self._changed.set()
             self._opened.set()
             self._link_failed.set()

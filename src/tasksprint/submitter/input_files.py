@@ -2,7 +2,7 @@
 
 Each client is asked whether it has the files at the same paths. If only the modification times differ, the contents are
 compared. If any client lacks a file, all clients get copies, and the job's nodes start only on clients that have them.
-A client that joins later gets the copies from other clients (`submitter.replication`) before it runs any of the job's
+A client that joins later gets the copies from other clients (`apps.files.replication`) before it runs any of the job's
 tasks.
 """
 
@@ -29,10 +29,17 @@ from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.client_list import ClientList
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.submitter.replication import replicate
+from tasksprint.submitter.job_follower import new_job_id, submit
+from tasksprint.view.jobs.stage_counts import DONE, FAILED
 from tasksprint.view.operations import JobSpec, StartTask
+from tasksprint.wire import queries
 
 NODE = ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.files.node", "node"]
+REPLICATION = ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.files.replication"]
+# The first version of the replicated state machine (the *rules*) that supports auxiliary jobs that serve another job,
+# such as the job that copies input files.
+COMPANIONS_SINCE = 6
+PACK_POLL_S = 0.1
 NO_COPIES_YET = "this client takes no tasks of the job until the input files have been copied to it"
 # A shell script that starts a node only if its client has the copies of the input files. $0 is the interpreter and $1
 # is the directory of the copies. The script verifies the copies before it first links them into the job's directory.
@@ -105,9 +112,19 @@ class SubmittedFiles:
         With `wait`, return only when a task has packed the copies into a result that the cluster stores. From then on,
         any client may be drained without losing the files.
         """
-        if self.copies and await replicate(self._connection, job_id, self._spec.name, self._name, wait=wait):
-            await self.close()
-            self._tasks.clear()
+        query = self._connection.query
+        if not self.copies or (await query(queries.ClusterStatus()))["coordinator"]["rules"] < COMPANIONS_SINCE:
+            return
+        companion, args = new_job_id(), json.dumps({"name": self._name}).encode()
+        spec = JobSpec(self._spec.name, [*REPLICATION, "scheduler"], [*REPLICATION, "node"], args, 0, serves=job_id)
+        await submit(self._connection, companion, spec)
+        while wait and (job := await query(queries.JobStatus(companion)))["state"] == "running":
+            counts = job["stages"].get("pack")
+            if counts is not None and (counts[DONE] or counts[FAILED]):
+                break
+            await asyncio.sleep(PACK_POLL_S)
+        await self.close()
+        self._tasks.clear()
 
     async def close(self) -> None:
         for task in self._tasks:

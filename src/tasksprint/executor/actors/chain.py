@@ -12,11 +12,11 @@ import json
 import logging
 import math
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import CancelledError
 from itertools import takewhile
 from pickle import PicklingError
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.batching import Batcher
@@ -34,6 +34,7 @@ from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling import blobs
 
 if TYPE_CHECKING:
+    from tasksprint.executor.actors.pool import PoolQueue
     from tasksprint.executor.actors.residents import Residents
 
 # The number of steps that may be on the cluster at a time. A step that has room for more calls is sent only if fewer
@@ -54,26 +55,13 @@ class Link(NamedTuple):
     may_have_state: bool  # Whether the step tries to save the object.
 
 
-class Pool(Protocol):
-    """The pool that an actor belongs to, as the actor sees it."""
-
-    @property
-    def is_stuck(self) -> bool: ...
-
-    def send_soon(self) -> None: ...
-
-    def put_back(self, calls: Sequence[MethodCall]) -> None: ...
-
-    def on_member_stopped(self, member: ActorChain, calls: list[MethodCall]) -> None: ...
-
-
 class ActorChain(Resident):
     """The calls and steps of one actor."""
 
     def __init__(self, residents: Residents, definition: Definition, name: str = "") -> None:
         super().__init__(residents, definition.kind, definition.options, name)
         self.definition = definition
-        self.pool: Pool | None = None
+        self.pool: PoolQueue | None = None
         self.queue: deque[MethodCall] = deque()
         self.batcher = Batcher(is_enabled=not (definition.options["timeout_s"] or definition.options["prints"]))
         self.is_ready = False  # Whether the object is known to exist, or to be rebuilt without delay.
@@ -280,11 +268,7 @@ class ActorChain(Resident):
             self._repair(step, end)
         else:
             self._confirm(step)
-            handlers: dict[str, Callable[[SentStep, End], None]] = {
-                steps.CREATE: self._created,
-                steps.SAVE: self._saved,
-            }
-            handlers.get(step.op, self._returned)(step, end)
+            {steps.CREATE: self._created, steps.SAVE: self._saved}.get(step.op, self._returned)(step, end)
         if self.pool is not None:
             self.pool.send_soon()
 

@@ -28,7 +28,7 @@ class PoolQueue:
         self.queue: deque[MethodCall] = deque()
         self._size = len(members)
         self._waiting: dict[MethodCall, None] = {}  # The calls that wait for their arguments.
-        self._is_dropped = self._is_send_scheduled = False
+        self._is_dropped = False
         for member in members:
             member.pool = self
 
@@ -81,12 +81,9 @@ class PoolQueue:
             _logger.warning("%s; the pool continues with %d actors", member.error, len(self.members))
 
     def send_soon(self) -> None:
-        if not self._is_send_scheduled:
-            self._is_send_scheduled = True
-            self.residents.thread.soon(self._send)
+        self.residents.thread.soon(self._send)
 
     def _send(self) -> None:
-        self._is_send_scheduled = False
         queue = self.queue
         for member in self.members:
             while queue and (queue[0].withdrawn or queue[0].done()):

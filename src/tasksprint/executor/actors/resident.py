@@ -44,7 +44,6 @@ class Resident:
         self.number = 0  # The actor's number on the cluster, or 0 until it is defined there.
         self.error: BaseException | None = None  # Why no more steps can be sent.
         self.flight: deque[SentStep] = deque()  # The steps whose ends have not been handled, in order.
-        self._is_send_scheduled = False
 
     @property
     def calls(self) -> CallerJob:
@@ -80,12 +79,9 @@ class Resident:
     # --- Steps ---
 
     def send_soon(self) -> None:
-        if not self._is_send_scheduled:
-            self._is_send_scheduled = True
-            self.residents.thread.soon(self._send_now)
+        self.residents.thread.soon(self._send_now)
 
     def _send_now(self) -> None:
-        self._is_send_scheduled = False
         if self.error is None and self.residents.can_have_actors():
             self.send()
 

@@ -18,7 +18,7 @@ from tasksprint.executor.actors import definition
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.held_outcome import HeldOutcome
-from tasksprint.executor.actors.method_call import FIRST_NUMBER, CallTarget, MethodCall
+from tasksprint.executor.actors.method_call import FIRST_NUMBER, MethodCall
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.resident import Resident, SentStep
 from tasksprint.executor.actors.watcher import Watcher
@@ -60,7 +60,9 @@ class Residents:
             self.live = {**self.live, resident: None}
             self.thread.post(start)
 
-    def submit_method(self, target: CallTarget, op: str, method: str, request: CallRequest | None) -> MethodCall:
+    def submit_method(
+        self, target: ActorChain | PoolQueue, op: str, method: str, request: CallRequest | None
+    ) -> MethodCall:
         with self.thread.lock:
             self.open_calls.check_open()
             call = MethodCall(self.open_calls.owner, next(self._method_numbers), target, op, method, request)
@@ -189,7 +191,7 @@ class Residents:
         chains = [each for each in self.live if isinstance(each, ActorChain)]
         for stream in [each for each in self.live if not isinstance(each, ActorChain)]:
             stream.stop(RuntimeError(f"the Executor was shut down before the end of the {stream}"))
-        for pool in dict.fromkeys(chain.pool for chain in chains if isinstance(chain.pool, PoolQueue)):
+        for pool in dict.fromkeys(chain.pool for chain in chains if chain.pool is not None):
             (pool.hand_out_all if at_once and self.job.settings.name else pool.drop)()
         for chain in chains:
             if at_once and self.job.settings.name and self.can_have_actors():

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Protocol
+from typing import Any
 
 from tasksprint.executor.futures import Call
 from tasksprint.executor.runtime import task_builder
@@ -31,17 +31,6 @@ Wanted = Mapping[str, bool]
 OnFound = Callable[[str, list[Any]], None]
 
 
-class JournalReader(Protocol):
-    def name(self, number: int) -> str:
-        """Return the name under which a node writes the journal with this number."""
-
-    async def read(self, wanted: Wanted, on_found: OnFound) -> None:
-        """Call `on_found` for each journal file in `wanted` that exists and whose task will start no further items."""
-
-    def stop(self, name: str) -> None:
-        """Ask the task that writes the journal `name` to start no further items, if that is possible."""
-
-
 class LocalJournals:
     """The journals of a local cluster, which are in a directory that the caller can read."""
 
@@ -49,14 +38,17 @@ class LocalJournals:
         self._cluster = job.cluster
 
     def name(self, number: int) -> str:
+        """Return the name under which a node writes the journal with this number."""
         return f"{self._cluster.result().folder}/range-{number}"
 
     async def read(self, wanted: Wanted, on_found: OnFound) -> None:
+        """Call `on_found` for each journal file in `wanted` that exists and whose task will start no further items."""
         for name, has_crashed in wanted.items():
             if (found := range_journal.read(name, has_crashed=has_crashed)) is not None:
                 on_found(name, found)
 
     def stop(self, name: str) -> None:
+        """Ask the task that writes the journal `name` to start no further items."""
         range_journal.remove(name)
 
 

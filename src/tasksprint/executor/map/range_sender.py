@@ -29,7 +29,7 @@ from typing import Any
 from tasksprint.executor.futures import Call
 from tasksprint.executor.map import range_calls, range_sizes
 from tasksprint.executor.map.items import PENDING, Item, ItemGroup
-from tasksprint.executor.map.journal_readers import JournalReader, LocalJournals, RemoteJournals
+from tasksprint.executor.map.journal_readers import LocalJournals, RemoteJournals
 from tasksprint.executor.map.range_calls import ItemsCall
 from tasksprint.executor.runtime.call_runner import CallRunner
 from tasksprint.executor.runtime.job import ExecutorJob
@@ -52,7 +52,7 @@ class RangeSender:
     def __init__(self, job: ExecutorJob, open_calls: OpenCalls, runner: CallRunner) -> None:
         self._job, self._open, self._runner = job, open_calls, runner
         self._thread = job.thread
-        self._journals: JournalReader = LocalJournals(job) if job.is_local else RemoteJournals(job, open_calls, runner)
+        self._journals = LocalJournals(job) if job.is_local else RemoteJournals(job, open_calls, runner)
         # Under the lock:
         self._submitted = 0  # The number of items.
         self._incoming: deque[Item] = deque()  # The items that have not reached the queue yet.

@@ -14,13 +14,14 @@ from tasksprint.executor.pickling.spool import Spool
 from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.open_calls import OpenCalls
-from tasksprint.executor.runtime.spare_uploads import SpareUploads, remove_file
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.worker.pickling import blobs
 
 # Each release of results costs a log entry, so the results of garbage-collected futures are released in batches, once
 # their number exceeds DROPPED or their size exceeds DROPPED_BYTES.
 DROPPED, DROPPED_BYTES = 20_000, 4 * limits.MIB
+# The limits on the data that is kept after the script has stopped using it. Beyond them, the oldest is released.
+KEPT_BYTES, KEPT_UPLOADS = 256 * limits.MIB, 10_000
 
 
 class StoredData:
@@ -68,7 +69,7 @@ class StoredData:
     def forget(self, shared: Shared) -> None:
         """Release uploaded data that no call needs any more."""
         if not self._job.thread.is_forked:
-            self._job.thread.post(self._release_upload, shared.task, remove_file(shared.path))
+            self._job.thread.post(self._release_upload, shared.task, _remove_file(shared.path))
 
     def dropped(self, task: int, size: int) -> None:
         """Release the result of a future that has been garbage collected, once enough of them have accumulated."""
@@ -120,3 +121,34 @@ class StoredData:
     def _release_dropped(self) -> None:
         self._dropped_bytes, self._is_release_posted = 0, False
         self._job.calls.release([self._dropped.popleft() for _ in range(len(self._dropped))])
+
+
+class SpareUploads:
+    """Keeps the latest unused uploads, because a lost result that was computed from one may have to be recomputed."""
+
+    def __init__(self) -> None:
+        self._kept: deque[tuple[int, int]] = deque()  # The task and the size of each upload, oldest first.
+        self._bytes = 0
+
+    def add(self, task: int, size: int) -> list[int]:
+        """Keep an upload if it fits, and return the tasks of those that must be released now."""
+        if not 0 < size <= KEPT_BYTES:
+            return [task]
+        self._kept.append((task, size))
+        self._bytes += size
+        released = []
+        while self._bytes > KEPT_BYTES or len(self._kept) > KEPT_UPLOADS:
+            oldest, oldest_size = self._kept.popleft()
+            self._bytes -= oldest_size
+            released.append(oldest)
+        return released
+
+
+def _remove_file(path: Path) -> int:
+    """Delete an upload's file and return its size, or 0 if the data was sent through the log and has no file."""
+    try:
+        size = path.stat().st_size
+        path.unlink()
+    except FileNotFoundError:
+        return 0
+    return size

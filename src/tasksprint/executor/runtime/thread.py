@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import logging
 import os
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError
+from queue import SimpleQueue
 from typing import Any, TypeVar
 
-from tasksprint.executor.runtime.callbacks import Callbacks
-
+_logger = logging.getLogger("concurrent.futures")
 _T = TypeVar("_T")
 
 
@@ -25,7 +26,7 @@ class SessionThread:
         self.lock = threading.RLock()  # It is reentrant, because a finalizer may cancel calls at any time.
         self._process = os.getpid()
         self._thread: threading.Thread
-        self._callbacks = Callbacks()
+        self._callbacks = _Callbacks()
         # Any thread, without the lock, because finalizers post too:
         self._posted: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         self._is_woken = False  # Whether the loop is going to perform the posted actions.
@@ -35,6 +36,7 @@ class SessionThread:
         self._is_held = True  # Whether posted actions must wait.
         self._is_abandoned = False
         self._background: set[asyncio.Task[None]] = set()
+        self._scheduled: set[Callable[[], None]] = set()
         self._changed = asyncio.Event()
 
     # --- Any thread ---
@@ -101,7 +103,10 @@ class SessionThread:
         self._perform_posted()
 
     def soon(self, action: Callable[[], None]) -> None:
-        self.loop.call_soon(self._on_timer, action)
+        """Run the action in the next iteration of the loop, once, however often it is requested until then."""
+        if action not in self._scheduled:
+            self._scheduled.add(action)
+            self.loop.call_soon(self._on_timer, action)
 
     def later(self, delay_s: float, action: Callable[[], None]) -> None:
         self.loop.call_later(delay_s, self._on_timer, action)
@@ -147,6 +152,7 @@ class SessionThread:
             self._perform(*self._posted.popleft())
 
     def _on_timer(self, action: Callable[[], None]) -> None:
+        self._scheduled.discard(action)
         if not self._is_abandoned:
             self._perform(action)
 
@@ -160,6 +166,39 @@ class SessionThread:
             action(*arguments)
         except Exception as error:
             self._on_error(error)
+
+
+class _Callbacks:
+    """A thread for the user's callbacks, which must not stall the loop. The loop's thread calls `add` and `close`."""
+
+    def __init__(self) -> None:
+        self._queue: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._thread: threading.Thread | None = None
+
+    def add(self, callback: Callable[[], None]) -> None:
+        self._queue.put(callback)
+        if self._thread is None:
+            self._thread = threading.Thread(target=self._run, name="tasksprint-callbacks", daemon=True)
+            self._thread.start()
+
+    def close(self) -> None:
+        """Stop the thread once the queued callbacks have run."""
+        self._queue.put(None)
+
+    def join(self, timeout_s: float | None) -> None:
+        if self._thread is not None and self._thread is not threading.current_thread():
+            self._thread.join(timeout_s)
+
+    def _run(self) -> None:
+        while (callback := self._queue.get()) is not None:
+            try:
+                callback()
+            # `Future` catches only subclasses of Exception from a callback, so others, such as SystemExit, arrive here.
+            except BaseException:
+                _logger.exception("exception calling a callback")
+            # Delete the reference, which would otherwise keep the future and its result alive until the next callback
+            # arrives.
+            del callback
 
 
 async def _end_other_tasks() -> None:
