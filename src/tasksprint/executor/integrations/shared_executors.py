@@ -27,7 +27,7 @@ def executor_for(workers: int | None, context: object = None, /, **options: Any)
     key = _fingerprint((workers, context, sorted(options.items())))
     with _lock:
         found = _executors.pop(key, None)
-        if found is None or submission_of(found).broken:
+        if found is None or found._broken:
             found = Executor(options.pop("address", None), **{"max_workers": workers, **options})
             # The workers of joblib's and Dask's own backends do not inherit the script's warning filters or process
             # settings, so the workers of this Executor must not inherit them either.
