@@ -16,14 +16,14 @@ from collections.abc import Sequence
 from concurrent.futures import CancelledError
 from itertools import takewhile
 from pickle import PicklingError
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.batching import Batcher
 from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import Encoded, decoded
 from tasksprint.executor.actors.method_call import MethodCall
-from tasksprint.executor.actors.resident import Resident, SentStep
+from tasksprint.executor.actors.resident import Resident, SentStep, Services
 from tasksprint.executor.actors.saving import SavedStates, SaveSchedule
 from tasksprint.executor.actors.step_tasks import Inputs, Setups
 from tasksprint.executor.futures import CallRequest
@@ -32,10 +32,6 @@ from tasksprint.view.operations import ACTOR_FAILED
 from tasksprint.view.vocabulary import ActorState, split_failure
 from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling import blobs
-
-if TYPE_CHECKING:
-    from tasksprint.executor.actors.pool import PoolQueue
-    from tasksprint.executor.actors.residents import Residents
 
 # The number of steps that may be on the cluster at a time. A step that has room for more calls is sent only if fewer
 # than SMALL_AHEAD are there. The steps of a named Executor continue without it, so it sends many more.
@@ -55,13 +51,26 @@ class Link(NamedTuple):
     may_have_state: bool  # Whether the step tries to save the object.
 
 
+class Pool(Protocol):
+    """The pool that an actor belongs to, as the actor sees it."""
+
+    @property
+    def is_stuck(self) -> bool: ...
+
+    def send_soon(self) -> None: ...
+
+    def put_back(self, calls: Sequence[MethodCall]) -> None: ...
+
+    def on_member_stopped(self, member: ActorChain, calls: list[MethodCall]) -> None: ...
+
+
 class ActorChain(Resident):
     """The calls and steps of one actor."""
 
-    def __init__(self, residents: Residents, definition: Definition, name: str = "") -> None:
+    def __init__(self, residents: Services, definition: Definition, name: str = "") -> None:
         super().__init__(residents, definition.kind, definition.options, name)
         self.definition = definition
-        self.pool: PoolQueue | None = None
+        self.pool: Pool | None = None
         self.queue: deque[MethodCall] = deque()
         self.batcher = Batcher(is_enabled=not (definition.options["timeout_s"] or definition.options["prints"]))
         self.is_ready = False  # Whether the object is known to exist, or to be rebuilt without delay.
@@ -97,7 +106,7 @@ class ActorChain(Resident):
     def adopt(self, number: int, setups: Setups) -> None:
         """Take over an actor that an earlier Executor has created."""
         self.number, self.tasks.setups, self._is_adopting = number, setups, True
-        self.residents.watcher.wake()
+        self.residents.request_report()
 
     def enqueue(self, call: MethodCall) -> None:
         if self.error is not None:
@@ -335,7 +344,7 @@ class ActorChain(Resident):
         if json.loads(end.values["saved"]) == "logged":
             self._mark_safe(step.task)
         else:
-            self.residents.watcher.wake()
+            self.residents.request_report()
 
     def _mark_safe(self, task: int) -> None:
         older, calls = self._states.mark_safe(task)

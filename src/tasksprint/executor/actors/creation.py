@@ -40,7 +40,7 @@ class Actors:
     ) -> Actor:
         ((chain, start),) = self._define(1, factory, arguments, options, name)
         self._residents.add(chain, start)
-        handle = Actor(chain, self._requests, executor)
+        handle = Actor(chain, self._residents, self._requests, executor)
         if name:
             self._named[name] = chain
         else:
@@ -57,7 +57,7 @@ class Actors:
         pool = PoolQueue(self._residents, [chain for chain, _ in members])
         for chain, start in members:
             self._residents.add(chain, start)
-        handle = ActorPool(pool, self._requests, executor)
+        handle = ActorPool(pool, self._residents, self._requests, executor)
         self._drop_with(handle, pool)
         return handle
 
@@ -107,7 +107,7 @@ class Actors:
             raise ValueError(
                 f"the name {name!r} belongs to an actor of the class {chain.definition.kind}, not {name_of(factory)}"
             )
-        return Actor(chain, self._requests, executor)
+        return Actor(chain, self._residents, self._requests, executor)
 
     def find(self, executor: object, name: str) -> Actor:
         with self._names_lock:
@@ -119,7 +119,7 @@ class Actors:
                 else "; only an Executor with a name keeps actors for later scripts"
             )
             raise LookupError(f"there is no actor with the name {name!r}{hint}")
-        return Actor(chain, self._requests, executor)
+        return Actor(chain, self._residents, self._requests, executor)
 
     def _find(self, name: str) -> ActorChain | None:
         """Return the actor with this name, taking it over if an earlier Executor has created it."""

@@ -11,6 +11,7 @@ from tasksprint.executor import outcomes
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.held_outcome import decoded
 from tasksprint.executor.actors.pool import PoolQueue
+from tasksprint.executor.actors.residents import Residents
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.executor.caller_code.script_globals import GlobalsTable, redefined_classes
 from tasksprint.executor.futures import Call
@@ -31,10 +32,12 @@ class Actor:
     """
 
     # The attributes have a prefix, so that they do not hide methods of the user's class.
-    __slots__ = ("__weakref__", "_ts_executor", "_ts_function", "_ts_requests", "_ts_target")
+    __slots__ = ("__weakref__", "_ts_executor", "_ts_function", "_ts_requests", "_ts_session", "_ts_target")
 
-    def __init__(self, target: ActorChain | PoolQueue, requests: Requests, executor: object) -> None:
-        self._ts_target, self._ts_requests = target, requests
+    def __init__(
+        self, target: ActorChain | PoolQueue, session: Residents, requests: Requests, executor: object
+    ) -> None:
+        self._ts_target, self._ts_session, self._ts_requests = target, session, requests
         self._ts_executor = executor  # This keeps the Executor from shutting down.
         definition = target.definition
         self._ts_function = Function(definition.kind, plain(None), GlobalsTable(), definition.globals, set(), "")
@@ -101,7 +104,7 @@ def target_of(actor: Actor) -> ActorChain | PoolQueue:
 
 def _call(actor: Actor, method: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Call[Any]:
     target, function = actor._ts_target, actor._ts_function
-    residents, definition = target.residents, target.definition
+    residents, definition = actor._ts_session, target.definition
     residents.open_calls.check_open()
     function.name = f"{definition.kind}.{method}"
     try:

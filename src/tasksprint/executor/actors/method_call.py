@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
+from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.futures import CallOwner, CallRequest
 
-if TYPE_CHECKING:
-    from tasksprint.executor.actors.chain import ActorChain
-    from tasksprint.executor.actors.pool import PoolQueue
-
 # The numbers of method calls start above this, so that they do not affect the numbers and seeds of ordinary calls.
 FIRST_NUMBER = 1 << 48
+
+
+class CallTarget(Protocol):
+    """An actor or a pool, as its calls see it."""
+
+    definition: Definition
+
+    def enqueue(self, call: MethodCall) -> None: ...
+
+    def kill(self, call: MethodCall) -> bool: ...
+
+    def send_soon(self) -> None: ...
 
 
 class MethodCall(HeldOutcome):
@@ -25,7 +34,7 @@ class MethodCall(HeldOutcome):
         self,
         owner: CallOwner,
         number: int,
-        target: ActorChain | PoolQueue,
+        target: CallTarget,
         op: str,
         method: str,
         request: CallRequest | None,

@@ -7,13 +7,10 @@ from collections import deque
 from collections.abc import Sequence
 from functools import partial
 from itertools import cycle, islice
-from typing import TYPE_CHECKING
 
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.method_call import MethodCall
-
-if TYPE_CHECKING:
-    from tasksprint.executor.actors.residents import Residents
+from tasksprint.executor.actors.resident import Services
 
 _logger = logging.getLogger("tasksprint")
 
@@ -21,7 +18,7 @@ _logger = logging.getLogger("tasksprint")
 class PoolQueue:
     """The calls of a pool that no actor has taken yet. Only the session's thread may call these methods."""
 
-    def __init__(self, residents: Residents, members: list[ActorChain]) -> None:
+    def __init__(self, residents: Services, members: list[ActorChain]) -> None:
         self.residents, self.members = residents, members
         self.definition = members[0].definition
         self.error: BaseException | None = None

@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
+from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.held_outcome import Encoded, encoded_piece
 from tasksprint.executor.actors.method_call import MethodCall
 from tasksprint.executor.actors.step_tasks import StepTasks
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import Options
 from tasksprint.executor.outcomes import ActorFailed
+from tasksprint.executor.runtime.job import ExecutorJob
+from tasksprint.executor.runtime.open_calls import OpenCalls
+from tasksprint.executor.runtime.thread import SessionThread
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.view.operations import EndActor, StartTask
 from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling.file_memory import MAP_BYTES
-
-if TYPE_CHECKING:
-    from tasksprint.executor.actors.residents import Residents
 
 
 @dataclass(slots=True, eq=False)
@@ -35,10 +37,30 @@ class SentStep:
     fetch_error: str = ""
 
 
+class Services(Protocol):
+    """What an actor or stream needs from `residents.Residents`, which documents these members."""
+
+    job: ExecutorJob
+    thread: SessionThread
+    open_calls: OpenCalls
+    arguments: FutureArguments
+    live: dict[Resident, None]
+
+    def can_have_actors(self) -> bool: ...
+    def request_report(self) -> None: ...
+    def start_step(self, resident: Resident, step: SentStep, task: StartTask) -> None: ...
+    def release(self, task: int) -> None: ...
+    def remove(self, resident: Resident) -> None: ...
+    def seed_of(self, number: int) -> int: ...
+    def begin(self, calls: list[MethodCall]) -> list[MethodCall]: ...
+    def without_killed(self, calls: Sequence[MethodCall]) -> list[MethodCall]: ...
+    def reject(self, call: MethodCall, error: BaseException) -> None: ...
+
+
 class Resident:
     """An actor or a stream. Only the session's thread may call these methods."""
 
-    def __init__(self, residents: Residents, kind: str, options: Options, name: str = "") -> None:
+    def __init__(self, residents: Services, kind: str, options: Options, name: str = "") -> None:
         self.residents, self.name = residents, name
         self.tasks = StepTasks(kind, options, is_durable=bool(residents.job.settings.name), gate=residents.job.gate)
         self.number = 0  # The actor's number on the cluster, or 0 until it is defined there.

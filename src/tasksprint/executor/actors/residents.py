@@ -46,7 +46,7 @@ class Residents:
         self.live: dict[Resident, None] = {}  # Those that have not stopped. It is replaced, so any thread may iterate.
         self._method_numbers = itertools.count(FIRST_NUMBER + 1)
         # The session's thread:
-        self.watcher = Watcher(self)
+        self._watcher = Watcher(self)
         self._earlier: asyncio.Task[dict[str, int]] | None = None  # The named actors of earlier Executors.
         self._has_actor_rules: bool | None = False  # None while the cluster is being asked.
         self._releases: list[int] = []
@@ -116,13 +116,17 @@ class Residents:
                 resident.fail(OLD_CLUSTER)
             resident.send_soon()
 
+    def request_report(self) -> None:
+        """Ask the cluster soon about the actors whose `awaits_report` is true."""
+        self._watcher.wake()
+
     def start_step(self, resident: Resident, step: SentStep, task: StartTask) -> None:
         for request in step.requests:
             own = (each for each in request.arguments.given.values() if _is_private(each, request))
             self._data.mark_private(each.task for each in own if each.task)
         name = step.calls[0] if step.calls else resident
         self.job.start(task, partial(resident.on_end, step), name if resident.tasks.options["prints"] else None)
-        self.watcher.watch()
+        self._watcher.watch()
         self._flush_releases()
 
     def release(self, task: int) -> None:
@@ -181,9 +185,9 @@ class Residents:
 
     async def _list_earlier(self) -> dict[str, int]:
         rows = [row for row in await self.job.calls.actors() or () if row["actor"] < self.job.first_task]
-        self.watcher.orphans = {row["actor"] for row in rows if not row["name"]}
-        if self.watcher.orphans:
-            self.watcher.wake()
+        self._watcher.orphans = {row["actor"] for row in rows if not row["name"]}
+        if self._watcher.orphans:
+            self._watcher.wake()
         return {row["name"]: row["actor"] for row in rows if row["name"]}
 
     def close(self, *, at_once: bool) -> None:
@@ -191,7 +195,7 @@ class Residents:
         chains = [each for each in self.live if isinstance(each, ActorChain)]
         for stream in [each for each in self.live if not isinstance(each, ActorChain)]:
             stream.stop(RuntimeError(f"the Executor was shut down before the end of the {stream}"))
-        for pool in dict.fromkeys(chain.pool for chain in chains if chain.pool is not None):
+        for pool in dict.fromkeys(chain.pool for chain in chains if isinstance(chain.pool, PoolQueue)):
             (pool.hand_out_all if at_once and self.job.settings.name else pool.drop)()
         for chain in chains:
             if at_once and self.job.settings.name and self.can_have_actors():

@@ -10,11 +10,10 @@ import json
 import threading
 from collections import deque
 from concurrent.futures import CancelledError
-from typing import TYPE_CHECKING
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors.held_outcome import decoded
-from tasksprint.executor.actors.resident import Resident, SentStep
+from tasksprint.executor.actors.resident import Resident, SentStep, Services
 from tasksprint.executor.actors.step_tasks import Inputs
 from tasksprint.executor.futures import CallRequest
 from tasksprint.submitter.caller_job import End
@@ -23,9 +22,6 @@ from tasksprint.view.vocabulary import split_failure
 from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling import blobs
 
-if TYPE_CHECKING:
-    from tasksprint.executor.actors.residents import Residents
-
 AHEAD_MIN, AHEAD_MAX, AHEAD_S = 4, 10_000, 0.5
 BUFFER_BYTES = 16 << 20  # No more items are requested while the unread ones are larger than this.
 
@@ -33,7 +29,7 @@ BUFFER_BYTES = 16 << 20  # No more items are requested while the unread ones are
 class StreamFeed(Resident):
     """The items of one stream. `next_outcome` is for the reader, and the other methods for the session's thread."""
 
-    def __init__(self, residents: Residents, kind: str, request: CallRequest, seed: int) -> None:
+    def __init__(self, residents: Services, kind: str, request: CallRequest, seed: int) -> None:
         super().__init__(residents, kind, request.options)
         self._seed = seed
         self._changed = threading.Condition()

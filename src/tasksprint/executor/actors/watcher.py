@@ -5,16 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from tasksprint.executor.actors.resident import Resident
+from tasksprint.executor.actors.resident import Resident, Services
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.operations import EndActor
 from tasksprint.view.vocabulary import ActorState
-
-if TYPE_CHECKING:
-    from tasksprint.executor.actors.residents import Residents
 
 POLL_MIN_S, POLL_S = 0.01, 1.0  # While a report is awaited, the pause between queries doubles from the first value.
 STALL_S = 1.0
@@ -27,7 +24,7 @@ _logger = logging.getLogger("tasksprint")
 class Watcher:
     """Polls the cluster while any actor or stream has unfinished steps. It belongs to the session's thread."""
 
-    def __init__(self, residents: Residents) -> None:
+    def __init__(self, residents: Services) -> None:
         self._residents, self._job = residents, residents.job
         self._woken = asyncio.Event()
         self._is_running = False

@@ -11,7 +11,7 @@ from concurrent.futures import CancelledError, Future
 from dataclasses import replace
 from pickle import PicklingError
 from sys import getsizeof
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from tasksprint.executor.futures import Call, CallRequest
 from tasksprint.executor.map.range_sizes import RangeSizer
@@ -19,9 +19,6 @@ from tasksprint.executor.options import DEFAULTS, Options
 from tasksprint.executor.pickling.pickles import Arrays, Pickled
 from tasksprint.executor.requests import Function, Requests
 from tasksprint.worker.pickling import blobs
-
-if TYPE_CHECKING:
-    from tasksprint.executor.map.range_sender import RangeSender
 
 # An item whose arguments take this many bytes or more is submitted as an ordinary call, and does not share a task with
 # other items.
@@ -50,6 +47,19 @@ class Submitter(Protocol):
 
     def cancel(self, unread: Sequence[Any]) -> None:
         """Cancel the calls that have not started. `unread` lists all calls whose results have not been consumed."""
+
+
+class ItemOwner(Protocol):
+    """The members of `range_sender.RangeSender` that `ItemSubmitter` uses."""
+
+    @property
+    def workers(self) -> int: ...
+
+    def submit(self, item: Item) -> None: ...
+
+    def failed(self, name: str, error: Exception) -> Call[Any]: ...
+
+    def cancel(self, group: ItemGroup, calls: Sequence[Call[Any]]) -> None: ...
 
 
 def allow_ranges(options: Options) -> bool:
@@ -149,7 +159,7 @@ class ItemSubmitter:
 
     def __init__(
         self,
-        owner: RangeSender,
+        owner: ItemOwner,
         submit_call: Callable[[str, CallRequest], Call[Any]],
         requests: Requests,
         function: Function,
