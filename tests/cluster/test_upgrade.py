@@ -56,7 +56,8 @@ def test_a_cluster_is_upgraded_while_a_job_runs(tmp_path: Path) -> None:
         async with running_cluster(tmp_path / "cluster", replicas=3, clients=2, slots=1) as harness:
             job = await harness.start(*jobs.program("squares", {"width": 4, "gate": str(gate)}))
             await harness.wait_until_partly_done(job)
-            harness.cluster.environment = {"PYTHONPATH": str(next_release)}
+            for member in harness.cluster.members.values():
+                member.environment = {"PYTHONPATH": str(next_release)}
             for name in ("coordinator-1", "client-1", "coordinator-2", "client-2"):
                 await restart(harness, name)
             before = await harness.wait_until_partly_done(job)
