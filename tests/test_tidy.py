@@ -113,6 +113,11 @@ def test_no_file_contains_a_machine_specific_path_or_a_to_do_marker():
                 assert word not in line, f"{name_of(path)}:{number} contains {word!r}"
 
 
+def test_no_test_module_is_imported():
+    for path in python_files():
+        assert not re.search(r"^(from|import) tests\.(\w+\.)*test_", text_of(path), re.MULTILINE), name_of(path)
+
+
 def test_every_limit_is_used():
     limits = SOURCE / "limits.py"
     names = re.findall(r"^([A-Z_]+): Final", text_of(limits), re.MULTILINE)

@@ -1,5 +1,4 @@
 """Tests that run whole MapReduce jobs in a simulated cluster and compare them with an independent computation."""
-# ruff: noqa: F811
 
 import gzip
 import os
@@ -8,7 +7,6 @@ from collections import Counter, defaultdict
 
 import msgpack
 import pytest
-from tests.apps.conftest import run, texts  # noqa: F401
 from tests.apps.mapreduce_jobs import BY_COLUMN, WORDS, failure, lines_of
 
 from tasksprint.apps.inputs import segments

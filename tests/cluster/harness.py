@@ -21,7 +21,7 @@ from typing import Any
 import psutil
 import uvloop
 from tests.cluster.cut import Cut
-from tests.waiting import TIMEOUT_S, wait_until, wait_until_async  # noqa: F401
+from tests.waiting import TIMEOUT_S, wait_until_async
 
 from tasksprint import limits
 from tasksprint.local.cluster import LocalCluster, free_ports
