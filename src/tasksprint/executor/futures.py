@@ -97,12 +97,14 @@ class Call(Future[_T]):
     exceeded its `timeout_s`, and `CallKilled` after `Executor.kill`.
 
     Attributes:
-        number: The position of the call among those of its Executor, counted from 1.
+        number: The position of the call among those of its Executor, counted from 1. It is 0 if the call could not
+            be pickled.
         name: The name of the function.
         task: The task number for commands such as `tasksprint replay`. It is 0 until the call is sent to the cluster.
     """
 
-    # Only the session's thread changes a future, except for `begun`, `withdrawn` and `fetch`, which the lock guards.
+    # The session's thread changes a future, with these exceptions: any thread may cancel it, may set `begun` and
+    # `withdrawn`, and may change `fetch` under the lock.
     is_data = False  # Whether the caller, and not a node, supplies the result to the calls that need it.
     history: Any = None  # The `ReportHistory`, once the call is known to have reported.
     end: CallEnd | None = None  # The outcome of the task, if it is needed later, as it is to fetch a kept result.

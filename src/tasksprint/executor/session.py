@@ -148,7 +148,7 @@ class Session:
             self.reports.on_task_end(call, end)
 
     def _on_call_end(self, call: Call[Any]) -> None:
-        """Handle any future that has been resolved or cancelled. A cancelled one may be reported twice."""
+        """Handle a call that `OpenCalls` has removed. A cancelled one may be reported twice."""
         self._arguments.on_end(call)
 
     # --- The session's thread: startup ---

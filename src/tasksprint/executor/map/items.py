@@ -82,7 +82,7 @@ class ItemGroup:
         self.on_done = on_done
         self.sizer = RangeSizer()
         self.changed = threading.Condition()  # This condition is notified whenever some of the items have ended.
-        self.is_cancelled = False
+        self.is_cancelled = False  # Any thread may set this.
 
 
 class Item:
@@ -175,7 +175,7 @@ class ItemSubmitter:
         # How many more items are submitted as ordinary calls instead of being queued to share a task. This applies to
         # the first item for each worker: these items start immediately, so `shutdown(cancel_futures=True)` must not
         # cancel them.
-        self._calls_left = owner.workers
+        self._calls_left = owner.workers  # Only the thread that submits the items changes this.
         # The `CallRequest` of the latest item whose arguments had to be pickled. Later items that need the same globals
         # and uploaded data reuse it.
         self._latest: CallRequest | None = None

@@ -26,6 +26,7 @@ class ItemsCall(Call[Any]):
     def __init__(self, owner: CallOwner, items: list[Item], request: CallRequest) -> None:
         super().__init__(owner, items[0].number, items[0].group.name, request)
         self.group = items[0].group
+        # The session's thread:
         self.items = items  # The items that the task is still responsible for.
         # The number of items at the start of the task whose results were already read from the task's journal file and
         # delivered.

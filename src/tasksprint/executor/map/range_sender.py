@@ -107,7 +107,7 @@ class RangeSender:
         self._stop_cancelled()
 
     def _stop_cancelled(self) -> None:
-        """Stop the running tasks whose items have been cancelled, and remove cancelled items from the queue."""
+        """Stop the running tasks whose items have been cancelled. `_send` drops those that are still queued."""
         for call in list(self._ranges):
             if call.group.is_cancelled or self._cancels_all:
                 self._journals.stop(call.journal)

@@ -21,7 +21,10 @@ FRESH_S = 0.02
 
 
 class Cancellation:
-    """Implements `cancel()` and `running()` in any thread. The lock guards a call's `task`, `begun` and `withdrawn`."""
+    """Implements `cancel()` and `running()` in any thread.
+
+    The lock makes withdrawing an unsent call and giving it a `task` exclude each other.
+    """
 
     def __init__(self, job: ExecutorJob, on_withdrawn: Callable[[Call[Any]], None]) -> None:
         """Register `on_withdrawn`, which is called for each cancelled call, possibly more than once."""

@@ -14,7 +14,10 @@ from tasksprint.executor.runtime.thread import SessionThread
 
 
 class OpenCalls:
-    """Admits calls, and gives each exactly one outcome. `on_removed` is called for every call that has ended."""
+    """Admits calls, and gives each exactly one outcome.
+
+    `on_removed` is called for each admitted call that ends, including internal ones, until the session is broken.
+    """
 
     def __init__(self, owner: CallOwner, thread: SessionThread, on_removed: Callable[[Call[Any]], None]) -> None:
         self.owner, self._thread, self._on_removed = owner, thread, on_removed
