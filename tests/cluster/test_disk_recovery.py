@@ -115,3 +115,20 @@ def test_an_old_copy_of_the_first_coordinator_yields_and_names_its_jobs(tmp_path
         assert first == again != []
     finally:
         cluster.close()
+
+
+def test_a_client_that_keeps_running_works_for_a_single_coordinator_that_was_restored(tmp_path: Path) -> None:
+    (tmp_path / "words.txt").write_text("one two two\n")
+    with TokenCluster(tmp_path) as cluster:
+        cluster.coordinator("a", "--client-timeout", "30")  # The client's session must outlive the restart.
+        cluster.start("client", "client", "--slots", "1", "--data-dir", "client")
+        cluster.kill("a")
+        shutil.copytree(tmp_path / "a", tmp_path / "copy")
+        cluster.coordinator("a")
+        cluster.command("submit", "wordcount", "--output", "forgotten", "words.txt")
+        cluster.kill("a")
+        shutil.rmtree(tmp_path / "a")
+        shutil.copytree(tmp_path / "copy", tmp_path / "a")
+        cluster.coordinator("a")
+        cluster.command("submit", "wordcount", "--output", "later", "--timeout", "20", "words.txt")
+        assert "two\t2" in "".join(path.read_text() for path in (tmp_path / "later").glob("part*"))

@@ -323,9 +323,11 @@ class ClientCore:
                 self._job_ended(job)
 
     def _job_info(self, info: JobInfo) -> None:
-        if info.job in self.jobs:
-            self.slots.host_actors(info)
-            return
+        if (known := self.jobs.get(info.job)) is not None:
+            if known.info.job_id == info.job_id:
+                self.slots.host_actors(info)
+                return
+            self._job_ended(known)  # The coordinators were restored from a copy, and have used the number again.
         self.jobs[info.job] = JobRecord(info)
         self.numbers[info.job_id] = info.job
         # This also takes over any results of the job that were found on disk after a restart.

@@ -304,7 +304,7 @@ class Coordinator:
         wire.SendCalls: lambda self, *args: self.waiting.callers.calls(*args),
         wire.RegisterClient: lambda self, *args: self._sessions.register(*args),
         wire.OfferResults: lambda self, *args: self._sessions.offer_results(*args),
-        wire.Poll: lambda self, *args: self.waiting.poll(self.machine, *args, self.now_ms),
+        wire.Poll: lambda self, *args: self._sessions.poll(*args),
         wire.Alive: lambda self, *args: self._sessions.alive(*args),
         wire.SendReports: lambda self, *args: self._sessions.reports(*args),
         wire.LeaveCluster: lambda self, *args: self._sessions.leave(*args),

@@ -59,6 +59,19 @@ class Sessions:
         core.waiting.refuse(link, wire.Unregistered(client, incarnation))
         return False
 
+    def poll(self, link: int, message: wire.Poll) -> None:
+        """Hold a client's poll, or end its session if it has seen changes that this log lacks.
+
+        The log has then gone back in time, as when a single coordinator is restored from a copy, and the client must
+        register again. A deposed leader may lack changes too, but it cannot get the session's end decided.
+        """
+        core = self._core
+        state = core.machine.client(message.client)
+        if state is not None and message.known > state.number:
+            self.leave(link, wire.LeaveCluster(message.client, message.incarnation))
+        else:
+            core.waiting.poll(core.machine, link, message, core.now_ms)
+
     def offer_results(self, link: int, message: wire.OfferResults) -> None:
         core, reply = self._core, wire.Offered(message.incarnation, message.part)
         offer = Offer(message.client, message.incarnation, message.held)
