@@ -194,3 +194,10 @@ def test_a_removed_replica_also_asks_voters_that_are_missing_from_its_own_table(
     second.step(1, messages.Removed(2, THREE.without(2)), 0)
     second.tick(second.next_wake())
     assert {to for to, message, _ in second.take().messages if isinstance(message, messages.PreVote)} == {1, 3}
+
+
+def test_the_replacement_of_a_member_without_a_vote_does_not_vote_either() -> None:
+    members = founders((1,)).with_member(Member(2, votes=False)).with_member(Member(3, votes=False, replaces=2))
+    while (step := next_table(members, {1, 3})) is not None:
+        members = step
+    assert members.table[1:] == (Member(3, votes=False),)

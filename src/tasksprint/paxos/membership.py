@@ -5,8 +5,8 @@ until the new voters can decide entries immediately:
 
 * A new member receives the log but does not vote. It may become a voter once it has caught up.
 * Two voters are worse than one, since both are needed. So new members become voters in pairs: from one voter to three,
-  then to five. A member that replaces another becomes a voter without waiting for a second one, and then the replaced
-  member is removed.
+  then to five. A member that replaces a voter becomes a voter without waiting for a second one, and then
+  the replaced member is removed.
 * After every change, a majority of the voters must be responsive and have almost the whole log.
 """
 
@@ -141,7 +141,7 @@ def next_table(members: Members, ready: Collection[int]) -> Members | None:
     for member in members.table:
         if member.replaces and members.get(member.replaces) is None:
             return members.with_member(member.changed(replaces=0))
-        if member.replaces and member.votes:
+        if member.replaces and (member.votes or member.replaces not in members.voters):
             return members.without(member.replaces)
     waiting = [member for member in members.table if not member.votes and member.id in ready]
     for member in waiting:

@@ -321,7 +321,7 @@ class Rejoining:
             return (
                 f"its disk has gone back in time, and coordinator {peer} has a later state; to keep that state, start "
                 "a new cluster from that coordinator's data directory with `tasksprint restore`; to discard it, stop "
-                "that coordinator, empty its data directory, and restart this one"
+                "that coordinator, empty its data directory, and restart this one; that coordinator can then join again"
             )
         if not self.votes:
             return self._why_waiting()
