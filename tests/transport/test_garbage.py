@@ -47,7 +47,7 @@ async def no_answer(server: Server) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = f"127.0.0.1:{silent.getsockname()[1]}"
         with pytest.raises(LinkError, match="no answer"):
-            await connect_once(address, "peer", identity("c"), QUIET, timeout_ms=1)
+            await connect_once(address, "peer", identity("c"), QUIET, timeout_ms=30)
 
 
 async def incomplete_handshake(server: Server) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tasksprint.paxos import Output, Replica, rejoin
+from tasksprint.paxos import Output, Replica
 from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.configuration import Configuration
 from tasksprint.paxos.election import Election
@@ -274,9 +274,13 @@ def lost_promise_stays_lost(patch: Patch) -> None:
     patch.set(PeerAnswers, "highest_promise", lambda self: ZERO)
 
 
-@paxos_plant("absent-candidate-ignored", "a voter with a new disk forgets its promise to a candidate that is down")
+@paxos_plant(
+    "absent-candidate-ignored", "a voter with a new disk forgets its promise to a candidate that is down", REPLACED,
+    "five voters", "disks forget", "crash",
+)  # fmt: skip
 def absent_candidate_ignored(patch: Patch) -> None:
-    patch.set(rejoin, "BALLOTS_BEYOND", 0)
+    # The witnesses seem to have promised every ballot already, so they are never asked to.
+    patch.wrap(PeerAnswers, "promised_by_majority", lambda old: lambda self: -1 if old(self) < 0 else 1 << 62)
 
 
 @paxos_plant(
@@ -307,10 +311,13 @@ def rejoin_asks_once(patch: Patch) -> None:
     patch.wrap(PeerAnswers, "add", make)
 
 
-paxos_plant(
+@paxos_plant(
     "rejoin-asks-once-of-five", "the same as rejoin-asks-once, with five voters and two lost disks", REPLACED,
     "five voters",
-)(rejoin_asks_once)  # fmt: skip
+)  # fmt: skip
+def rejoin_asks_once_of_five(patch: Patch) -> None:
+    rejoin_asks_once(patch)
+    absent_candidate_ignored(patch)  # Raising the witnesses' promises would ask them a second time.
 
 
 @paxos_plant(
