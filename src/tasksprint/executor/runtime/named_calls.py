@@ -47,7 +47,8 @@ class NamedCalls:
         self._running, self._missing = set(calls.running), self._job.first_task - 1 - len(calls.running)
         for task in calls.running:
             self._adopt(task, names.get(task, ""))
-        self.check_loaded()
+        if not self._missing:  # `has_history` may be true already, but those outcomes have not been adopted yet.
+            self.check_loaded()
 
     def adopt_ended(self, end: End) -> None:
         """Create the future for an outcome, if its task had ended before this process attached."""
