@@ -188,3 +188,11 @@ def test_a_result_that_fits_nowhere_names_the_directory_and_breaks_no_later_call
         assert isinstance(error, CallFailed) and isinstance(error, OSError) and error.errno == errno.ENOSPC
         assert str(cluster.folder / "client-1/data") in str(error) and "--data-dir" in str(error)
         assert small.submit(bytes, 500_000).result(TIMEOUT_S) == bytes(500_000)
+
+
+def test_a_call_that_fills_the_only_disk_gets_a_note_with_the_directory(cluster):
+    with cluster.executor() as executor:
+        fill = lambda: Path("scratch").write_bytes(bytes(LARGE))  # noqa: E731
+        error = executor.options(labels=["client-1"]).submit(fill).exception(TIMEOUT_S)
+        assert error.errno == errno.ENOSPC
+        assert str(cluster.folder / "client-1/data") in "".join(getattr(error, "__notes__", [str(error)]))

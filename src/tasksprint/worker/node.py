@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from tasksprint.sdk import File, Node, task
 from tasksprint.sdk.faults import RECURSION_FRAMES, TaskFailed, describe_error, truncate_recursion
-from tasksprint.sdk.machine_faults import Unfit, is_unfit
+from tasksprint.sdk.machine_faults import CLIENT_SETTING, Unfit, advice, is_out_of_space, is_unfit
 from tasksprint.worker import inner, running
 from tasksprint.worker.actors import steps
 from tasksprint.worker.caller_code.context import Blob
@@ -276,6 +276,8 @@ class Calls(Node):
         error = _explained(error)
         if self._blames_machine(error):
             self.mark_unfit(f"{type(error).__name__}: {error}")
+            if is_out_of_space(error):  # The caller gets this exception if no other client can run the call.
+                error.add_note(advice(self._sprint.job_folder, CLIENT_SETTING))
         if kind == blobs.ERROR and self._sprint.tries < retries:
             raise TaskFailed(describe_error(error)[0]) from None
         return {"value": self._piece(kind, self._pickled_error(error, durable), []), "raised": True}
