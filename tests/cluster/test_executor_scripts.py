@@ -165,6 +165,7 @@ def test_the_cache_skips_exceptions_and_depends_on_the_environment_and_initializ
 
 
 @pytest.mark.slow
+@pytest.mark.slow  # test_executor.py also installs requirements once.
 def test_requirements_are_installed_once_and_read_only(cluster, tmp_path):
     wheel = tmp_path / "tiny-1-py3-none-any.whl"
     with zipfile.ZipFile(wheel, "w") as archive:

@@ -17,13 +17,19 @@ PROJECT = Path(__file__).resolve().parents[2]
 PAGES = [PROJECT / "README.md", *sorted(PROJECT.glob("docs/**/*.md")), PROJECT / "examples/schedulers/README.md"]
 NAMES = [str(page.relative_to(PROJECT)) for page in PAGES]
 RUN = [page for page in PAGES if any(block.is_run and block.language in ("sh", "python") for block in blocks(page))]
+# The pages that a newcomer tries first. The others show features that have cheaper tests of their own.
+FIRST_PAGES = (PROJECT / "README.md", PROJECT / "docs" / "start" / "script.md")
 # The installation step is removed, because TaskSprint is already installed.
 INSTALLATION = re.compile(r"python3 -m venv \S+ && \S+ install \. &&\s+\.venv/bin/")
 
 
 @pytest.mark.cluster
 @pytest.mark.timeout(TIMEOUT_S)
-@pytest.mark.parametrize("page", RUN, ids=lambda page: str(page.relative_to(PROJECT)))
+@pytest.mark.parametrize(
+    "page",
+    [pytest.param(page, marks=() if page in FIRST_PAGES else pytest.mark.slow) for page in RUN],
+    ids=lambda page: str(page.relative_to(PROJECT)),
+)
 def test_the_code_of_a_page_prints_the_output_that_it_shows(page, tmp_path, home):
     shown = [block for block in blocks(page) if block.is_run]
     for name in ("README.md", "LICENSE", "docs", "examples", "nodes"):

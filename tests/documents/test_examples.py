@@ -36,7 +36,7 @@ def test_an_example_prints_its_expected_output(name, extra, tmp_path, home):
     assert output == (PROJECT / "examples" / name / "expected.txt").read_text()
 
 
-@pytest.mark.expands
+@pytest.mark.slow  # The tests of the Executor cover what it shows.
 def test_the_notebook_prints_its_stored_output(tmp_path, home, monkeypatch):
     """Run the cells as one script. An Executor treats `__main__` of a script and of a notebook alike."""
     cells = json.loads((PROJECT / "examples" / "scan" / "scan.ipynb").read_text())["cells"]

@@ -26,6 +26,7 @@ def test_the_first_seeds_pass_all_checks() -> None:
     assert totals.virtual_ms > SEEDS * 2_000
 
 
+@pytest.mark.slow  # `sim` replays a faulty program in another process too.
 def test_the_same_seed_gives_the_same_trace_in_every_process() -> None:
     """The trace depends neither on PYTHONHASHSEED nor on whether its lines are recorded."""
     code = "from tasksprint.sim.selftest.campaign import *\n"

@@ -56,6 +56,7 @@ def simulated(*words: str, folder: Path = ROOT, hashes: str = "0") -> subprocess
         ),
     ],
 )
+@pytest.mark.slow  # The tests of each program compare its answers under faults too.
 def test_a_bundled_program_gives_the_same_answer_in_every_seed(words: list[str], answer: str) -> None:
     done = simulated(*words, "--seeds", "3")
     assert (done.returncode, done.stderr) == (0, "")

@@ -102,8 +102,10 @@ def run_without_collection(check: Callable[[], Awaitable[None]]) -> None:
             await check()
 
     gc.disable()
+    gc.freeze()  # Otherwise each collection would visit every object of the test process.
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             runner.run(guarded())
     finally:
+        gc.unfreeze()
         gc.enable()

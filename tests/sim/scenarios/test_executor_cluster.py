@@ -17,6 +17,7 @@ def test_a_program_of_each_kind_gives_the_outcomes_of_plain_python(kind):
     assert outcome.counters["attempt started"] > 5
 
 
+@pytest.mark.slow  # It searches for a seed, like the other tests of planted bugs.
 def test_a_bug_is_planted_in_the_script_and_its_failure_is_reproducible():
     one = find("started-call-cancelled")  # Which seeds find it depends on the version of Python.
     other = run_seed(one.seed, plant="started-call-cancelled")

@@ -59,6 +59,7 @@ def sim(*words, hashes="0"):
         ("actor_reads_clock", "Sessions.open gave a different result when it was replayed"),
     ],
 )
+@pytest.mark.slow  # Shorter scripts below show that differences are found.
 def test_each_example_of_a_mistake_is_found_and_its_seed_repeats_it(name, expected):
     before = set(MISTAKES.iterdir())
     found = sim(MISTAKES / f"{name}.py", "--seeds", 30)
