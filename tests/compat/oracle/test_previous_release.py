@@ -22,7 +22,8 @@ def release():
 @pytest.fixture(scope="module")
 def versions(release, tmp_path_factory):
     with Version(tmp_path_factory.mktemp("old"), release) as old, Version(tmp_path_factory.mktemp("new")) as new:
-        assert f"version {PREVIOUS}." in old.run("--version").stdout
+        # `--version` reads the metadata of the installed package, so it cannot tell which code runs.
+        assert old.python("-c", "import tasksprint; print(tasksprint.__file__)").stdout.startswith(str(release))
         old.start_cluster()
         new.start_cluster()
         yield old, new

@@ -305,4 +305,4 @@ def depth_unchecked(patch: Patch) -> None:
 
 @plant("silence-unnoticed", "a silent connection is kept until TCP retransmits, instead of being replaced")
 def silence_unnoticed(patch: Patch) -> None:
-    patch.set(LinkHealth, "wrote", lambda self, now_ms: LinkAction.FINE)
+    patch.set(LinkHealth, "wrote", lambda self, *times: LinkAction.FINE)
