@@ -254,6 +254,8 @@ def limits(state: ClusterState) -> Iterator[str]:
     """Check that the records of the limits match the tasks, and that no limit is exceeded."""
     taken = Counter((one.name, one.most) for one in state.permits.cooldowns)
     holders, waiting = set(), set()
+    known = state.permits.limits.items()
+    queued = {(name, key, one) for name, limit in known for key, queue in limit.waiting.items() for one in queue}
     for job in state.jobs.values():
         for task in (task for task in job.tasks.values() if task.spec.limit):
             name, is_ready = permits.limit_of(task)[0], task.active and not job.counting(task).missing
@@ -263,11 +265,13 @@ def limits(state: ClusterState) -> Iterator[str]:
                 holders.add((name, job.number, task.number))
                 taken[permits.limit_of(task)] += 1
             elif is_ready:
-                waiting.add((name, permits.waiters_of(job, task), task.number))
-    known = state.permits.limits.items()
+                waiter = (name, permits.waiters_of(job, task), task.number)
+                # A finishing job has cancelled this task's attempt, and will either kill the task or queue it again.
+                if waiter in queued or not (task.number in job.stopping and task.last_attempt):
+                    waiting.add(waiter)
     if holders != {(name, *holder) for name, limit in known for holder in limit.holders}:
         yield "the recorded holders of permits differ from the tasks that have one"
-    if waiting != {(name, key, one) for name, limit in known for key, queue in limit.waiting.items() for one in queue}:
+    if waiting != queued:
         yield "the tasks that are queued for a permit differ from those that lack only a permit"
     if taken != {(name, most): count for name, limit in known for most, count in limit.taken.items()}:
         yield "the recorded numbers of permits differ from those of the holders and cooldowns"
