@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -60,9 +61,12 @@ def first_on_small(cluster):
             gate.unlink(missing_ok=True)
 
 
+def small_disk(cluster):
+    return Path(f"/proc/{cluster.clients['client-1'].pid}/root{cluster.folder}/client-1/data/jobs")
+
+
 def small_files(cluster):
-    jobs = Path(f"/proc/{cluster.clients['client-1'].pid}/root{cluster.folder}/client-1/data/jobs")
-    found = subprocess.run(["find", jobs, "-type", "f", "-size", "+4M"], capture_output=True, check=False)
+    found = subprocess.run(["find", small_disk(cluster), "-type", "f", "-size", "+4M"], capture_output=True, check=False)
     return found.stdout.split()
 
 
@@ -182,6 +186,7 @@ def test_jobs_and_commands_finish_on_the_other_client(cluster, tmp_path):
 
 @slow
 def test_a_result_that_fits_nowhere_names_the_directory_and_breaks_no_later_call(cluster):
+    wait_until(lambda: shutil.disk_usage(small_disk(cluster)).free > 8_000_000, "earlier jobs have left files")
     with cluster.executor() as executor:
         small = executor.options(labels=["client-1"])
         error = small.submit(bytes, LARGE).exception(TIMEOUT_S)
