@@ -66,8 +66,8 @@ def small_disk(cluster):
 
 
 def small_files(cluster):
-    found = subprocess.run(["find", small_disk(cluster), "-type", "f", "-size", "+4M"], capture_output=True, check=False)
-    return found.stdout.split()
+    command = ["find", small_disk(cluster), "-type", "f", "-size", "+4M"]
+    return subprocess.run(command, capture_output=True, check=False).stdout.split()
 
 
 @pytest.mark.parametrize("side_effects", [False, pytest.param(True, marks=slow)])
