@@ -36,6 +36,7 @@ class LocalNode:
         self._node: NodeProcess | None = None
         self._ready: asyncio.Future[None]
         self._answer: asyncio.Future[Done] | None = None
+        self._ended = asyncio.Event()
 
     async def run(self, run: Run) -> Done:
         """Run a task and return its result.
@@ -52,7 +53,14 @@ class LocalNode:
             raise LocalTaskFailed(str(error)) from None
         return await self._answer
 
+    async def stop(self) -> None:
+        """Kill the node, if it is running, and wait until it has exited."""
+        if self._node is not None and not self._ended.is_set():
+            self._node.discard("it is no longer needed")
+            await self._ended.wait()
+
     async def _start(self) -> None:
+        self._ended.clear()
         self._ready = asyncio.get_running_loop().create_future()
         self._node = NodeProcess(
             self._command,
@@ -93,6 +101,8 @@ class LocalNode:
         self._log(text)
 
     def node_ended(self, node: NodeProcess, kind: str, error: str, unstarted: list[Run]) -> None:
+        if node is self._node:
+            self._ended.set()
         if not self._ready.done():
             self._ready.set_exception(ReplayError(f"the node cannot be started on this machine: {error}"))
         elif unstarted:

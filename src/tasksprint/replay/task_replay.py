@@ -64,13 +64,19 @@ class TaskReplayer:
 
     async def run(self, number: int) -> Result:
         """Run a task and return its result. Raises ReplayError if it fails."""
-        await self._make_inputs(number)
-        self._silent = False
-        return await self._run(number)
+        try:
+            await self._make_inputs(number)
+            self._silent = False
+            return await self._run(number)
+        finally:
+            await self._node.stop()
 
     async def prepare_for_debugger(self, number: int, command: Sequence[str]) -> list[str]:
         """Write the task's `run` message to a file, and return `command` with the file's path appended."""
-        await self._make_inputs(number)
+        try:
+            await self._make_inputs(number)
+        finally:
+            await self._node.stop()
         run = self._run_of(number)
         file = self._folder / "run"
         file.write_bytes(run_line(run.task, run.name, run.args, run.inputs, run.seed, run.folder))
