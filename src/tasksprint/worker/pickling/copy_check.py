@@ -1,0 +1,445 @@
+"""Compares an unpickled copy with its original, to find the state that pickling has lost.
+
+A class decides for itself what its pickle contains, and some leave state out: a tensor drops its gradient, and many
+simulators keep only the arguments of their constructor. So the two objects are walked side by side, through whatever
+can be read without running the Python code of their classes: `__dict__`, slots, the items of containers, the memory of
+arrays, and the data descriptors of extension types. The `__reduce__` of an extension type is read too, but only as
+further evidence of a difference. `transient` says which parts are not state.
+
+The walk is breadth first, so a small budget is spent near the root, where most losses are.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import OrderedDict, deque
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
+from functools import lru_cache
+from itertools import islice
+from types import (
+    BuiltinFunctionType,
+    CellType,
+    FrameType,
+    FunctionType,
+    GetSetDescriptorType,
+    MappingProxyType,
+    MemberDescriptorType,
+    MethodDescriptorType,
+    MethodType,
+    WrapperDescriptorType,
+)
+from typing import Any, NamedTuple, cast
+
+from tasksprint.worker.pickling import transient
+
+BUDGET_OBJECTS = 20_000
+BYTES_PER_OBJECT = 4_096  # Comparing this much memory costs about as much as visiting one object,
+SCALARS_PER_OBJECT = 32  # and so does comparing this many numbers or strings in a container.
+PATHS_MAX = 20  # The walk ends when it has found this many differences.
+KEY_CHARS = 40
+CHUNK_BYTES = 1 << 20
+# A descriptor may compute a new object whose descriptors do the same, without end. This many in a row are followed.
+COMPUTED_DEPTH = 4
+
+_SCALARS = frozenset([int, float, complex, bool, str, bytes, type(None)])
+_CONTAINERS = (dict, list, tuple, deque, set, frozenset)
+_IMMUTABLE_TYPE, _HEAP_TYPE = 1 << 8, 1 << 9
+_MISSING: Any = object()
+
+# A path is None for the root, or else the parent's path, a format and the name or key to put in it.
+Path = tuple[Any, str, Any] | None
+_ATTRIBUTE, _ITEM, _SAME = ".{}", "[{}]", ""
+
+
+class Comparison(NamedTuple):
+    """The result of `compare`. Paths are relative to the root, which is `""`."""
+
+    lost: list[str]  # The parts that the copy lacks, or in which it differs.
+    opaque: list[str]  # The parts whose contents cannot be read, so that nothing is known about them.
+    is_complete: bool  # False if the budget has run out.
+
+
+def lost_state(original: Any, copy: Any, *, budget: int = BUDGET_OBJECTS) -> list[str]:
+    """Return the paths of what `copy` has lost, such as `.model.weight.grad`, or `[]` if it seems faithful.
+
+    The path of the root itself is `""`. This never raises an exception, and changes neither object. It visits at most
+    `budget` objects, where `BYTES_PER_OBJECT` of an array count as one, and assumes that the rest is equal.
+    """
+    return compare(original, copy, budget=budget).lost
+
+
+def compare(
+    original: Any, copy: Any, *, budget: int = BUDGET_OBJECTS, visit: Callable[[Any, Any, Path], None] | None = None
+) -> Comparison:
+    """Like `lost_state`, but also say what could not be compared. `visit` gets each pair of objects of one type."""
+    walk = _Walk(budget, visit)
+    walk.run(original, copy)
+    return Comparison(_texts(walk.lost), _texts(walk.opaque), walk.budget >= 0)
+
+
+def path_text(path: Path) -> str:
+    parts = []
+    while path is not None:
+        path, form, key = path
+        parts.append(form.format(key if form is _ATTRIBUTE else _key_text(key)))
+    return "".join(reversed(parts))
+
+
+def _key_text(key: Any) -> str:
+    with suppress(ValueError):  # `repr` refuses very large integers.
+        if _is_flat(key if type(key) is tuple else [key]):
+            return text if len(text := repr(key)) <= KEY_CHARS else text[:KEY_CHARS] + "..."
+    return f"<{type(key).__name__}>"
+
+
+def _texts(paths: list[Path]) -> list[str]:
+    return list(dict.fromkeys(map(path_text, paths[:PATHS_MAX])))
+
+
+class _Layout(NamedTuple):
+    """Where the objects of a type keep their state."""
+
+    slots: dict[str, Any]  # The descriptors of stored values, by name.
+    getters: dict[str, Any]  # The descriptors of an extension type that run code.
+    native: type | None  # The nearest base class that is not written in Python, unless that is `object`.
+
+
+@lru_cache(1024)
+def _layout(kind: type) -> _Layout:
+    slots, getters, native = {}, {}, None
+    for base in reversed(kind.__mro__[:-1]):
+        is_native = _is_native(base)
+        native = base if is_native else native
+        for name, each in vars(base).items():
+            if name in transient.derived(kind) or (is_native and transient.is_address(name)):
+                continue
+            if type(each) is MemberDescriptorType:
+                slots[name] = each
+            elif is_native and (type(each) is GetSetDescriptorType or _is_native_property(each)):
+                getters[name] = each
+    return _Layout(slots, getters, native)
+
+
+def _is_native(kind: type) -> bool:
+    if kind.__flags__ & _IMMUTABLE_TYPE or not kind.__flags__ & _HEAP_TYPE:
+        return True
+    return any(
+        type(each).__name__ in ("instancemethod", "nb_method")  # The methods of pybind11 and nanobind.
+        or (type(each) in (MethodDescriptorType, WrapperDescriptorType) and each.__objclass__ is kind)
+        or (type(each) is BuiltinFunctionType and each.__self__ is kind)
+        for each in vars(kind).values()
+    )
+
+
+def _is_native_property(value: Any) -> bool:
+    return type(value) is property and not isinstance(value.fget, FunctionType)
+
+
+def _is_flat(values: Iterable[Any]) -> bool:
+    return _SCALARS.issuperset(map(type, values))
+
+
+def _read(descriptor: Any, value: Any) -> Any:
+    try:
+        return descriptor.__get__(value, type(value))
+    except Exception:
+        return _MISSING
+
+
+def _attributes(value: Any) -> dict[Any, Any]:
+    try:
+        found = object.__getattribute__(value, "__dict__")
+    except AttributeError:
+        return {}
+    return found if isinstance(found, dict) else {}
+
+
+def _is_blank(value: Any) -> bool:
+    kind = type(value)
+    return value is _MISSING or ((kind in _SCALARS or kind in _CONTAINERS or kind is OrderedDict) and not value)
+
+
+def _is_from(kind: type, module: str, name: str) -> bool:
+    return issubclass(kind, getattr(sys.modules.get(module), name, ()))
+
+
+def _summary(value: Any, depth: int = 3) -> str:
+    """Return a text by which a member of a set can be matched with its copy."""
+    kind: type = type(value)
+    if kind in _SCALARS:
+        return repr(value)
+    parts = value if issubclass(kind, tuple) else [*_attributes(value).values()]
+    parts = [*islice(parts, SCALARS_PER_OBJECT), *(_read(each, value) for each in _layout(kind).slots.values())]
+    return f"{kind.__name__}({','.join(_summary(each, depth - 1) for each in parts if depth)})"
+
+
+class _Walk:
+    """One comparison. In its methods, `old` is a part of the original, and `new` is the same part of the copy."""
+
+    def __init__(self, budget: int, visit: Callable[[Any, Any, Path], None] | None) -> None:
+        self.budget = budget
+        self.lost: list[Path] = []
+        self.opaque: list[Path] = []
+        self._visit = visit
+        self._queue: deque[tuple[Any, Any, Path, int]] = deque()
+        self._seen: dict[tuple[int, int], tuple[Any, Any]] = {}  # Keeping the objects reserves their `id`.
+        self._path: Path = None  # The path of the pair that is being compared,
+        self._computed = 0  # and the number of descriptors in a row that have computed it.
+
+    def run(self, original: Any, copy: Any) -> None:
+        self._add(original, copy, None)
+        while self._queue and len(self.lost) < PATHS_MAX:
+            old, new, self._path, self._computed = self._queue.popleft()
+            try:
+                self._compare(old, new)
+            except Exception:
+                self.opaque.append(self._path)
+
+    def _add(self, old: Any, new: Any, path: Path, computed: int = 0) -> None:
+        if old is new:
+            return
+        kind = type(old)
+        self.budget -= 1
+        if type(kind) is type and kind in _SCALARS:
+            if kind is not type(new) or (old != new and (old == old or new == new)):
+                self.lost.append(path)
+        elif self.budget >= 0 and (key := (id(old), id(new))) not in self._seen:
+            self._seen[key] = old, new
+            self._queue.append((old, new, path, computed))
+
+    def _part(self, old: Any, new: Any, form: str, key: Any, *, is_computed: bool = False) -> None:
+        self._add(old, new, (self._path, form, key), self._computed + is_computed)
+
+    def _differs(self) -> None:
+        self.lost.append(self._path)
+
+    def _affordable(self, count: int, per_object: int = 1) -> int:
+        """Return how many of `count` items the budget allows to be compared."""
+        allowed = min(count, max(self.budget, 0) * per_object)
+        if allowed < count:
+            self.budget = -1
+        return allowed
+
+    def _compare(self, old: Any, new: Any) -> None:
+        kind: type = type(old)
+        if transient.is_handle(kind):
+            return
+        if issubclass(kind, type) or kind.__name__ != type(new).__name__:
+            self._other_type(old, new)
+            return
+        if self._visit is not None:
+            self._visit(old, new, self._path)
+        layout = _layout(kind)
+        if layout.native is not None:
+            self._contents(old, new, layout.native)
+        if kind.__dictoffset__ and (attributes := _attributes(old)) is not old:
+            others, derived = _attributes(new), transient.derived(kind)
+            for name, each in list(islice(attributes.items(), self._affordable(len(attributes)))):
+                if name not in derived:
+                    self._attribute(each, others.get(name, _MISSING), name)
+        if layout.slots and kind not in (FunctionType, MethodType, FrameType) and not _is_from(kind, "numpy", "dtype"):
+            descriptors = _layout(cast(type, type(new))).slots
+            for name, descriptor in layout.slots.items():
+                self._attribute(_read(descriptor, old), _read(descriptors.get(name), new), name)
+
+    def _other_type(self, old: Any, new: Any) -> None:
+        """Compare two classes, or an object with a copy that is missing or of another type."""
+        kind = type(old)
+        if issubclass(kind, type):
+            if not issubclass(type(new), type) or old.__name__ != new.__name__:
+                self._differs()
+        elif kind is memoryview and type(new) is bytes:
+            self._memory(old, memoryview(new))
+        elif kind.__module__ == "builtins" and kind.__name__.endswith("iterator") and hasattr(new, "__next__"):
+            pass  # Most built-in iterators are loaded as an iterator over a list of the remaining items.
+        elif _is_from(kind, "numpy", "ndarray") and _is_from(type(new), "numpy", "ndarray") and not _attributes(old):
+            self._array(old, new)
+        else:
+            self._differs()
+
+    def _attribute(self, old: Any, new: Any, name: Any) -> None:
+        if old is new or old is _MISSING or (_is_blank(old) and (new is _MISSING or name == "_fill_value")):
+            return
+        if not (transient.is_cache(name) and (_is_blank(new) or _is_blank(old) or name.startswith("_"))):
+            self._part(old, new, _ATTRIBUTE, name)
+
+    def _contents(self, old: Any, new: Any, native: type) -> None:
+        """Compare what the built-in or extension type `native` stores."""
+        kind = type(old)
+        if issubclass(kind, dict):
+            base: Any = OrderedDict if issubclass(kind, OrderedDict) else dict
+            self._mapping(base.items(old), base.items(new), is_ordered=base is OrderedDict)
+        elif issubclass(kind, set | frozenset):
+            self._set(old, new)
+        elif issubclass(kind, _CONTAINERS):
+            base = next(each for each in _CONTAINERS if issubclass(kind, each))
+            self._sequence(base.__iter__(old), base.__iter__(new), base.__len__(old), base.__len__(new))
+        elif kind is MappingProxyType:
+            self._mapping(old.items(), new.items(), is_ordered=False)
+        elif kind is FunctionType:
+            for name in ("__defaults__", "__kwdefaults__", "__closure__"):
+                self._part(getattr(old, name), getattr(new, name), _ATTRIBUTE, name)
+        elif kind is MethodType or kind is BuiltinFunctionType:
+            self._part(old.__self__, new.__self__, _ATTRIBUTE, "__self__")
+        elif kind is FrameType:  # The position and the variables of a generator.
+            self._part((old.f_lasti, dict(old.f_locals)), (new.f_lasti, dict(new.f_locals)), _SAME, None)
+        elif kind is CellType:
+            self._attribute(_read(CellType.cell_contents, old), _read(CellType.cell_contents, new), "cell_contents")
+        elif _is_from(kind, "numpy", "ndarray") or _is_from(kind, "numpy", "generic"):
+            self._array(old, new)
+        elif _is_from(kind, "torch", "Tensor"):
+            self._tensor(old, new)
+        elif _is_from(kind, "_random", "Random"):
+            base = sys.modules["_random"].Random
+            self._part(base.getstate(old), base.getstate(new), _SAME, None)
+        else:
+            self._extension(old, new, native)
+
+    def _sequence(self, old: Iterable[Any], new: Iterable[Any], length: int, new_length: int) -> None:
+        if length != new_length:
+            self._differs()
+            return
+        count = min(length, (max(self.budget, 0) + 1) * SCALARS_PER_OBJECT)
+        olds, news = list(islice(old, count)), list(islice(new, count))
+        if _is_flat(olds) and _is_flat(news) and olds == news:
+            self.budget -= count // SCALARS_PER_OBJECT
+            return
+        for index in range(self._affordable(length)):
+            self._part(olds[index], news[index], _ITEM, index)
+
+    def _mapping(self, old: Collection[Any], new: Collection[Any], *, is_ordered: bool) -> None:
+        """Compare the items of two dictionaries. Keys that are not scalars are matched by their position."""
+        count = self._affordable(max(len(old), len(new)))
+        olds, news = list(islice(old, count)), list(islice(new, count))
+        is_whole = count >= max(len(old), len(new))
+        if is_whole and not is_ordered and all(type(key) in (str, int) for key, _ in olds + news):
+            others = dict(news)
+            for key, each in olds:
+                self._part(each, others.pop(key, _MISSING), _ITEM, key)
+            # Loading may add a default for a setting that the original lacks.
+            added = [key for key, each in others.items() if each is not None and each is not False]
+            self.lost += [(self._path, _ITEM, key) for key in added[:PATHS_MAX]]
+        elif len(old) != len(new):
+            self._differs()
+        else:
+            for (key, each), (new_key, new_each) in zip(olds, news, strict=True):
+                self._part(key, new_key, _ITEM, key)
+                self._part(each, new_each, _ITEM, key)
+
+    def _set(self, old: Any, new: Any) -> None:
+        if len(old) != len(new):
+            self._differs()
+            return
+        if self._affordable(len(old), SCALARS_PER_OBJECT) < len(old):
+            return
+        self.budget -= len(old) // SCALARS_PER_OBJECT
+        if (_is_flat(old) and _is_flat(new) and old == new) or self._affordable(len(old)) < len(old):
+            return
+        groups: dict[str, tuple[list[Any], list[Any]]] = {}
+        for side, members in enumerate((old, new)):
+            for each in members:
+                groups.setdefault(_summary(each), ([], []))[side].append(each)
+        # Members with equal summaries cannot be told apart, and are not compared further.
+        pairs = [(olds[0], news[0]) for olds, news in groups.values() if len(olds) == len(news) == 1]
+        olds = [each for olds, news in groups.values() if len(olds) != len(news) for each in olds[len(news) :]]
+        news = [each for olds, news in groups.values() if len(olds) != len(news) for each in news[len(olds) :]]
+        for each, other in pairs + list(zip(olds, news, strict=True)) * (len(olds) == 1):
+            self._part(each, other, _ITEM, each)
+        if len(olds) > 1 and old != new:
+            self._differs()
+
+    def _array(self, old: Any, new: Any) -> None:
+        numpy = sys.modules["numpy"]
+        old, new = numpy.asarray(old), numpy.asarray(new)
+        if old.shape != new.shape or (old.dtype != new.dtype and old.dtype.newbyteorder() != new.dtype):
+            self._differs()
+            return
+        if old.dtype.names:  # The padding between the fields of a record is arbitrary.
+            for name in old.dtype.names:
+                self._part(old[name], new[name], _ITEM, name)
+        elif old.dtype.hasobject or old.dtype.kind == "T":
+            self._sequence(old.flat, new.flat, old.size, new.size)
+        elif old.itemsize:
+            count = self._affordable(old.nbytes, BYTES_PER_OBJECT) // old.itemsize
+            self.budget -= count * old.itemsize // BYTES_PER_OBJECT
+            olds, news = (each.reshape(-1) if each.flags.c_contiguous else each.flat for each in (old, new))
+            step = CHUNK_BYTES // old.itemsize + 1
+            for at in range(0, count, step):
+                one, other = olds[at : min(at + step, count)], news[at : min(at + step, count)].astype(old.dtype)
+                # Long doubles contain padding too.
+                if one.tobytes() != other.tobytes() and not (
+                    old.dtype.char in "gG" and numpy.array_equal(one, other, equal_nan=True)
+                ):
+                    self._differs()
+                    return
+
+    def _memory(self, old: memoryview, new: memoryview) -> None:
+        count = self._affordable(old.nbytes, BYTES_PER_OBJECT)
+        self.budget -= count // BYTES_PER_OBJECT
+        if old.nbytes != new.nbytes or (count == old.nbytes and old.tobytes() != new.tobytes()):
+            self._differs()
+
+    def _tensor(self, old: Any, new: Any) -> None:
+        """Compare tensors of torch, most of whose descriptors compute other tensors."""
+        torch = sys.modules["torch"]
+        if isinstance(old, torch.nn.parameter.UninitializedTensorMixin):
+            return
+        for name in ("requires_grad", "grad" if old.is_leaf or old.retains_grad else "dtype"):
+            self._part(getattr(old, name), getattr(new, name), _ATTRIBUTE, name)
+        for name in ("_backward_hooks", "_post_accumulate_grad_hooks"):
+            if getattr(old, name, None):
+                self._part(getattr(old, name), getattr(new, name), _ATTRIBUTE, name)
+        if (old.shape, old.dtype, old.layout, old.device) != (new.shape, new.dtype, new.layout, new.device):
+            self._differs()
+            return
+        size = old.numel() * old.element_size()
+        if old.is_meta or self._affordable(size, BYTES_PER_OBJECT) < size:
+            return
+        self.budget -= size // BYTES_PER_OBJECT
+        if not torch.equal(_tensor_bytes(old), _tensor_bytes(new)):
+            self._differs()
+
+    def _extension(self, old: Any, new: Any, native: Any) -> None:
+        """Compare the objects of an extension type about which nothing is known."""
+        with suppress(Exception):
+            if native.__eq__(old, new) is True:
+                return
+        if self._computed >= COMPUTED_DEPTH:
+            return
+        layout = _layout(cast(type, type(old)))
+        is_known = bool(layout.slots or layout.getters) or native.__basicsize__ <= object.__basicsize__
+        for name, getter in layout.getters.items():
+            value = _read(getter, old)
+            # A new object of the same type, such as a transpose, is derived from this one.
+            if value is not _MISSING and not transient.is_cache(name) and type(value) is not type(old):
+                self._part(value, _read(getter, new), _ATTRIBUTE, name, is_computed=True)
+        with suppress(TypeError, ValueError, BufferError), memoryview(old) as one, memoryview(new) as other:
+            if "O" not in one.format:
+                self._memory(one, other)
+                return
+        if self.budget > 0 and (reduced := _reduced(old, native)) is not None:
+            self._part(reduced, _reduced(new, native), _SAME, None, is_computed=True)
+        elif not is_known and self.budget > 0:
+            self.opaque.append(self._path)
+
+
+def _tensor_bytes(tensor: Any) -> Any:
+    torch = sys.modules["torch"]
+    tensor = tensor.detach()
+    if tensor.layout != torch.strided:
+        tensor = tensor.to_sparse_coo().coalesce().values()
+    tensor = tensor.int_repr() if tensor.is_quantized else tensor.resolve_conj().resolve_neg()
+    return tensor.clone(memory_format=torch.contiguous_format).reshape(-1).view(torch.uint8)
+
+
+def _reduced(value: Any, native: Any) -> Any:
+    """Return what the extension type itself would pickle, or None if it cannot."""
+    for name in ("__getstate__", "__reduce__"):
+        method: Any = getattr(native, name, None)
+        if method is not getattr(object, name):
+            with suppress(Exception):
+                found = method(value)
+                # The third part of a reduction may be the `__dict__`, which is compared separately.
+                return [each for each in found if each is not _attributes(value)] if type(found) is tuple else [found]
+    return None
