@@ -53,6 +53,9 @@ class CallRequest:
     crash_retries: int = 0  # How often the call is retried if its process dies, even if `options` allow no retries.
     stays: bool = False  # Whether the result stays on the cluster instead of returning to the caller.
     is_kept: bool = False  # Whether a result that stays is fetched when the user asks for it.
+    # Whether the call may add pieces to its result (see `executor.pieces`). Such a call keeps its task, so its nested
+    # calls do not move to the cluster.
+    has_pieces: bool = False
     identity: str = ""  # The cache key, or "" if the call is not cached.
     identity_0_2: str = ""  # The cache key that the call had in release 0.2, or "" if it had none.
     short_s: float = 0.0  # The node reports the call's duration only if the call takes less than this many seconds.
@@ -69,7 +72,7 @@ class CallRequest:
     @property
     def needs_end(self) -> bool:
         """Whether the future keeps the end of its task: to fetch a kept result, or to measure the items of a `map`."""
-        return bool(self.is_kept or self.journal or self.short_s)
+        return bool(self.is_kept or self.has_pieces or self.journal or self.short_s)
 
     @property
     def inputs(self) -> dict[int, Any]:
@@ -82,10 +85,11 @@ class CallRequest:
         """Return the arguments in temporary files that a future must keep, so that a lost result can be recomputed.
 
         These are the arguments of this call and of all calls that it depends on, if they are small enough for the log.
-        The only copy of a kept result is on the cluster, so its call keeps large arguments and uploads too.
+        The only copy of a kept result or a piece is on the cluster, so its call keeps large arguments and uploads too.
         """
-        own: list[object] = [each for each in self.arguments.spooled if each.size <= KEPT_BYTES or self.is_kept]
-        if self.is_kept:
+        keeps_all = self.is_kept or self.has_pieces
+        own: list[object] = [each for each in self.arguments.spooled if each.size <= KEPT_BYTES or keeps_all]
+        if keeps_all:
             own += [each for each in self.inputs.values() if isinstance(each, Shared) or each.is_data]
         return (*own, *[it.lineage for it in self.inputs.values() if isinstance(it, Call) and it.lineage])
 
@@ -106,6 +110,7 @@ class Call(Future[_T]):
     # The session's thread changes a future, with these exceptions: any thread may cancel it, may set `begun` and
     # `withdrawn`, and may change `fetch` under the lock.
     is_data = False  # Whether the caller, and not a node, supplies the result to the calls that need it.
+    key = "value"  # The piece of the task's result that the future stands for.
     history: Any = None  # The `ReportHistory`, once the call is known to have reported.
     end: CallEnd | None = None  # The outcome of the task, if it is needed later, as it is to fetch a kept result.
     fetch: Call[Any] | None = None  # The latest transfer of a kept result.

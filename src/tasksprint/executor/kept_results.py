@@ -22,7 +22,7 @@ class ResultFetch(Call[Any]):
 
     def __init__(self, call: Call[Any]) -> None:
         super().__init__(call.owner, -call.number, call.name, None)
-        self.begun = True
+        self.begun, self.key = True, call.key
         self._text = str(call)
 
     def __str__(self) -> str:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from tasksprint.sdk import File, Node, task
 from tasksprint.sdk.faults import RECURSION_FRAMES, TaskFailed, describe_error, truncate_recursion
 from tasksprint.sdk.machine_faults import CLIENT_SETTING, Unfit, advice, is_out_of_space, is_unfit
-from tasksprint.worker import inner, running
+from tasksprint.worker import inner, result_pieces, running
 from tasksprint.worker.actors import steps
 from tasksprint.worker.caller_code.context import Blob
 from tasksprint.worker.caller_code.script import ResultPickler, dumps_error
@@ -166,12 +166,14 @@ class Calls(Node):
                 self._load(function, arguments) if group is None else (inner.run_group, group, {})
             )
             given.begin(self._sprint, spreads, inner.complete_rounds(rounds))
+            dumps = partial(self._pickled_result, called=called, durable=durable)
+            pieces = result_pieces.current = result_pieces.Pieces(dumps, self._file)
             value = called(*positional, **named)
             if given.current_calls is not None:
                 given.current_calls.complete()
             if os.getpid() != self._process:
                 os._exit(0)  # The function forked and this is the child. Only the parent may reply.
-            result = {"value": self._piece(blobs.VALUE, *self._pickled_result(value, called, durable))}
+            result = pieces.by_key | {"value": self._piece(blobs.VALUE, *dumps(value))}
             result |= _reported(call, voted) | _no_handover(may_spread)
             took_s = monotonic() - began_s
             # Omit the duration of a restarted call. It is too low, because its nested calls have run in other tasks.
@@ -184,6 +186,7 @@ class Calls(Node):
             return _no_handover(may_spread) | self._raised(error, retries, durable) | _reported(call, voted)
         finally:
             running.end()
+            result_pieces.current = None
             output.close()
             if local is not None:
                 local.flush()

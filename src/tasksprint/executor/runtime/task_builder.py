@@ -36,8 +36,8 @@ def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str
     options, inputs = request.options, request.inputs
     # Nested calls may become separate tasks only if it is safe to restart the outer call from the beginning.
     stays_whole = is_named or request.identity or options["side_effects"] or options["replicas"] > 1
-    spreads = workers > 1 and not stays_whole and (not request.stays or request.is_kept)
-    prerequisites = {number: (each.task, "value") for number, each in inputs.items()}
+    spreads = workers > 1 and not (stays_whole or request.has_pieces) and (not request.stays or request.is_kept)
+    prerequisites = {number: (each.task, getattr(each, "key", "value")) for number, each in inputs.items()}
     moved = None
     if request.moved is not None:
         source, groups = request.moved
