@@ -5,6 +5,7 @@ A coordinator would add no fault tolerance on a single machine, and without one 
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import tempfile
@@ -43,8 +44,11 @@ class LocalMapBackend:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self._processes.close()
-        self._folder.cleanup()
+        try:
+            await asyncio.gather(*(node.stop() for node in self._nodes.values()))
+        finally:
+            self._processes.close()
+            self._folder.cleanup()
 
     async def cores(self) -> int:
         return available_cores()
