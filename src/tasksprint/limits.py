@@ -148,6 +148,7 @@ ASSIGNED_BYTES: Final = 2 * MIB
 # size.
 PUBLISHED_BYTES: Final = 256 * KIB
 RESULT_CACHE_BYTES: Final = 16 * MIB  # The size of the result cache, which all jobs share.
+CLIENT_CACHE_BYTES: Final = 10 << 30  # The default disk budget of each client for cached results that the log lacks.
 # No more tasks of a job are placed once the events that its scheduler has not answered reach this total size.
 EVENTS_BYTES: Final = 64 * MIB
 DISK_LOW_BYTES: Final = 512 * MIB  # A coordinator logs a warning when its free disk space is below this.

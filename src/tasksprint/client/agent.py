@@ -24,6 +24,7 @@ from tasksprint.client.connection.heartbeat_thread import HeartbeatThread
 from tasksprint.client.connection.members_seen import why_outdated
 from tasksprint.client.core import effects
 from tasksprint.client.core.client import ClientCore
+from tasksprint.client.core.done_report import needs_caching
 from tasksprint.client.core.records import AttemptId, PieceId
 from tasksprint.client.data.caller_uploads import CallerUploads
 from tasksprint.client.data.fetch_queue import FetchQueue
@@ -47,9 +48,11 @@ from tasksprint.programs.processes import Processes, SystemProcesses
 from tasksprint.programs.user_process import WANTED
 from tasksprint.sdk import inheritance, machine_faults
 from tasksprint.storage import disk
+from tasksprint.storage.cached_results import CachedResults
 from tasksprint.storage.result_store import ResultStore
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.transport import EffectLoop, Identity, Link, Server
+from tasksprint.view.client_changes import CACHED
 from tasksprint.wire import messages as wire
 from tasksprint.wire import node_protocol
 from tasksprint.wire.results import Piece, Result, result_digest
@@ -78,6 +81,7 @@ class Config:
     processor: str = ""  # The CPU model of this machine.
     calendar: Callable[[], float] = time.time
     disk: int = 0  # The disk budget for results, in bytes. No new task starts once it is used up. 0 means no budget.
+    cache: int = limits.CLIENT_CACHE_BYTES  # The disk budget for the results of cached calls, in bytes.
 
 
 class Agent:
@@ -100,6 +104,7 @@ class Agent:
         self.heartbeat_thread = HeartbeatThread(self.identity)
         self.processes: Processes = SystemProcesses() if processes is None else processes
         self.result_store = ResultStore(config.folder / "results", limits.RESULT_MEMORY_BYTES, config.disk)
+        self.cache = CachedResults(config.folder / "cache", config.cache, self.result_store.remover, self.loop.time)
         self.permits = Permits(lambda job_id: job_id in self.core.numbers or job_id in self.core.kept.owners)
         self.fetcher = Fetcher(self.identity, shares_files=True, permits=self.permits)
         self.uploads = CallerUploads(self.fetcher, self.job_folder, self.made, self.result_failed)
@@ -141,6 +146,7 @@ class Agent:
             effects.Run: self._do_run,
             effects.TakeGiven: lambda effect: self.uploads.take(effect),
             effects.CopyResult: lambda effect: self.copier.copy(effect),
+            effects.RestoreResult: self._do_restore,
             effects.CancelRun: self._do_cancel,
             effects.RecallRun: self._do_recall,
             effects.SetNodeDeadline: self._do_set_deadline,
@@ -395,6 +401,7 @@ class Agent:
         if tasks is None:
             tasks = self._task_folders[assign.job] = str(self.job_folder(job.info.job_id) / "tasks")
         folder = f"{tasks}/{assign.task}.{assign.attempt}"
+        self.cache.make_room()
         self._disk_space.check()
         self.result_store.check_budget()
         what = (assign.task, assign.attempt, assign.name, assign.args)
@@ -476,6 +483,8 @@ class Agent:
         size = sum(piece.size for piece in pieces.values())
         result = Result(result_digest(pieces), pieces, size, read, run_us)
         self.logs.ended(attempt_id, result.digest)
+        if (attempt := self.core.live(attempt_id)) is not None and needs_caching(attempt, result):
+            attempt.is_cached = self.cache.put(attempt.assign.cache_key, result)
         self.core.result_made(attempt_id, result, self.now_ms())
         self.turns.now()
 
@@ -571,6 +580,11 @@ class Agent:
     def copied(self, attempt_id: AttemptId, result: Result | str) -> None:
         self.core.copied(attempt_id, result, self.now_ms())
         self.soon()
+
+    def _do_restore(self, effect: effects.RestoreResult) -> None:
+        cached = effect.cached
+        folder = self.job_folder(effect.job_id) / "tasks" / f"{cached.task}.{CACHED}"
+        self.core.restored(effect.job, cached.task, self.cache.get(cached.key, cached.digest, folder), self.now_ms())
 
     # --- Deleting stored data ---
 

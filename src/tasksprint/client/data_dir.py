@@ -26,7 +26,7 @@ def make_private(folder: Path) -> None:
 
     The data directory itself is restricted only if a client has used it before, since it may hold unrelated files.
     """
-    ours = [folder / name for name in ("results", "jobs", "logs", "programs", "kept", "files")]
+    ours = [folder / name for name in ("results", "jobs", "logs", "programs", "kept", "files", "cache")]
     if (folder / "id").exists():
         folder.chmod(0o700)
     for each in ours:

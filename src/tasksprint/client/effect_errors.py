@@ -45,6 +45,8 @@ def contain(
                 core.fetch_failed((effect.job, *piece), "unreachable", text, now_ms)
         case effects.KeepResult():
             core.result_lost(effect.job, effect.task, effect.attempt, now_ms)
+        case effects.RestoreResult():
+            core.restored(effect.job, effect.cached.task, None, now_ms)
         case effects.Dial() | effects.SendCoordinator() | effects.Left():
             return False
     _logger.error("the %s effect raised an exception", type(effect).__name__, exc_info=error)

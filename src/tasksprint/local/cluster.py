@@ -146,6 +146,11 @@ class LocalCluster:
             for task in waiting:
                 task.cancel()
 
+    async def settled(self) -> None:
+        """Wait until every daemon is ready or has failed to start. A client is ready once it has registered."""
+        for member in list(self.members.values()):
+            await member.settled.wait()
+
     def _make_folder_in_memory(self) -> Path:
         """Create a directory for the journals on a RAM disk, where syncing takes no time, and return its path.
 

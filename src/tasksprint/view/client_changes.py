@@ -10,6 +10,9 @@ from msgspec import Struct
 
 from tasksprint.view.state.bitsets import HeldResults
 
+# The attempt number of a result that no attempt has computed, because a client had it in its cache.
+CACHED = (1 << 31) - 1
+
 
 class Change(Struct, array_like=True, frozen=True, gc=False):
     """Base class of all changes. `job` is the number of the job that the change concerns."""
@@ -68,6 +71,7 @@ class Assign(Change, tag="assign", frozen=True, gc=False):
     tries: int = 0  # The number of earlier tries that failed.
     actor: int = 0  # The actor in whose node the task must run, or 0.
     is_rerun: bool = False  # Whether the task has been done before, and its result was lost.
+    cache_key: bytes = b""  # If set, the client caches a result that the `Done` report does not cover under this key.
 
 
 class Supplier(Change, tag="supplier", frozen=True, gc=False):
@@ -112,14 +116,23 @@ class Drop(Change, tag="drop", frozen=True, gc=False):
     attempt: int
 
 
+class CachedResult(Struct, array_like=True, frozen=True, gc=False):
+    """A result in a client's cache that serves as the result of a task, with the attempt number CACHED."""
+
+    task: int
+    key: bytes
+    digest: bytes
+
+
 class Keep(Change, tag="keep", frozen=True, gc=False):
     """Lists the client's stored results and checkpoints that are still needed.
 
-    This is sent only when the client receives its whole state (a full sync).
+    This is sent when the client receives its whole state (a full sync), and otherwise only with `cached`.
     """
 
     held: HeldResults
     checkpoints: list[tuple[int, int]] = []  # (task, checkpoint id) of each checkpoint.
+    cached: list[CachedResult] = []  # The results to take from the cache. The client reports those it lacks as lost.
 
 
 class Copy(Change, tag="copy", frozen=True, gc=False):

@@ -260,6 +260,7 @@ class Done(Report, tag="done", frozen=True, gc=False):
     # accepted only if no other client can run the task.
     unfit: str = ""
     cacheable: bool = True
+    is_cached: bool = False  # Whether the client keeps the result beyond its job, under `Assign.cache_key`.
 
 
 class Failed(Report, tag="failed", frozen=True, gc=False):

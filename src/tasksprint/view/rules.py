@@ -90,6 +90,7 @@ class Rules:
     actors_wait_for_hosts: bool = _since(7)  # An actor waits for its saved state as long as no client could host it.
     recalls_calls: bool = _since(7)  # A call can be withdrawn while it waits on a client.
     finds_former_cache_keys: bool = _since(7)  # A cached call is also looked up under its key of release 0.2.
+    caches_on_clients: bool = _since(7)  # Clients keep the results of cached calls that the log cannot hold.
 
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""

@@ -448,6 +448,7 @@ class CallEnd(Struct, array_like=True, frozen=True, gc=False):
     # pieces that are not in `values`.
     attempt: int = 0
     address: str = ""
+    is_cached: bool = False  # Whether a client keeps the whole result for later jobs.
 
 
 class CallsEnded(WireMessage, tag="calls_ended", frozen=True, gc=False):

@@ -9,7 +9,8 @@ from tests.view.stage import ViewHarness, spec, task
 
 from tasksprint import limits
 from tasksprint.view import RULES, Machine
-from tasksprint.view.operations import Adopt, Calls, CancelJob, NewRules, pack_actions
+from tasksprint.view.client_changes import CACHED, Keep
+from tasksprint.view.operations import Adopt, Calls, CancelJob, Leave, NewRules, pack_actions
 from tasksprint.view.results import result_cache
 
 
@@ -157,3 +158,21 @@ def test_a_result_computed_from_an_unverified_input_is_not_reused_for_a_verified
     stage.start(job, point(1), point(2, 1, x=2), point(3, replicas=2, quorum=2), point(4, 3, x=2))
     tasks = stage.job().tasks
     assert tasks[2].identity != tasks[4].identity
+
+
+@pytest.mark.parametrize("case", ["kept", "no room", "client gone", "earlier rules"])
+def test_a_large_result_is_served_by_the_client_that_keeps_it(case: str) -> None:
+    stage = ViewHarness(rules=6 if case == "earlier rules" else RULES.newest)
+    client = stage.join("a")
+    stage.apply(Adopt("job", 1, spec(caller="attached")))
+    stage.apply(Calls(1, 1, 1, 0, pack_actions([task(1, keys=["value"], cache="v")])))
+    client.done(1, values={}, is_cached=case != "no room")
+    if case == "client gone":
+        stage.apply(Leave("a", stage.machine.client("a").incarnation))
+    stage.apply(Calls(1, 1, 2, 0, pack_actions([task(2, keys=["value"], cache="v")])))
+    assert (("task_done", 2) in stage.ends()) == (case == "kept")
+    if case == "kept":
+        assert stage.machine.held(1, 2)[0] == CACHED
+        _, is_whole, changes = stage.machine.changes("a", 0)
+        assert is_whole
+        assert [cached.task for change in changes if isinstance(change, Keep) for cached in change.cached] == [2]

@@ -36,7 +36,7 @@ from tasksprint.cli.shared_options import (
     secret_option,
 )
 from tasksprint.cli.stalls import show_stalls
-from tasksprint.limits import GPUS_MAX, NODE_NICE
+from tasksprint.limits import CLIENT_CACHE_BYTES, GPUS_MAX, NODE_NICE
 from tasksprint.local.allocator import retain_freed_memory
 from tasksprint.submitter.login import read_login, write_private
 
@@ -301,6 +301,13 @@ def size_of(option: str, text: str | None) -> int:
     "limit]",
 )
 @click.option(
+    "--cache",
+    metavar="SIZE",
+    envvar="TASKSPRINT_CACHE",
+    show_envvar=True,
+    help="The disk space for large results of cached calls. With 0, none are kept.  [default: 10G]",
+)
+@click.option(
     "--gpus",
     type=click.IntRange(0, GPUS_MAX),
     help="The number of GPUs for tasks that request them.  [default: all that this process was given]",
@@ -326,7 +333,7 @@ def size_of(option: str, text: str | None) -> int:
 @owned_option
 @log_options
 @keeps_options(
-    "slots", "memory", "disk", "gpus", "labels", "nice", "listen", "advertise", "sandbox", "run_as",
+    "slots", "memory", "disk", "cache", "gpus", "labels", "nice", "listen", "advertise", "sandbox", "run_as",
     unless="coordinators",
 )  # fmt: skip
 def client(
@@ -335,6 +342,7 @@ def client(
     slots: int | None,
     memory: str | None,
     disk: str | None,
+    cache: str | None,
     gpus: int | None,
     labels: str,
     nice: int,
@@ -377,6 +385,7 @@ def client(
     if listen is not None:
         parse_listen(listen)  # Report an invalid --listen before joining the cluster.
     size, budget = size_of("--memory", memory) or memory_bytes(), size_of("--disk", disk)
+    cache_bytes = size_of("--cache", cache) if cache else CLIENT_CACHE_BYTES
     try:
         gpu_devices = tuple(devices(gpus))
     except TooFewGpus as error:
@@ -393,7 +402,7 @@ def client(
     names += applied
     slots = available_cores() if slots is None else slots
     settings = (slots, names, trace, advertised, nice, size, gpu_devices, learns_addresses, processor_kind())
-    config = Config(cluster, secret, addresses, folder, bind_address, *settings, disk=budget)
+    config = Config(cluster, secret, addresses, folder, bind_address, *settings, disk=budget, cache=cache_bytes)
 
     def announce(agent: Agent) -> str:
         save_options()

@@ -51,8 +51,8 @@ class ChangeAssembler:
         for change in view.changes:
             if isinstance(change, JobInfo):
                 self._begin_job(change)
-            if not isinstance(change, Keep):
+            if not isinstance(change, Keep) or change.cached:
                 rest.append(change)
-            elif self._scope is Scope.EVERYTHING:
+            if isinstance(change, Keep) and self._scope is Scope.EVERYTHING:
                 self._results.confirm(change)
         return rest

@@ -48,13 +48,14 @@ from tasksprint.client.core.redial import Overload
 from tasksprint.client.core.session import ClientSession
 from tasksprint.client.core.side_effects import SideEffects
 from tasksprint.client.core.slots import Slots
-from tasksprint.client.results.fetch_requests import FetchRequests
+from tasksprint.client.results.fetch_requests import NOT_CACHED, FetchRequests
 from tasksprint.client.results.input_tracker import InputTracker
 from tasksprint.client.results.inventory import Inventory
 from tasksprint.client.results.result_table import ResultTable
 from tasksprint.client.results.retained_outputs import RetainedOutputs
 from tasksprint.defects import describe_defect
 from tasksprint.view.client_changes import (
+    CACHED,
     Assign,
     Cancel,
     Change,
@@ -65,6 +66,7 @@ from tasksprint.view.client_changes import (
     GiveBack,
     JobEnded,
     JobInfo,
+    Keep,
     KeepOutputs,
     Supplier,
     Suppliers,
@@ -112,7 +114,7 @@ class ClientCore:
         # The live attempts that were at a node when it exited. They may have started, even if they wait again now.
         self._interrupted: set[AttemptId] = set()
         self._requests = FetchRequests(
-            self._effects, self.numbers, self.results.get, self.live, lambda: self.session.update_ms
+            self._effects, self.numbers, self.results, self.live, lambda: self.session.update_ms
         )
         self.session.memory = self.slots.memory = memory
         self.session.search.dial(now_ms)
@@ -312,6 +314,8 @@ class ClientCore:
             case Drop():
                 if not self._inventory.is_in_flight(job.info.job_id, change.task, change.attempt):
                     self.results.drop(change.job, change.task, change.attempt)
+            case Keep():
+                self.results.restore(change)
             case GiveBack():
                 attempt = job.attempts.get((change.job, change.task, change.attempt))
                 if attempt is not None:
@@ -334,7 +338,7 @@ class ClientCore:
         self.results.begin_job(info.job, info.job_id)
         self.input_tracker.begin_job(info.job, info.job_id)
         self.slots.begin_job(info)
-        self._requests.begin_job(info.job_id, info.job, self.results)
+        self._requests.begin_job(info.job_id, info.job)
 
     def _job_ended(self, job: JobRecord) -> None:
         number, job_id = job.info.job, job.info.job_id
@@ -591,6 +595,19 @@ class ClientCore:
             self.checkpoints.copied(attempt_id, result)
         elif job in self.jobs:
             self._report(self.results.copied(attempt_id, result))
+
+    def restored(self, job: int, task: int, result: Result | None, now_ms: int) -> None:
+        """Handle the end of a `RestoreResult` effect. `result` is None if the cache does not have it."""
+        self.now_ms = now_ms
+        if not self.results.restored(job, task, result):
+            return
+        job_id = self.jobs[job].info.job_id
+        if result is None:
+            self._report(Lost(job, task, CACHED))
+            self._requests.refuse((job_id, task, CACHED), "lost", NOT_CACHED)
+        else:
+            self.input_tracker.made(job, task, CACHED)
+            self._requests.made(job_id, (job, task, CACHED), result)
 
     def fetched_piece(self, piece_id: PieceId, digest: bytes, piece: Piece, now_ms: int) -> None:
         self.now_ms = now_ms

@@ -7,7 +7,7 @@ from tasksprint.client.core.records import AttemptRecord
 from tasksprint.client.results.fetch_requests import NAMES_SHOWN
 from tasksprint.view.client_changes import JobInfo
 from tasksprint.view.operations import Done, pack
-from tasksprint.wire.results import Result
+from tasksprint.wire.results import Piece, Result
 
 # The `Done` report of a task with fewer inputs than this always fits in `REPORT_BYTES`, so its size is not checked.
 MANY_INPUTS = 10_000
@@ -20,6 +20,18 @@ class InvalidResult(Exception):
     def __init__(self, kind: str, error: str) -> None:
         super().__init__(error)
         self.kind = kind
+
+
+def _stays_here(piece: Piece) -> bool:
+    return piece.is_file or piece.size > limits.VALUES_BYTES
+
+
+def needs_caching(attempt: AttemptRecord, result: Result) -> bool:
+    """Return whether the result belongs in the cache, and the `Done` report will not be enough for that."""
+    if not attempt.assign.cache_key or attempt.unfit or not attempt.cacheable:
+        return False
+    wanted = [result.pieces.get(key) for key in attempt.assign.keys]
+    return not wanted or any(piece is None or _stays_here(piece) for piece in wanted)
 
 
 def build_done_report(attempt: AttemptRecord, result: Result, info: JobInfo) -> Done:
@@ -40,7 +52,7 @@ def build_done_report(attempt: AttemptRecord, result: Result, info: JobInfo) -> 
             raise InvalidResult(
                 "missing_key", f"the scheduler requested the piece {key!r}, but the node returned {known}"
             )
-        if info.called and (piece.is_file or piece.size > limits.VALUES_BYTES):
+        if info.called and _stays_here(piece):
             # The job's caller (such as an Executor) fetches files and large values directly from this client.
             continue
         if piece.is_file:
@@ -54,7 +66,7 @@ def build_done_report(attempt: AttemptRecord, result: Result, info: JobInfo) -> 
         error = f"the values for the scheduler take {size} bytes, more than {allowed}: pass a file to a task instead"
         raise InvalidResult("protocol", error)
     inputs = sorted(attempt.made_of)
-    marks = (attempt.unfit, attempt.cacheable)
+    marks = (attempt.unfit, attempt.cacheable, attempt.is_cached)
     report = Done(*attempt.id, result.digest, result.size, result.read, result.run_us, values, inputs, *marks)
     if len(inputs) > MANY_INPUTS and len(pack(report)) > REPORT_BYTES:
         raise InvalidResult(

@@ -12,7 +12,7 @@ from typing import overload
 from msgspec import Struct
 
 from tasksprint.client.core.records import ResolvedInput
-from tasksprint.view.client_changes import Assign, JobInfo
+from tasksprint.view.client_changes import Assign, CachedResult, JobInfo
 from tasksprint.wire.messages import PieceData, ToCoordinator
 from tasksprint.wire.results import Piece, Result
 
@@ -125,6 +125,14 @@ class CopyResult(BaseEffect, frozen=True, gc=False):
     attempt: int
     job_id: str
     address: str
+
+
+class RestoreResult(BaseEffect, frozen=True, gc=False):
+    """Take a task's result from this client's cache. The agent then calls `ClientCore.restored`."""
+
+    job: int
+    job_id: str
+    cached: CachedResult
 
 
 class CancelRun(BaseEffect, frozen=True, gc=False):
@@ -313,6 +321,7 @@ Effect = (
     | Run
     | TakeGiven
     | CopyResult
+    | RestoreResult
     | CancelRun
     | RecallRun
     | SetNodeDeadline

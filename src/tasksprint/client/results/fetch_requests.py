@@ -21,6 +21,7 @@ from tasksprint.wire import messages as wire
 from tasksprint.wire.results import WHOLE, Result, contents
 
 NAMES_SHOWN = 20  # The maximum number of piece keys listed in an error message.
+NOT_CACHED = "the result is no longer in this client's cache"
 
 ResultId = tuple[str, int, int]  # (job id, task, attempt)
 RequestId = tuple[int, int]  # (connection number, request number)
@@ -47,17 +48,17 @@ class FetchRequests:
         self,
         effect_queue: list[Effect],
         numbers: Mapping[str, int],
-        held: Callable[[int, int, int], Result | None],
+        results: ResultTable,
         live: Callable[[AttemptId], AttemptRecord | None],
         unknown_ms: Callable[[], int] = lambda: limits.FETCH_UNKNOWN_MS,
     ) -> None:
         """Create an empty table of requests.
 
-        `numbers` maps job ids to job numbers. `held` returns a stored result, and `live` an attempt that has not ended.
+        `numbers` maps job ids to job numbers. `live` returns an attempt that has not ended.
         `unknown_ms` returns how long a request waits for an attempt that this client does not know.
         """
         self._effects, self._unknown_ms = effect_queue, unknown_ms
-        self._numbers, self._held, self._live = numbers, held, live
+        self._numbers, self._results, self._live = numbers, results, live
         self._ended: OrderedDict[str, None] = OrderedDict()  # The ids of recently ended jobs.
         self._waiting: dict[ResultId, dict[RequestId, wire.Fetch]] = {}
         # For each connection and request number, the result that the request waits for.
@@ -76,7 +77,7 @@ class FetchRequests:
             self._effects.append(effects.ServeGone(link, message.request, "ended", f"job {message.job_id} has ended"))
             return None
         attempt_id = (self._numbers.get(message.job_id, 0), message.task, message.attempt)
-        result = self._held(*attempt_id)
+        result = self._results.get(*attempt_id)
         if result is not None:
             return self.serve(link, message, attempt_id, result)
         if is_name(message.attempt) and message.job_id in self._numbers:
@@ -85,6 +86,8 @@ class FetchRequests:
             self._effects.append(
                 effects.ServeGone(link, message.request, "lost", "this client no longer has the checkpoint")
             )
+        elif self._results.is_not_cached(*attempt_id):
+            self._effects.append(effects.ServeGone(link, message.request, "lost", NOT_CACHED))
         else:
             self.wait(link, message, now_ms)
         return None
@@ -140,10 +143,10 @@ class FetchRequests:
         for link, request in self._take(wanted):
             self._effects.append(effects.ServeGone(link, request, kind, reason))
 
-    def begin_job(self, job_id: str, job: int, results: ResultTable) -> None:
+    def begin_job(self, job_id: str, job: int) -> None:
         """Respond to the waiting requests for results of this job that were found on disk after a restart."""
         for _, task, attempt in self._of_job(job_id):
-            result = results.get(job, task, attempt)
+            result = self._results.get(job, task, attempt)
             if result is not None:
                 self.made(job_id, (job, task, attempt), result)
 

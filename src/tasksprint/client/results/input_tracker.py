@@ -414,7 +414,7 @@ class InputTracker:
             self._to_request.setdefault((location.job, location.client, location.address), {})[
                 location.task, location.attempt, key
             ] = None
-        elif location.done:
+        elif location.done and not self._results.is_restoring(location.job, location.task, location.attempt):
             self._report(Lost(location.job, location.task, location.attempt))
 
     def _stop(self, location: Supplier, key: str) -> None:

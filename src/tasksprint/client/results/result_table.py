@@ -21,7 +21,7 @@ from tasksprint.client.core import effects
 from tasksprint.client.core.effects import Effect
 from tasksprint.client.core.records import AttemptId
 from tasksprint.client.results.segmented_dict import SegmentedDict
-from tasksprint.view.client_changes import Keep
+from tasksprint.view.client_changes import CACHED, Keep
 from tasksprint.view.operations import Copied, NotCopied
 from tasksprint.view.results.checkpoint_ids import attempt_of, is_name
 from tasksprint.view.state.bitsets import HeldResults
@@ -36,6 +36,8 @@ class JobResults:
 
     job_id: str
     results: SegmentedDict = field(default_factory=SegmentedDict)
+    restoring: set[int] = field(default_factory=set)  # The tasks whose results are being taken from the cache.
+    not_cached: set[int] = field(default_factory=set)  # The tasks whose results the cache has turned out to lack.
 
 
 @dataclass(slots=True, eq=False)
@@ -148,10 +150,40 @@ class ResultTable:
     def drop(self, job: int, task: int, attempt: int) -> bool:
         """Drop a result, and return whether it was stored here."""
         held = self._jobs[job]
+        if attempt == CACHED:
+            held.restoring.discard(task)
         if held.results.pop(result_key(task, attempt)) is None:
             return False
         self._effects.append(effects.DropResult(job, held.job_id, task, attempt))
         return True
+
+    # --- Results from the cache ---
+
+    def restore(self, keep: Keep) -> None:
+        """Ask for the cached results that `keep` lists, unless they are here already."""
+        held = self._jobs[keep.job]
+        for cached in keep.cached:
+            if cached.task not in held.restoring and not self.has(keep.job, cached.task, CACHED):
+                held.restoring.add(cached.task)
+                self._effects.append(effects.RestoreResult(keep.job, held.job_id, cached))
+
+    def restored(self, job: int, task: int, result: Result | None) -> bool:
+        """Store a result from the cache, or record that there is none. Return False if it is no longer wanted."""
+        held = self._jobs.get(job)
+        if held is None or task not in held.restoring:
+            return False
+        held.restoring.remove(task)
+        if result is None:
+            held.not_cached.add(task)
+        else:
+            self.keep((job, task, CACHED), result)
+        return True
+
+    def is_restoring(self, job: int, task: int, attempt: int) -> bool:
+        return attempt == CACHED and task in self._jobs[job].restoring
+
+    def is_not_cached(self, job: int, task: int, attempt: int) -> bool:
+        return attempt == CACHED and job in self._jobs and task in self._jobs[job].not_cached
 
     # --- Synchronizing with a full update ---
 

@@ -43,6 +43,7 @@ from tasksprint.view.operations import (
     Withdraw,
     unpack_calls,
 )
+from tasksprint.view.results import result_cache
 from tasksprint.wire import messages as wire
 
 # The time from a caller's disconnect to the end of its job. It is scaled in proportion to the election timeout, since a
@@ -321,8 +322,9 @@ def end_of(machine: Machine, job: JobState, event: Event) -> wire.CallEnd:
     size, client = (task.size, task.holders[0] if task.holders else "") if task is not None else (0, "")
     has_more = state == "done" and size > sum(map(len, event.values.values()))
     attempt, holders = machine.held(job.number, event.task) if has_more else (0, [])
-    source = (attempt, holders[0][1]) if holders else ()
-    return wire.CallEnd(event.task, state, event.values, event.error, size, client, event.name, *source)
+    source = (attempt, holders[0][1]) if holders else (0, "")
+    is_cached = task is not None and bool(task.identity) and result_cache.is_on_client(machine.world, job, task)
+    return wire.CallEnd(event.task, state, event.values, event.error, size, client, event.name, *source, is_cached)
 
 
 def spans(numbers: Iterable[int]) -> list[tuple[int, int]]:

@@ -97,6 +97,7 @@ def cut(changes: list[AnyChange], start: int) -> int:
             size += sum(map(len, change.node))
         elif isinstance(change, Keep | Suppliers):
             size += KEPT_BYTES * (len(change.held.words) + len(change.held.later))
+            size += CHANGE_BYTES * len(change.cached) if isinstance(change, Keep) else 0
         if size > VIEW_BYTES and position > start:
             return position
     return len(changes)

@@ -101,9 +101,9 @@ class LocalBackend:
             folder = cluster.folder / "given"
             shutil.rmtree(folder, ignore_errors=True)
             folder.mkdir()
-            yield OpenBackend(
-                connection, folder, is_local=True, unless_failed=cluster.unless_failed, listening=cluster.listening
-            )
+            # The results that the client has cached in earlier runs are found only once it has registered.
+            ready = cluster.settled if any(cluster.folder.glob("client-*/cache/*")) else cluster.listening
+            yield OpenBackend(connection, folder, is_local=True, unless_failed=cluster.unless_failed, listening=ready)
 
 
 @dataclass(frozen=True, slots=True)

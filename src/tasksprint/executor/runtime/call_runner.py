@@ -27,6 +27,10 @@ from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 FETCHES = 64  # The maximum number of concurrent result fetches. Each needs a request to the leader and an open file.
 MISSING_INPUT = "an argument is missing: the call that computes it was cancelled, or its data could not be uploaded"
+NOT_CACHED = (
+    "the result of %s (%s bytes) is not cached, so the same call will be computed again. Its client has no room for it "
+    "(see `tasksprint client --cache` and TASKSPRINT_CACHE), or the cluster has a release before 0.4"
+)
 _logger = logging.getLogger("concurrent.futures")
 
 
@@ -61,6 +65,7 @@ class CallRunner:
         self._to_resend: weakref.WeakSet[Call[Any]] = weakref.WeakSet()
         self._nested = NestedCallTracker(job, self._build_task, self._start_task)
         self._fetch_slots = asyncio.Semaphore(FETCHES)
+        self._not_cached: set[str] = set()  # The functions whose results the user knows to be missing from the cache.
 
     # --- Starting and killing ---
 
@@ -159,6 +164,8 @@ class CallRunner:
             self.cancellation.mark_withdrawn(call)
         elif end.state == "done":
             call.begun = True
+            if call.identity:
+                self._check_cached(call, end)
             if request is not None and request.stays and "raised" not in end.values:
                 self._open.resolve(call, None)
             elif "value" in end.values:
@@ -172,6 +179,12 @@ class CallRunner:
             source.add_done_callback(lambda _: self._job.thread.post(self.start, call))
         else:
             self._open.reject(call, outcomes.failure(call, end.error))
+
+    def _check_cached(self, call: Call[Any], end: End) -> None:
+        """Warn, once for each function, if neither the coordinators nor a client keep the result of a cached call."""
+        if not (end.is_cached or "value" in end.values or "raised" in end.values or call.name in self._not_cached):
+            self._not_cached.add(call.name)
+            logging.getLogger("tasksprint").warning(NOT_CACHED, call, f"{end.size:,}")
 
     def _restarted_argument(self, call: Call[Any], end: End) -> Call[Any] | None:
         """Return a future among the call's arguments whose own call restarts as a new task, or None.

@@ -133,7 +133,8 @@ class SimulatedCaller(Host):
                 received.add(end.task)
                 self._check_outcome(end)
                 self.known[end.task] = end
-                if end.state == "done" and self.world.chance(100) and end.task not in self.released:
+                is_fetched = end.state == "done" and self.world.chance(600 if end.is_cached else 100)
+                if is_fetched and end.task not in self.released:
                     await self._fetch(calls, end)
                 if self.world.chance(100) and not self._is_needed(end.task, calls):
                     self.released.add(end.task)
@@ -171,6 +172,8 @@ class SimulatedCaller(Host):
                 self.world.violate("calls", f"{self.name}: the result of call {end.task} cannot be fetched: {error}")
             return
         self.world.counters.hit("result of a call fetched")
+        if end.is_cached:
+            self.world.counters.hit("cached result fetched")
         data = found.read()
         if data != end.values["value"]:
             self.world.violate(
@@ -199,11 +202,12 @@ class SimulatedCaller(Host):
 
     def _start_shared(self, calls: CallerJob) -> None:
         """Start a call from a small fixed set that other callers use too, so that they share results through the result
-        cache.
+        cache. A call that asks for a piece that does not exist is cached on its client, like one with a large value.
         """
         task, value = calls.next_task, self.world.between(0, 5)
         self.shared[task] = value
-        calls.start(StartTask(task, "square", text(value), keys=["value"], cache=str(value)))
+        keys = ["value", "absent"] if value % 2 else ["value"]
+        calls.start(StartTask(task, "square", text(value), keys=keys, cache=str(value)))
 
     async def _upload(self, calls: CallerJob) -> None:
         data = self.world.random.randbytes(self.world.between(1, 2 * CHUNK_BYTES))

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tasksprint.view.client_changes import AnyChange, Depart, GiveBack, Keep, KeepOutputs
-from tasksprint.view.results import checkpoints, result_copies, result_locations
+from tasksprint.view.client_changes import CACHED, AnyChange, Depart, GiveBack, Keep, KeepOutputs
+from tasksprint.view.results import checkpoints, result_cache, result_copies, result_locations
 from tasksprint.view.state.bitsets import NO_RESULTS
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import Client
@@ -45,7 +45,9 @@ def full_sync(state: ClusterState, client: Client) -> list[AnyChange]:
             if attempt.asked_back:
                 sync.append(GiveBack(job_number, task_number, attempt.number, task_number in job.recalls))
         held = client.holds.get(job_number, NO_RESULTS)
-        sync += [Keep(job_number, some) for some in held.slices(KEPT_WORDS)]
+        for some in held.slices(KEPT_WORDS):
+            cached = (job.tasks[number] for number, attempt in some.later.items() if attempt == CACHED)
+            sync.append(Keep(job_number, some, [], [result_cache.cached_result(state, job, task) for task in cached]))
         wanted = checkpoints.wanted_of(job, client)
         while wanted:
             sync.append(Keep(job_number, NO_RESULTS, wanted[:KEPT_WORDS]))

@@ -5,6 +5,10 @@ and version, and the identities of its prerequisites. Its seed is derived from t
 in every job. The cache holds only the values that were sent to the scheduler, and evicts the least recently used above
 RESULT_CACHE_BYTES. The full result is deleted with its job, and is recomputed if a task needs it.
 
+The value of an Executor's call may be too large for the log. The client that computed it then keeps the whole result
+(`storage.cached_results`), and the entry names that client. On a hit, the client counts as the holder of the task's
+result at once. If it has evicted the result or finds it damaged, the result is lost like any other, and recomputed.
+
 The identity also covers a quorum, so a task with one never reuses a result that fewer clients have agreed on.
 
 An entry's key includes the job's owner, so it serves only that user. Entries from before version 6 of the rules have no
@@ -20,9 +24,11 @@ from msgspec.structs import replace
 
 from tasksprint import codec
 from tasksprint.limits import RESULT_CACHE_BYTES
+from tasksprint.view.client_changes import CachedResult
 from tasksprint.view.operations import Done, StartTask, pack
 from tasksprint.view.state.cluster_state import ClusterState
-from tasksprint.view.state.records import JobState, Task
+from tasksprint.view.state.records import Client, JobState, Task
+from tasksprint.view.tasks import vote_tally
 
 # Each cache entry counts as this many bytes towards the cache's size limit, plus the size of its values.
 ENTRY_BYTES = 100
@@ -34,6 +40,7 @@ class CacheEntry(Struct, array_like=True, frozen=True, gc=False):
     digest: bytes
     size: int
     values: dict[str, bytes]
+    holder: str = ""  # The client that keeps the whole result, if any.
 
 
 def identity(state: ClusterState, job: JobState, action: StartTask) -> bytes:
@@ -79,7 +86,7 @@ def key_of(state: ClusterState, job: JobState, known_as: bytes) -> bytes:
 
 
 def find(state: ClusterState, job: JobState, task: Task) -> CacheEntry | None:
-    """Look up the task in the cache. An entry is used only if it has all values that the scheduler asks for."""
+    """Look up the task in the cache. An entry is used only if it has all requested values, or a usable holder."""
     key = key_of(state, job, task.identity)
     if key not in state.cache and may_use_unowned(state, job, task.identity):
         key = task.identity
@@ -88,7 +95,31 @@ def find(state: ClusterState, job: JobState, task: Task) -> CacheEntry | None:
         return None
     state.cache[key] = entry  # Reinsert the entry to mark it as the most recently used.
     state.cache_changes += 1
-    return entry if all(name in entry.values for name in task.spec.keys) else None
+    return entry if holder_of(state, entry) or all(name in entry.values for name in task.spec.keys) else None
+
+
+def holder_of(state: ClusterState, entry: CacheEntry) -> Client | None:
+    """Return the client that keeps the entry's whole result, if it can supply it now."""
+    client = state.clients.get(entry.holder)
+    if client is None or not client.alive or client.draining is not None or vote_tally.is_distrusted(client):
+        return None
+    return client
+
+
+def key_for_client(state: ClusterState, job: JobState, task: Task) -> bytes:
+    """Return the key under which a client caches the task's result, or b"" if it must not."""
+    is_cached = task.identity and job.spec.caller and state.rules.caches_on_clients
+    return key_of(state, job, task.identity) if is_cached else b""
+
+
+def cached_result(state: ClusterState, job: JobState, task: Task) -> CachedResult:
+    return CachedResult(task.number, key_for_client(state, job, task), task.digest)
+
+
+def is_on_client(state: ClusterState, job: JobState, task: Task) -> bool:
+    """Return whether a client keeps the task's result for later jobs."""
+    entry = state.cache.get(key_for_client(state, job, task))
+    return entry is not None and bool(entry.holder)
 
 
 def may_use_unowned(state: ClusterState, job: JobState, known_as: bytes) -> bool:
@@ -98,17 +129,22 @@ def may_use_unowned(state: ClusterState, job: JobState, known_as: bytes) -> bool
     return entry is not None and not (job.spec.caller and entry.values.get("value", b"").startswith((b'"e', b'"b')))
 
 
-def keep(state: ClusterState, job: JobState, task: Task, report: Done) -> None:
-    """Add a task's result to the cache, if it is cacheable."""
-    if any(key not in report.values for key in task.spec.keys):
-        return  # A value was too large for the log, so the entry would be incomplete.
+def keep(state: ClusterState, job: JobState, task: Task, report: Done, client: Client) -> None:
+    """Add the result that `client` has reported to the cache, if it is cacheable."""
     if report.unfit or not report.cacheable:
         return
     key = key_of(state, job, task.identity)
-    before = state.cache.pop(key, None)
-    state.cache_bytes += size_of(report.values) - (size_of(before.values) if before is not None else 0)
-    state.cache[key] = CacheEntry(report.digest, report.size, report.values)
+    holder = client.id if report.is_cached and key_for_client(state, job, task) else ""
+    is_usable = holder or all(name in report.values for name in task.spec.keys)
+    if not (is_usable or is_on_client(state, job, task)):
+        return
+    if (before := state.cache.pop(key, None)) is not None:
+        state.cache_bytes -= size_of(before.values)
     state.cache_changes += 1
+    if not is_usable:
+        return  # The earlier holder could not supply the result, and this client has no room for it.
+    state.cache[key] = CacheEntry(report.digest, report.size, report.values, holder)
+    state.cache_bytes += size_of(report.values)
     if state.cache_bytes > RESULT_CACHE_BYTES:
         # Evict down to 99% of the limit, so that evictions are rare. Python is slow to find a dict's first key after
         # many deletions.

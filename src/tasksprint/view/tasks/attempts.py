@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from tasksprint.view.client_changes import Assign, Cancel, JobInfo
 from tasksprint.view.operations import GIVEN
 from tasksprint.view.placement import gpu_labels, permits
-from tasksprint.view.results import checkpoints, result_locations
+from tasksprint.view.results import checkpoints, result_cache, result_locations
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import AGAIN, PARKED, Attempt, Client, JobState, Task
 from tasksprint.view.tasks import dependencies
@@ -55,6 +55,7 @@ def assign(state: ClusterState, job: JobState, task: Task, attempt: int) -> Assi
         spec.timeout_ms, spec.cores, spec.side_effects, spec.memory, checkpoint,
         gpu_labels.wanted(spec.labels) if spec.labels else 0, task.tries, spec.actor,
         state.rules.marks_recomputations and task.state is AGAIN,
+        result_cache.key_for_client(state, job, task) if task.identity else b"",
     )  # fmt: skip
 
 

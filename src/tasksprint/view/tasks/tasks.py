@@ -14,13 +14,13 @@ from msgspec.structs import replace
 
 from tasksprint import codec
 from tasksprint.limits import CLIENT_DEATHS, ERROR_BYTES, INTERRUPTED_KEPT, NAME_CHARS
-from tasksprint.view.client_changes import Drop
+from tasksprint.view.client_changes import CACHED, Drop, Keep
 from tasksprint.view.jobs import events, stage_counts
 from tasksprint.view.operations import ACTOR_FAILED, Done, LongStart, StartTask, pack_prerequisites
 from tasksprint.view.placement import backoff, permits, placement
 from tasksprint.view.placement.task_queues import attempt_kind, enqueue, place_again, withdraw
 from tasksprint.view.results import checkpoints, result_cache, result_locations
-from tasksprint.view.state.bitsets import TaskSet
+from tasksprint.view.state.bitsets import NO_RESULTS, TaskSet
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import (
     AGAIN,
@@ -75,6 +75,10 @@ def start(state: ClusterState, job: JobState, action: StartTask, cause: tuple[in
     known = result_cache.find(state, job, task) if known_as else None
     if known is not None:
         count_done(state, job, task, known.digest, known.size, known.values)
+        if (holder := result_cache.holder_of(state, known)) is not None:
+            attempts.begin_job(state, job, holder)
+            result_locations.hold(state, job, task, holder, CACHED)
+            state.notify(holder, Keep(job.number, NO_RESULTS, cached=[result_cache.cached_result(state, job, task)]))
         return
     job.open.add(number)
     if isinstance(action, LongStart):
@@ -207,6 +211,9 @@ def done(state: ClusterState, job: JobState, task: Task, attempt: Attempt, clien
     """Accept the attempt's result as the result of the task."""
     attempts.close(state, job, task, attempt)
     changed = False
+    # A recomputed result replaces the one that a client was meant to keep.
+    if task.identity and (task.state is not AGAIN or result_cache.key_for_client(state, job, task)):
+        result_cache.keep(state, job, task, report, client)
     if task.state is AGAIN:
         changed = record_again(state, job, task, report)
     else:
@@ -226,8 +233,6 @@ def record(state: ClusterState, job: JobState, task: Task, report: Done) -> None
     task.state = DONE
     if task.inputs:
         deactivate(state, job, task)
-    if task.identity:
-        result_cache.keep(state, job, task, report)
     count_done(state, job, task, report.digest, report.size, report.values)
 
 
