@@ -438,3 +438,30 @@ def test_job_that_waits_for_a_slot_is_not_listed_as_starting() -> None:
     harness.view(JobInfo(JOB + 1, "other", "other", ["node"], "", 0, 0), replace(assign(1), job=JOB + 1))
     harness.advance(limits.ALIVE_MS)
     assert harness.client.slots.without_node() == []
+
+
+def test_the_reports_of_a_chain_of_short_tasks_are_sent_together_when_it_runs_out() -> None:
+    harness = ClientHarness(slots=1)
+    harness.join(
+        assign(1), *(change for n in range(1, 9) for change in (supplier(n, "me"), assign(n + 1, (n, "value"))))
+    )
+    batches = []
+    for _ in range(9):
+        (run,) = harness.run()
+        batches.append(len(harness.sequences))
+        harness.finish(run, result(run_us=1_000))
+        harness.view()
+    harness.take()
+    assert batches[:5] == [0] * 5
+    assert len(harness.reported(Done)) == 9
+
+
+def test_a_report_is_not_delayed_by_tasks_that_wait_for_another_client() -> None:
+    harness = ClientHarness()
+    harness.join(
+        assign(1), supplier(1, "me"), supplier(2), *(assign(n, (1, "value"), (2, "value")) for n in range(3, 9))
+    )
+    (run,) = harness.run()
+    harness.finish(run, result(run_us=1_000))
+    harness.take()
+    assert [report.task for report in harness.reports] == [1]

@@ -132,6 +132,8 @@ class ClientCore:
         if self.results.clean_up() or is_more:
             self._effects.append(effects.MoreWork())
         self.checkpoints.report_due(self.now_ms)
+        if self.slots.are_idle:
+            self.session.reports.hurry()
         self.session.flush(self.now_ms)
         found = self._effects + self.session.effects
         self._effects.clear()
@@ -517,9 +519,19 @@ class ClientCore:
             return
         self.results.keep(attempt_id, result)
         self._close(attempt)
-        self.session.report(report, now_ms, waiting=0 if is_step else self.slots.queued_short_tasks(info.job))
+        self.session.report(report, now_ms, waiting=0 if is_step else self._backlog(attempt))
         self.input_tracker.made(*attempt_id)
         self._requests.made(info.job_id, attempt_id, result)
+
+    def _backlog(self, attempt: AttemptRecord) -> int:
+        """Return how many short tasks this client can work on before the leader learns that `attempt` is done.
+
+        If the result is the input of a task here, a graph is unfolding, and the tasks that wait for inputs count too.
+        """
+        job, task, _ = attempt.id
+        if self.slots.can_share_reports(job) and self.input_tracker.is_awaited(job, task):
+            return len(self.jobs[job].attempts)
+        return self.slots.queued_short_tasks(job)
 
     def result_failed(self, attempt_id: AttemptId, kind: str, error: str, now_ms: int) -> None:
         """Fail an attempt that has no usable result.

@@ -73,6 +73,10 @@ class ReportQueue:
         self._outbox.append(report)
         self._may_delay_reports = self._may_delay_reports and waiting > len(self._outbox)
 
+    def hurry(self) -> None:
+        """Stop delaying the queued reports, because the client has run out of work."""
+        self._may_delay_reports = False
+
     @property
     def _gather_ms(self) -> int:
         """How long to collect reports before sending them as a batch. This is 0 for an idle client."""

@@ -119,6 +119,14 @@ class Slots:
         job.run_us = (7 * mean + run_us) // 8 or 1
         job.sent_ahead = min(limits.NODE_QUEUE - 1, limits.WINDOW_WORK_MS * 100 // job.run_us)
 
+    @property
+    def are_idle(self) -> bool:
+        return not self._busy
+
+    def can_share_reports(self, job: int) -> bool:
+        """Return whether the job's tasks are so short that each slot finishes several within REPORT_MS."""
+        return 0 < 2 * self._jobs[job].run_us <= limits.REPORT_MS * 1_000
+
     def queued_short_tasks(self, job: int) -> int:
         """Return the number of the job's tasks that wait for a node, or 0 if its tasks are not short."""
         known = self._jobs[job]

@@ -138,6 +138,10 @@ class InputTracker:
         """Return the number of tasks whose pieces the job's attempts are waiting for."""
         return len(self._jobs[job].waits)
 
+    def is_awaited(self, job: int, task: int) -> bool:
+        """Return whether an attempt on this client waits for a piece of the task's result."""
+        return task in self._jobs[job].waits
+
     def forget_locations(self) -> None:
         """Forget all input locations when the session ends. The next full update lists them again."""
         for job in self._jobs.values():
