@@ -32,7 +32,7 @@ def test_a_range_takes_the_target_time(item_s, workers):
 
 def test_ranges_shrink_towards_the_end():
     sizer = measured(1e-3)
-    assert [sizer.size(waiting, 2) for waiting in (100, 40, 8)] == [25, 10, 5]
+    assert [sizer.size(waiting, 2) for waiting in (100, 60, 8)] == [25, 15, 10]
 
 
 @pytest.mark.parametrize(("item_s", "result_bytes"), [(math.inf, 10), (1e-5, 10**6)])

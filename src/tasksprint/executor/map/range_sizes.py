@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from tasksprint.worker.map.ranges import RESULT_BYTES
 
-TARGET_MIN_S = 0.05
+TARGET_MIN_S = 0.1
 # The maximum number of tasks per second that the script and the leader should have to handle. On a large cluster, each
 # task gets more items in order to stay below this rate.
 TASKS_PER_S = 2_500
 # The last items of a map are split into smaller tasks to spread them over the workers, but not into tasks that are
 # expected to take less than this many seconds. For shorter tasks, the overhead outweighs the better balance.
-LEAST_S = 0.005
+LEAST_S = 0.01
 # The limit on how fast tasks grow. After a task of n items has been measured, later tasks may have up to GROWTH * n
 # items.
 GROWTH = 256
