@@ -135,6 +135,9 @@ PROGRAM_BYTES: Final = 8 * MIB  # The maximum size of a job's packed program fil
 PROGRAM_CHUNK_BYTES: Final = 512 * KIB
 SMALL_PIECE_BYTES: Final = 4 * KIB  # Clients transfer JSON pieces up to this size in batches, instead of one by one.
 CHUNK_BYTES: Final = 512 * KIB  # The size of the chunks in which clients transfer a piece.
+# A client sends a result of up to this size to its caller unasked: 256 KiB of data, and room for the pickle around it.
+ANNOUNCED_BYTES: Final = 260 * KIB
+OFFERED_BYTES: Final = 3 * MIB  # An upload of up to this size travels with its offer.
 # The maximum number of bytes of a file that a client fetches from another client with one request.
 BLOCK_BYTES: Final = 16 * MIB
 # Reading from the network pauses while this much received file data has not been written to disk.
@@ -343,6 +346,7 @@ assert PROGRAM_CHUNK_BYTES < SLOT_BYTES and SNAPSHOT_CHUNK_BYTES < FRAME_BYTES a
 assert BLOCK_BYTES % LEAF_BYTES == 0 == CHUNK_BYTES % (2 * LEAF_BYTES), (
     "BLOCK_BYTES must be a multiple of the hashing unit LEAF_BYTES, and CHUNK_BYTES a multiple of twice that unit"
 )
+assert ANNOUNCED_BYTES <= CHUNK_BYTES and OFFERED_BYTES + 64 * KIB < FRAME_BYTES, "each must fit in one message"
 assert SLOT_BYTES < SNAPSHOT_EVERY_BYTES < JOURNAL_SEGMENT_BYTES
 assert FETCHES_MAX * (SMALL_PIECE_BYTES + KIB) < FRAME_BYTES
 assert LINE_BYTES < CHILD_BUFFER_BYTES

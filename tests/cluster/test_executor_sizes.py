@@ -6,7 +6,6 @@ import shutil
 import signal
 import sys
 import time
-from pathlib import Path
 
 import numpy
 import psutil
@@ -15,6 +14,7 @@ from tests.cluster.isolated import isolated_cluster
 
 from tasksprint import Executor
 from tasksprint.submitter import caller_job
+from tasksprint.wire import messages as wire
 
 pytestmark = pytest.mark.cluster
 SIZES = [100, 10_000, 100_000, 700_000, 3_000_000]
@@ -83,17 +83,47 @@ def test_a_cached_call_is_found_wherever_its_arguments_were_written(local):
         assert list(cached.map(stamp, [data])) == list(cached.map(stamp, [data]))
 
 
-@on_linux
-def test_a_large_local_result_is_the_file_that_the_node_wrote(local):
+def flip(file, *, keeps_time):
+    before = file.stat()
+    file.chmod(0o600)
+    with file.open("r+b") as stream:
+        stream.seek(before.st_size // 2)
+        stream.write(b"9")
+    os.utime(file, ns=(0, before.st_mtime_ns + (0 if keeps_time else 10**9)))
+
+
+def file_of(executor, future):
+    jobs = folder_of(executor).parent / "client-1/jobs"
+    (file,) = [*jobs.glob(f"*/tasks/{future.task}.1/value"), *jobs.glob(f"*/tasks/{future.task}.1.result")]
+    return file
+
+
+def test_a_local_result_does_not_change_when_its_file_is_damaged(local):
     future = local.submit(numpy.ones, 1_000_000)
-    address = future.result().ctypes.data
-    (file,) = folder_of(local).parent.glob(f"client-1/jobs/*/tasks/{future.task}.1/value")
-    for line in Path("/proc/self/maps").read_text().splitlines():
-        span, _, _, _, inode, *_ = line.split()
-        start, end = (int(each, 16) for each in span.split("-"))
-        if start <= address < end:
-            break
-    assert int(inode) == file.stat().st_ino
+    value = future.result()
+    flip(file_of(local, future), keeps_time=False)
+    assert (value == 1).all() and value.flags.writeable
+    assert local.submit(lambda array: bool((array == 1).all()), future).result()
+
+
+@pytest.mark.parametrize("count", [10_000, 1_000_000])
+def test_a_local_result_that_was_damaged_without_a_trace_is_recomputed(local, count):
+    future = local.options(fetch=False).submit(numpy.ones, count)
+    assert future.exception() is None
+    flip(file_of(local, future), keeps_time=True)
+    assert (future.result() == 1).all()
+
+
+def test_a_small_upload_and_a_small_result_travel_without_a_request(remote, monkeypatch):
+    for _ in range(4):  # The first transfers open the connections.
+        remote.submit(bytes, os.urandom(200_000)).result()
+    sent, encode = [], wire.encode
+    monkeypatch.setattr(wire, "encode", lambda message: sent.append(message) or encode(message))
+    for data in (os.urandom(256 << 10) for _ in range(10)):
+        assert remote.submit(bytes, data).result() == data
+    assert not [message for message in sent if isinstance(message, wire.PieceData)]
+    assert [message.attempt for message in sent if getattr(message, "data", None)].count(0) >= 5
+    assert len([message for message in sent if isinstance(message, wire.Fetch)]) <= 5
 
 
 def test_a_large_local_argument_needs_no_task_and_is_removed_after_its_call(local):
@@ -123,3 +153,7 @@ def test_a_lost_result_is_recomputed_from_the_arguments_of_a_dropped_future(loca
     found, new_client = local.submit(lambda pair: pair, second).result()
     assert found == expected
     assert new_client != client
+
+
+def test_local_calls_have_the_scripts_priority(local):
+    assert local.submit(os.nice, 0).result() == os.nice(0)

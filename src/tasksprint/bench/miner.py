@@ -41,7 +41,6 @@ from tasksprint.bench.errors import BenchmarkError, UnknownKernel
 from tasksprint.bench.fake_bitcoin_node import ADDRESS, FakeBitcoinNode
 from tasksprint.client.host.processor import processor_kind
 from tasksprint.coordinator.shell.job_files import printed
-from tasksprint.limits import NODE_NICE
 from tasksprint.native import nonce
 from tasksprint.programs.cores import available_cores
 from tasksprint.submitter.connection import ClusterConnection
@@ -99,11 +98,9 @@ def bare(kernel: str, seconds: float, barrier: Any) -> tuple[float, float]:
 
 
 def _prepare(barrier: Any) -> None:
-    """Lower this process's priority to that of a node. `programs/child.py` explains why that needs a new session."""
-    os.nice(NODE_NICE)
+    """Give this process a session of its own, as a node has. Linux may divide the CPU time among sessions."""
     with contextlib.suppress(OSError):
         os.setsid()
-        Path("/proc/self/autogroup").write_text(str(NODE_NICE))
     globals()["_begin"] = barrier
 
 

@@ -47,6 +47,7 @@ from tasksprint.programs.node_process import NodeProcess, Run, threads
 from tasksprint.programs.processes import Processes, SystemProcesses
 from tasksprint.programs.user_process import WANTED
 from tasksprint.sdk import inheritance, machine_faults
+from tasksprint.sdk.files import BESIDE
 from tasksprint.storage import disk
 from tasksprint.storage.cached_results import CachedResults
 from tasksprint.storage.result_store import ResultStore
@@ -486,6 +487,8 @@ class Agent:
         if (attempt := self.core.live(attempt_id)) is not None and needs_caching(attempt, result):
             attempt.is_cached = self.cache.put(attempt.assign.cache_key, result)
         self.core.result_made(attempt_id, result, self.now_ms())
+        if attempt is not None:
+            self.fetch_server.made(attempt, result)
         self.turns.now()
 
     def result_failed(self, attempt_id: AttemptId, error: str, kind: str = "disk") -> None:
@@ -519,8 +522,7 @@ class Agent:
 
     def _remove_folder(self, run: Run) -> None:
         """Remove the directory of an attempt that has no result, so that its partial files take no space."""
-        if os.path.isdir(run.folder):
-            self.result_store.remover.remove([Path(run.folder)])
+        self.result_store.remover.remove(Path(it) for it in (run.folder, run.folder + BESIDE) if os.path.lexists(it))
 
     def node_progress(self, node: NodeProcess, run: Run, progress: node_protocol.Progress) -> None:
         if progress.fraction is not None:

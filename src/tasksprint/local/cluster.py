@@ -178,12 +178,18 @@ class LocalCluster:
         slots = ["--slots", str(self.slots)] if self.slots else []
         where = ["--data-dir", str(self.folder / name)]
         where += ["--trace", str(self.trace)] if self.trace is not None else []
-        self._start(name, ["client", "--coordinators", ",".join(self.coordinators), *slots, *where, *common, *extra])
+        # The user waits for these nodes, so they must not yield to other programs. The daemons mostly sleep, and a fair
+        # scheduler therefore runs them promptly.
+        nice = [] if "TASKSPRINT_NODE_NICE" in {**os.environ, **(self.environment or {})} else ["--nice", "0"]
+        options = [*slots, *nice, *where, *common, *extra]
+        self._start(name, ["client", "--coordinators", ",".join(self.coordinators), *options])
 
     def _start(self, name: str, arguments: list[str]) -> None:
         environment = dict(self.environment or {})
         if self.spare_node and name.startswith("client") and _sandbox() == "none":
             environment[inheritance.SPARE_MODULE] = self.spare_node
+        if self.in_memory and self.clients == 1:
+            environment[inheritance.TEMPORARY] = str(self.folder)
         self.supervisor.add(SupervisedDaemon(name, arguments, environment))
 
     def _restart_delay_s(self, member: SupervisedDaemon, code: int) -> float | None:

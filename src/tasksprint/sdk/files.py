@@ -8,6 +8,10 @@ from typing import IO, TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from pathlib import Path
 
+# The name of a `SummedFile` that is not inside its task's directory. Its path is that of the directory, followed by
+# this name. Creating and removing a directory costs several times as much as writing 100 kB.
+BESIDE = ".result"
+
 
 class File:
     """The path of a file that a task has written in `self.folder`, or that it receives from a prerequisite.
@@ -107,3 +111,13 @@ class File:
         """
         with open(self._path, encoding="utf-8") as stream:
             return stream.read()
+
+
+class SummedFile(File):
+    """A result on a temporary local cluster, with the checksum that the node computed while it wrote the file."""
+
+    __slots__ = ("checksum",)
+
+    def __init__(self, name: str, checksum: bytes) -> None:
+        super().__init__(name)
+        self.checksum = checksum

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 # ENVIRONMENT and DESCRIPTORS are set for an Executor's local cluster. They let its nodes inherit the script's
 # environment and open files, as the workers of a `ProcessPoolExecutor` would.
 ENVIRONMENT = "TASKSPRINT_INHERIT_ENVIRONMENT"  # If set, programs inherit all environment variables.
@@ -15,7 +17,17 @@ IS_SPARE = "TASKSPRINT_IS_SPARE"
 # prefix of that message.
 SPARE_SIZE_BYTES = 4
 
+# The directory of a temporary local cluster. Its results never reach another machine, user or run, so the node that
+# writes one computes its checksum, and that serves as its digest.
+TEMPORARY = "TASKSPRINT_TEMPORARY_CLUSTER"
+
 OWNER = "TASKSPRINT_JOB_OWNER"  # The user who owns the node's job.
 # Set in a node that has restarted itself: the descriptor of the file that holds its state from before the restart.
 RESTARTED = "TASKSPRINT_RESTARTED"
 ASSIGNED_GPUS = "TASKSPRINT_ASSIGNED_GPUS"  # Set if the client has chosen the node's CUDA_VISIBLE_DEVICES.
+
+
+def is_temporary(path: str) -> bool:
+    """Return whether the path is inside the temporary local cluster that this process belongs to."""
+    folder = os.environ.get(TEMPORARY)
+    return bool(folder) and path.startswith(f"{folder}/")

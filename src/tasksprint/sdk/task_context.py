@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from tasksprint.limits import LINE_BYTES, MIB
 from tasksprint.sdk import machine_faults, restarting, seeding, streams
-from tasksprint.sdk.files import File
+from tasksprint.sdk.files import File, SummedFile
 from tasksprint.sdk.plain import NotPlain, dumps
 
 if TYPE_CHECKING:
@@ -130,6 +130,11 @@ class TaskContext:
         return Path(self._path)
 
     @property
+    def folder_path(self) -> str:
+        """The path of the task's directory, which may not exist yet."""
+        return self._path
+
+    @property
     def job_folder(self) -> str:
         """The directory on the client's disk that holds the job's task directories and its working directory."""
         return os.path.dirname(os.path.dirname(self._path))
@@ -204,6 +209,8 @@ class TaskContext:
         return f"{{{','.join(parts)}}}"
 
     def _piece(self, key: str, value: Any) -> str:
+        if isinstance(value, SummedFile):
+            return f'{{"$file":{dumps(os.fspath(value))},"checksum":"{value.checksum.hex()}"}}'
         if isinstance(value, File):
             return f'{{"$file":{dumps(self._relative_path(key, os.fspath(value)))}}}'
         if isinstance(value, dict) and "$file" in value:

@@ -62,6 +62,20 @@ def digest_file(path: Path) -> Piece:
     return Piece(size, digest.value(), True, path=path, changed_ns=changed_ns, checksum=checksum.value())
 
 
+def summed_file(path: Path, checksum: bytes = b"") -> Piece:
+    """Return a file of a temporary local cluster as a piece, whose digest is its checksum. Raises OSError.
+
+    The file is read only if its checksum is not given.
+    """
+    if checksum:
+        status = os.lstat(path)
+        size, changed_ns = status.st_size, status.st_mtime_ns
+    else:
+        size, changed_ns = _hash_file(path, computed := Checksum())
+        checksum = computed.value()
+    return Piece(size, checksum, True, path=path, changed_ns=changed_ns, checksum=checksum)
+
+
 def is_whole(piece: Piece) -> bool:
     """Return whether the piece's file exists and is unchanged. This reads the whole file."""
     assert piece.path is not None
@@ -398,6 +412,8 @@ def _paths(result_id: int, stored: _StoredResult) -> list[Path]:
 
 def _task_folder(path: Path, name: str) -> Path | None:
     """Return the nearest ancestor of `path` that is called `name`, or None."""
+    if name not in path.parts:  # This test is much faster than the search.
+        return None
     return next((parent for parent in path.parents if parent.name == name), None)
 
 

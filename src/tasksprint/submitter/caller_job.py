@@ -16,6 +16,7 @@ import secrets
 import shutil
 import tempfile
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,8 @@ import msgspec
 
 from tasksprint import limits
 from tasksprint.sdk import machine_faults
-from tasksprint.storage.result_store import digest_file
+from tasksprint.storage.result_store import digest_file, summed_file
+from tasksprint.submitter.announced_results import AnnouncedResults
 from tasksprint.submitter.batches import Batches
 from tasksprint.submitter.connection import NO_ROUTE, ClusterConnection
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable, NotHeld, NotReached
@@ -48,6 +50,7 @@ from tasksprint.view.operations import (
     StartTask,
     Want,
     Withdraw,
+    given_arguments,
 )
 from tasksprint.view.vocabulary import CALLER_GONE
 from tasksprint.wire import messages as wire
@@ -116,6 +119,8 @@ class CallerJob:
         self._connection_task: asyncio.Task[None]
         self._fetcher = Fetcher(connection.identity)
         self._linker = Fetcher(connection.identity, shares_files=connection.may_link_results)
+        self._announced = AnnouncedResults()
+        self._linker.on_announced = lambda address, message: self._announced.expect(self.job_id, address, message)
         # For each client address at which a fetch has failed, the time until which to ask the leader for a result's
         # holders instead of trying that address.
         self._avoided_until_s: dict[str, float] = {}
@@ -124,6 +129,7 @@ class CallerJob:
         # The directory in which to create `_folder`. Files can be hard-linked only if the client uses the same file
         # system.
         self.parent_folder: Path | None = None
+        self.is_temporary = False  # Whether the cluster is a temporary local one, on which checksums serve as digests.
 
     # --- opening and closing ------------------------------------------------------------------------------
 
@@ -284,20 +290,23 @@ class CallerJob:
             self._changed.clear()
             await self._changed.wait()
 
-    async def put(self, source: Path | bytes) -> tuple[int, str]:
+    async def put(self, source: Path | bytes, fetched: Piece | None = None) -> tuple[int, str]:
         """Upload data, and return the (task, key) by which calls can use it as a prerequisite.
 
         The data is stored as a file and transferred at most once to each machine. Calls may depend on it immediately,
         while the upload is still running. `ends` reports the upload's task once the cluster has the data. A source file
-        must not change while it is needed.
+        must not change while it is needed. If it holds a piece that was `fetched`, it is not hashed again.
         """
-        if _is_small_file(source):
-            piece = _store_upload(source, self._new_file())
+        piece_of = summed_file if self.is_temporary else digest_file
+        if fetched is not None:
+            piece = _store_upload(source, self._new_file(), partial(_copy_of, fetched))
+        elif _is_small_file(source):
+            piece = _store_upload(source, self._new_file(), piece_of)
         else:
-            piece = await self._loop.run_in_executor(None, _store_upload, source, self._new_file())
+            piece = await self._loop.run_in_executor(None, _store_upload, source, self._new_file(), piece_of)
         task = self.next_task
-        self._uploads.pieces[task] = piece
-        self.start(StartTask(task, GIVEN, b"null", cores=0, retries=limits.RETRIES_MAX))
+        self._uploads.add(self.job_id, task, piece)
+        self.start(StartTask(task, GIVEN, given_arguments(piece.digest), cores=0, retries=limits.RETRIES_MAX))
         return task, "value"
 
     def _new_file(self) -> Path:
@@ -319,8 +328,12 @@ class CallerJob:
 
         The file of a client on this machine is hard-linked, if the connection allows it. A file smaller than
         `memory_bytes` may be returned as a value. The holder that `end` names is tried first, which saves a request.
+        If `memory_bytes` exceeds ANNOUNCED_BYTES, that holder sends later values of up to that size unasked.
         """
-        to = Destination(self._new_file, memory_bytes)
+        arrival = self._announced.take(end.task, end.attempt, key)
+        if arrival is not None and (piece := await arrival) is not None:
+            return piece
+        to = Destination(self._new_file, memory_bytes, follows=key == "value" and memory_bytes > limits.ANNOUNCED_BYTES)
         if end.address and self._loop.time() >= self._avoided_until_s.get(end.address, 0):
             try:
                 return await fetch_from(self._linker, end.address, self.job_id, end.task, end.attempt, key, to)
@@ -331,6 +344,10 @@ class CallerJob:
                 # for it.
                 self._avoided_until_s[end.address] = self._loop.time() + AVOIDED_S
         return await self._fetch(self._linker, end.task, key, to)
+
+    async def intact_piece(self, end: End, key: str) -> Piece:
+        """Fetch a piece whose file has turned out to be damaged. Its holder verifies it, and may recompute it."""
+        return await self._fetch(self._linker, end.task, key, Destination(self._new_file, was_damaged=True))
 
     async def _fetch(self, fetcher: Fetcher, task: int, key: str, to: Destination) -> Piece:
         pause_ms, tries = POLL_MIN_MS, 0
@@ -559,7 +576,12 @@ def _is_small_file(source: Path | bytes) -> bool:
     return isinstance(source, Path) and source.stat().st_size <= limits.INLINE_HASH_BYTES
 
 
-def _store_upload(source: Path | bytes, path: Path) -> Piece:
+def _copy_of(piece: Piece, path: Path) -> Piece:
+    """Return the piece for a file that should have the same contents as `piece`."""
+    return Piece(piece.size, piece.digest, True, path=path, changed_ns=path.stat().st_mtime_ns, checksum=piece.checksum)
+
+
+def _store_upload(source: Path | bytes, path: Path, piece_of: Callable[[Path], Piece]) -> Piece:
     """Store the data in a private file at `path`, so that it can be resent, and return its piece."""
     try:
         with machine_faults.naming_directory(path):
@@ -574,4 +596,4 @@ def _store_upload(source: Path | bytes, path: Path) -> Piece:
         with contextlib.suppress(OSError):
             path.unlink()
         raise
-    return digest_file(path)
+    return piece_of(path)

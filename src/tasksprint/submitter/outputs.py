@@ -142,6 +142,8 @@ class Destination(NamedTuple):
     place: Callable[[], Path]  # A function that returns the path to which to write the file.
     # A file that is smaller than this may be returned in memory instead of being written to disk.
     memory_bytes: int = 0
+    was_damaged: bool = False  # Whether an earlier copy was corrupt, so that the holder must verify its file first.
+    follows: bool = False  # Whether the holder should send this piece of later results unasked.
 
 
 async def fetch_piece(
@@ -169,6 +171,8 @@ async def fetch_from(
             lambda request: wire.Fetch(request, job_id, task, attempt, key),
             place=to.place,
             memory_bytes=to.memory_bytes,
+            damaged=to.was_damaged,
+            subject=(task, attempt, key) if to.follows else None,
         )
     except FetchFailed as failed:
         kind = {"missing_key": ClusterError, "disk": CannotWrite}.get(failed.kind, NotReached)

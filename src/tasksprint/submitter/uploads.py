@@ -1,22 +1,30 @@
 """Uploads data from this process to the clients that need it.
 
-This process offers the data to the client that waits for it, and sends the data over the same connection. It opens the
-connections itself, so it need not be reachable. If a connection breaks, the offer is repeated until the client has the
-data.
+This process offers the data to the client that waits for it. Up to OFFERED_BYTES travel with the offer, and the client
+fetches larger data over the same connection. This process opens the connections itself, so it need not be reachable.
+If a connection breaks, the offer is repeated until the client has the data.
+
+Learning which client waits takes a round trip. But placement is deterministic, so the uploads of one burst normally go
+to the same clients as those of the previous burst. They are therefore offered there at once. A wrong guess wastes one
+transfer, and the data is then offered again.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from dataclasses import dataclass, field
 
-from tasksprint.limits import RECONNECT_MAX_MS
+from tasksprint.limits import MIB, OFFERED_BYTES, RECONNECT_MAX_MS
 from tasksprint.storage.result_store import is_whole
 from tasksprint.transfer.serve import Outgoing
 from tasksprint.transport import Handlers, Identity, Link, LinkError, connect_once
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Piece
+
+UNCONFIRMED_BYTES = 8 * MIB  # Offers bring no data while this much has been sent for uploads that have not ended.
+GUESSES = 64  # The maximum number of uploads per burst whose clients are guessed.
 
 _logger = logging.getLogger(__name__)
 
@@ -31,6 +39,7 @@ class _Client:
     link: Link | None = None
     outgoing: Outgoing | None = None
     connecting: asyncio.Task[None] | None = None
+    takes_data: bool = True  # False once it has fetched data that an offer had brought, as release 0.3 does.
 
 
 class Uploads:
@@ -42,15 +51,33 @@ class Uploads:
         self._identity = identity
         self._job_id = ""
         self._clients: dict[str, _Client] = {}
+        self._pending: dict[int, int] = {}  # For each upload that has not ended, how many were pending before it.
+        self._usual: dict[int, _Client] = {}  # For each such number, the client that got the latest upload.
+        # The connection on which the data of each pending upload has been sent with an offer, and its size.
+        self._sent: dict[int, tuple[Link, int]] = {}
+        self._offered_bytes = 0
 
     @property
     def bytes_sent(self) -> int:
-        return sum(client.outgoing.bytes_sent for client in self._clients.values() if client.outgoing is not None)
+        fetched = (client.outgoing.bytes_sent for client in self._clients.values() if client.outgoing is not None)
+        return self._offered_bytes + sum(fetched)
 
     @property
     def busy(self) -> bool:
-        """Whether any client is waiting for data."""
+        """Whether an upload has not ended."""
+        return bool(self._pending) or self._is_awaited
+
+    @property
+    def _is_awaited(self) -> bool:
         return any(client.wanted for client in self._clients.values())
+
+    def add(self, job_id: str, task: int, piece: Piece) -> None:
+        """Make the data of a new upload task available, and offer it to the client that will probably get the task."""
+        self._job_id, self.pieces[task] = job_id, piece
+        place = self._pending[task] = len(self._pending)
+        client = self._usual.get(place)
+        if client is not None and client.link is not None and client.takes_data and not self._is_awaited:
+            self._offer(client, task, 0)
 
     def ask(self, job_id: str, wanted: wire.UploadRequest) -> bool:
         """Offer a task's data to the client that waits for it. Return False if this process has no intact copy."""
@@ -66,8 +93,10 @@ class Uploads:
         self._withdraw(wanted.task)
         client = self._clients.setdefault(wanted.address, _Client(wanted.address))
         client.wanted[wanted.task] = wanted.attempt
+        if (place := self._pending.get(wanted.task, GUESSES)) < GUESSES:
+            self._usual[place] = client
         if client.link is not None:
-            self._offer(client, wanted.task)
+            self._offer(client, wanted.task, wanted.attempt)
         elif client.connecting is None:
             client.connecting = asyncio.get_running_loop().create_task(self._connect(client))
         return True
@@ -78,6 +107,8 @@ class Uploads:
         An offer for a later attempt is kept. The client may have lost the data after the task ended, and the cluster
         then started the later attempt to upload the data again.
         """
+        self._pending.pop(task, None)
+        self._sent.pop(task, None)
         for client in self._clients.values():
             if client.wanted.get(task) == 1:
                 del client.wanted[task]
@@ -88,6 +119,7 @@ class Uploads:
 
     def forget(self, task: int) -> None:
         """Delete a task's data, which will not be requested again."""
+        self.ended(task)
         self._withdraw(task)
         piece = self.pieces.pop(task, None)
         if piece is not None and piece.path is not None:
@@ -116,22 +148,40 @@ class Uploads:
                 await asyncio.sleep(RECONNECT_MAX_MS / 1_000)
                 continue
             client.link, client.outgoing = link, Outgoing(link)
-            for task in client.wanted:
-                self._offer(client, task)
+            for task, attempt in client.wanted.items():
+                self._offer(client, task, attempt)
             break
         client.connecting = None
 
-    def _offer(self, client: _Client, task: int) -> None:
+    def _offer(self, client: _Client, task: int, attempt: int) -> None:
         assert client.link is not None
         piece = self.pieces[task]
         path = str(piece.path) if self.names_files else ""
-        offer = wire.Offer(self._job_id, task, client.wanted[task], path, piece.size, piece.digest)
+        data = None if path and client.link.near else self._data_to_bring(client, client.link, task)
+        offer = wire.Offer(self._job_id, task, attempt, path, piece.size, piece.digest, piece.checksum, data)
         client.link.send(wire.encode(offer))
+
+    def _data_to_bring(self, client: _Client, link: Link, task: int) -> bytes | None:
+        """Return the data that should travel with an offer, and record it as sent. Return None if there is none."""
+        piece = self.pieces[task]
+        if not client.takes_data or piece.size > OFFERED_BYTES or task not in self._pending:
+            return None
+        if self._sent.get(task) == (link, piece.size):
+            return None
+        if max(sum(size for _, size in self._sent.values()), link.backlog) + piece.size > UNCONFIRMED_BYTES:
+            return None
+        with contextlib.suppress(OSError):  # The client's fetch finds out what is wrong.
+            if len(data := piece.read()) == piece.size:
+                self._sent[task] = link, piece.size
+                self._offered_bytes += piece.size
+                return data
+        return None
 
     def _closed(self, client: _Client) -> None:
         if client.outgoing is not None:
             client.outgoing.close()
         client.link = client.outgoing = None
+        client.takes_data = True
         if client.wanted and client.connecting is None:
             client.connecting = asyncio.get_running_loop().create_task(self._connect(client))
 
@@ -146,6 +196,7 @@ class Uploads:
                 client.outgoing.stop(message.request)
             elif message.task in self.pieces:
                 piece = self.pieces[message.task]
+                client.takes_data &= self._sent.get(message.task) != (client.link, piece.size)
                 client.outgoing.send(message.request, piece.digest, piece, offset=message.offset)
             else:
                 client.outgoing.gone(message.request, "lost", "the caller does not have it any more")

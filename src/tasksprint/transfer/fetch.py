@@ -56,6 +56,8 @@ class FetchRequest:
     # A file below this size that arrives in one message is kept in memory instead of being written to disk.
     memory_bytes: int = 0
     proves_digest: bool = False  # Whether to verify a file by its digest instead of by the faster checksum.
+    # The (task, attempt, key) of the piece, if the fetcher follows a job. It is compared with announcements.
+    subject: tuple[int, int, str] | None = None
     tries: int = 0
     damaged: bool = False  # Whether the previous try delivered corrupt data.
     request: int = 0
@@ -82,9 +84,11 @@ class FetchRequest:
             raise Damaged("received a file where a value was expected")
         return self.file
 
-    def ask(self) -> Request:
+    def ask(self, announcements: int) -> Request:
         asked = self.make(self.request)
-        return replace(asked, damaged=True) if self.damaged and isinstance(asked, wire.Fetch) else asked
+        if isinstance(asked, wire.Fetch) and (self.damaged or self.subject):
+            return replace(asked, damaged=self.damaged, announcements=announcements if self.subject else -1)
+        return asked
 
     def part(self, **fields: Any) -> FetchRequest:
         """Return a fetch for one block of this file, from the same supplier."""
@@ -112,6 +116,7 @@ class SupplierConnection:
     batches: deque[Callable[[], None]] = field(default_factory=deque)
     is_inbound: bool = False  # Whether the peer opened the connection, as a caller does to upload its own data.
     unanswered: int = 0  # The number of consecutive unanswered pings.
+    announcements: int = 0  # The number of announcements that have arrived.
 
 
 class Fetcher:
@@ -140,6 +145,9 @@ class Fetcher:
         self._writer = writer = ChunkWriter()
         self._pacer = ReceivePacer(lambda link: link in writer.paused_links)
         self.bytes_received = 0
+        # If set, a fetch with a `subject` makes its supplier send later results unasked. This function is called with
+        # the supplier's address for each, and returns the fetch that receives it.
+        self.on_announced: Callable[[str, wire.Announcement], FetchRequest] | None = None
 
     def fetch(self, wanted: FetchRequest) -> None:
         """Start a fetch. One of its two callbacks is called later, unless `stop` or `close` is called first."""
@@ -195,6 +203,9 @@ class Fetcher:
             supplier.batches.append(answered)
         else:
             self._loop.call_soon(answered)
+        self._keep_watching()
+
+    def _keep_watching(self) -> None:
         if self._watch is None:
             self._watch = self._loop.call_later(PING_MS / 1_000, self._check_suppliers)
 
@@ -278,7 +289,8 @@ class Fetcher:
 
     def _send(self, supplier: SupplierConnection, link: Link, wanted: Sequence[FetchRequest]) -> bool:
         """Send the requests. Return whether they went in a `Fetches` message, which gets its own response."""
-        asked = [each.ask() for each in wanted]
+        seen = supplier.announcements if self.on_announced is not None else -1
+        asked = [each.ask(seen) for each in wanted]
         fetches = [each for each in asked if isinstance(each, wire.Fetch)]
         for job_id in {} if supplier.is_inbound else {each.job_id: None for each in fetches}:
             if job_id in self._permits:
@@ -328,8 +340,7 @@ class Fetcher:
         for supplier in list(self._suppliers.values()):
             if not supplier.wanted:
                 continue
-            if self._watch is None:
-                self._watch = self._loop.call_later(PING_MS / 1_000, self._check_suppliers)
+            self._keep_watching()
             if supplier.link is not None:
                 self._check_supplier(supplier, supplier.link)
 
@@ -353,6 +364,9 @@ class Fetcher:
 
     def _handle(self, supplier: SupplierConnection, message: wire.FromSupplier) -> None:
         if isinstance(message, wire.Pong):
+            return
+        if isinstance(message, wire.Announcement):
+            self._announced(supplier, message)
             return
         if isinstance(message, wire.PieceBatch):
             for piece in message.pieces:
@@ -378,6 +392,18 @@ class Fetcher:
             if supplier.link is not None:
                 supplier.link.send(wire.encode(wire.StopFetch(message.request)))
             self.failed(wanted, error)
+
+    def _announced(self, supplier: SupplierConnection, message: wire.Announcement) -> None:
+        """Expect a piece that the supplier sends unasked. It answers a fetch that has crossed the announcement."""
+        if self.on_announced is None:
+            return
+        supplier.announcements += 1
+        subject = message.task, message.attempt, message.key
+        crossed = [each for each in supplier.wanted.values() if each.subject == subject and each.header is None]
+        wanted = supplier.wanted.pop(crossed[0].request) if crossed else self.on_announced(supplier.address, message)
+        wanted.request = message.request
+        supplier.wanted[wanted.request] = wanted
+        self._keep_watching()
 
     def failed(self, wanted: FetchRequest, error: Exception) -> None:
         """Retry or fail a fetch whose data is corrupt or cannot be written."""

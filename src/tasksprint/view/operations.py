@@ -64,6 +64,11 @@ class LongStart(StartTask, tag="start", frozen=True, gc=False):
 GIVEN = "$given"  # The name of a task whose result is not computed, but uploaded by the Executor that drives the job.
 
 
+def given_arguments(digest: bytes) -> bytes:
+    """Return the arguments of a GIVEN task, by which a client recognizes data that has arrived before the task."""
+    return b'"%b"' % digest.hex().encode()
+
+
 # The error of a task with a limit while the rules in force cannot enforce it.
 NO_LIMITS = (
     "the option `limit` needs a release later than 0.2 on all coordinators, and each of them must have been online "
@@ -133,6 +138,8 @@ class DefineActor(Action, tag="actor", frozen=True, gc=False):
     memory: int
     is_stream: bool
     description: bytes  # JSON text with which a later caller can take the actor over.
+    saves_calls: bool = False  # Whether the caller holds each answer back until the state is saved. For `status`.
+    resumes: int = 0  # A safe saved state from which the actor continues, even if it has failed.
 
 
 class EndActor(Action, tag="end_actor", frozen=True, gc=False):

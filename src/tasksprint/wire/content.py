@@ -7,7 +7,8 @@ need different functions. Otherwise a short piece that contained such a list of 
 long piece.
 
 A file also has a checksum, which is built in the same way from XXH3 and is twenty times faster to compute. The checksum
-detects corruption on disk or in transit. It is not cryptographic, so it never enters the replicated log.
+detects corruption on disk or in transit. It is not cryptographic, so it serves as the digest only on a temporary local
+cluster, where no other machine, user or run can rely on it.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ def checksums(data: Buffer, size: int) -> bytes:
     return b"".join([xxh3_128_digest(view[at : at + size]) for at in range(0, len(view), size)])
 
 
-def piece_checksum(content: bytes) -> bytes:
+def piece_checksum(content: bytes | memoryview) -> bytes:
     if 0 < len(content) <= LEAF_BYTES:
         return xxh3_128_digest(xxh3_128_digest(content))
     return xxh3_128_digest(checksums(content, LEAF_BYTES))

@@ -27,6 +27,21 @@ class Fetch(WireMessage, tag="fetch", frozen=True, gc=False):
     # Whether the previous transfer arrived corrupt. If so, the process that holds the piece should verify its file
     # before sending it again.
     damaged: bool = False
+    # If this is 0 or more, the sender *follows* the job: it wants the piece `key` of each later result without asking
+    # (see `Announcement`). The number counts the announcements that it has received on this connection.
+    announcements: int = -1
+
+
+class Announcement(WireMessage, tag="announcement", frozen=True, gc=False):
+    """Tells a caller that follows a job that a new piece comes as the reply to `request`, which is negative.
+
+    The supplier ignores a Fetch of this piece that was sent before the announcement arrived.
+    """
+
+    request: int
+    task: int
+    attempt: int
+    key: Text
 
 
 class Fetches(WireMessage, tag="fetches", frozen=True, gc=False):
@@ -80,7 +95,8 @@ class GetLog(WireMessage, tag="get_log", frozen=True, gc=False):
 class Offer(WireMessage, tag="offer", frozen=True, gc=False):
     """Tells a client that the sender has data that the client is waiting for.
 
-    The client can fetch the data over the same connection.
+    The client can fetch the data over the same connection, unless the offer brings it along. With the attempt 0, the
+    offer is for any attempt of a task whose arguments name the digest.
     """
 
     job_id: Text
@@ -89,6 +105,8 @@ class Offer(WireMessage, tag="offer", frozen=True, gc=False):
     path: str  # The path of the file on the sender's machine. The file has a random name.
     size: int
     digest: bytes
+    checksum: bytes = b""
+    data: bytes | None = None
 
 
 class Ping(WireMessage, tag="ping", frozen=True, gc=False):

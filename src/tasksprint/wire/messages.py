@@ -17,6 +17,7 @@ from tasksprint.paxos.messages import AnyMessage
 from tasksprint.view.client_changes import AnyChange
 from tasksprint.view.operations import AnyReport, Held, JobSpec, Running
 from tasksprint.wire import queries
+from tasksprint.wire.fetch_messages import Announcement as Announcement
 from tasksprint.wire.fetch_messages import Fetch as Fetch
 from tasksprint.wire.fetch_messages import Fetches as Fetches
 from tasksprint.wire.fetch_messages import GetLog as GetLog
@@ -529,7 +530,7 @@ FromCoordinator = (
     | Admitted
     | Permit
 )
-FromSupplier = PieceData | PieceBatch | PieceChunk | Gone | Pong
+FromSupplier = PieceData | PieceBatch | PieceChunk | Gone | Pong | Announcement
 # The messages that a client which serves results may receive. They include replies, because after an Offer that client
 # fetches over the same connection.
 ToSupplier = Fetch | Fetches | StopFetch | ShareFiles | GetLog | Ping | Offer | Permit | FromSupplier

@@ -198,6 +198,7 @@ class FilePiece(Struct, frozen=True, gc=False):
     """
 
     name: str
+    checksum: bytes = b""  # Only the node of an Executor sends this, on a temporary local cluster (`sdk.files`).
 
 
 class Done(Struct):
@@ -232,6 +233,7 @@ class _Keys(Struct):
 
 class _FileForm(Struct, forbid_unknown_fields=True):
     file: str = msgspec.field(name="$file")
+    checksum: Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")] = ""
 
 
 class _AnyFileForm(Struct):
@@ -320,15 +322,15 @@ def _piece(task: int, key: str, raw: Raw) -> bytes | FilePiece:
     if text[:1] != b"{" or b'"$file"' not in text[:QUOTED_BYTES]:
         return text
     try:
-        name = _decode_file(text).file
+        form = _decode_file(text)
     except msgspec.ValidationError as error:
         if not bytes(_decode_any_file(text).file):
             return text  # The "$file" is nested deeper inside the value, so it is ordinary data.
         raise NodeError(f'the piece {key!r} of task {task} is not of the form {{"$file": "name"}}: {error}') from None
-    problem = file_name_error(name)
+    problem = file_name_error(form.file)
     if problem:
-        raise NodeError(f"the piece {key!r} of task {task} names the file {name[:NAME_CHARS]!r}: {problem}")
-    return FilePiece(name)
+        raise NodeError(f"the piece {key!r} of task {task} names the file {form.file[:NAME_CHARS]!r}: {problem}")
+    return FilePiece(form.file, bytes.fromhex(form.checksum))
 
 
 def file_name_error(name: str) -> str:

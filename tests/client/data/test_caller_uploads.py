@@ -11,13 +11,14 @@ from tests.client.harness import JOB, JOB_ID, ClientHarness, assign, result
 
 from tasksprint.client.core import effects
 from tasksprint.client.core.records import AttemptId
+from tasksprint.client.data import caller_uploads
 from tasksprint.client.data.caller_uploads import CallerUploads
 from tasksprint.transfer.fetch import FetchRequest
-from tasksprint.view.operations import GIVEN, Done
+from tasksprint.view.operations import GIVEN, Done, given_arguments
 from tasksprint.wire import messages as wire
-from tasksprint.wire.results import Piece
+from tasksprint.wire.results import Piece, piece_digest
 
-TAKE = effects.TakeGiven(JOB, 1, 1, JOB_ID)
+TAKE = effects.TakeGiven(JOB, 1, 1, JOB_ID, args=b"{}")
 
 
 def test_core_requests_the_upload_and_reports_it_as_done() -> None:
@@ -102,3 +103,26 @@ def test_a_file_on_this_machine_is_linked(tmp_path: Path) -> None:
     ((_, pieces),) = harness.made
     assert pieces["value"].read() == b"data"
     assert not harness.wanted
+
+
+@pytest.mark.parametrize(
+    ("task_data", "sent", "outcome"),
+    [(b"data", b"data", "stored"), (b"data", b"dada", "fetched"), (b"else", b"data", "ignored")],
+)
+def test_data_that_precedes_its_task_counts_only_if_it_is_intact_and_the_tasks(tmp_path, task_data, sent, outcome):
+    harness = UploadsHarness(tmp_path)
+    harness.uploads.offered(Link(7), wire.Offer(JOB_ID, 1, 0, "", 4, piece_digest(b"data"), data=sent))
+    harness.uploads.take(effects.TakeGiven(JOB, 1, 1, JOB_ID, args=given_arguments(piece_digest(task_data))))
+    assert [pieces["value"].read() for _, pieces in harness.made] == [b"data"] * (outcome == "stored")
+    assert len(harness.wanted) == (outcome == "fetched")
+
+
+def test_waiting_data_above_the_limit_is_dropped_and_fetched_later(tmp_path, monkeypatch):
+    monkeypatch.setattr(caller_uploads, "OFFERS_BYTES", 7)
+    harness = UploadsHarness(tmp_path)
+    for task in (1, 2):
+        harness.uploads.offered(Link(7), wire.Offer(JOB_ID, task, 1, "", 4, piece_digest(b"data"), data=b"data"))
+    for task in (1, 2):
+        harness.uploads.take(effects.TakeGiven(JOB, task, 1, JOB_ID))
+    assert [each.make(0).task for each in harness.wanted] == [1]
+    assert [attempt for attempt, _ in harness.made] == [(JOB, 2, 1)]

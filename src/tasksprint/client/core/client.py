@@ -379,7 +379,7 @@ class ClientCore:
         # with the coordinators.
         attempt.state = AttemptState.SENT
         info = self.jobs[attempt.assign.job].info
-        self._effects.append(effects.TakeGiven(*attempt.id, info.job_id, info.owner))
+        self._effects.append(effects.TakeGiven(*attempt.id, info.job_id, info.owner, attempt.assign.args))
 
     def fail(self, attempt: AttemptRecord, kind: str, error: str) -> None:
         """End the attempt and send a `Failed` report of the given kind.

@@ -115,6 +115,7 @@ class TakeGiven(BaseEffect, frozen=True, gc=False):
     attempt: int
     job_id: str
     owner: str = ""  # The user who owns the job.
+    args: bytes = b""  # The task's arguments.
 
 
 class CopyResult(BaseEffect, frozen=True, gc=False):

@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING, Protocol
 from msgspec.structs import replace
 
 from tasksprint.client.core import effects
+from tasksprint.client.core.records import AttemptRecord
 from tasksprint.client.data.caller_uploads import CallerUploads
+from tasksprint.client.data.followers import Follower
 from tasksprint.client.data.integrity import IntegrityChecker
 from tasksprint.client.data.output_store import KEPT, OutputStore
 from tasksprint.client.data.permits import PresentedPermits
@@ -21,7 +23,7 @@ from tasksprint.transfer.serve import Outgoing
 from tasksprint.transport import Handlers, Identity, Link
 from tasksprint.wire import messages as wire
 from tasksprint.wire.credentials import CLIENT, COORDINATOR, SUBMITTER, VIEWER
-from tasksprint.wire.results import Piece, piece_digest
+from tasksprint.wire.results import Piece, Result, piece_digest
 
 if TYPE_CHECKING:
     from tasksprint.client.core.client import ClientCore
@@ -51,6 +53,7 @@ class FetchServer:
         self._outgoing: dict[int, Outgoing] = {}
         # The permits (proofs that a client may read a job's results) that each peer presented, by connection number.
         self._permits: dict[int, PresentedPermits] = {}
+        self._followers: dict[Link, Follower] = {}
         self._next_link = 0
         self.handlers = Handlers(
             on_up=self._up, on_messages=self._messages, on_closed=self._closed, on_drain=self._drained,
@@ -66,6 +69,7 @@ class FetchServer:
     def _closed(self, link: Link, reason: str) -> None:
         self._outgoing.pop(link.data).close()
         del self._permits[link.data]
+        self._followers.pop(link, None)
         self._owner.uploads.closed(link, reason)
         self._owner.core.fetch_stopped(link.data, None)
 
@@ -184,11 +188,30 @@ class FetchServer:
                 self._owner.integrity.check([piece], partial(self._serve_kept, link.data, each, piece))
             else:
                 self._serve_kept(link.data, each, piece, [])
-        rest = [each for each in asked if each.attempt]
+        rest = [each for each in asked if each.attempt and not self._is_under_way(link, each)]
         if isinstance(message, wire.Fetches):
             self._owner.core.fetches_requested(link.data, wire.Fetches(rest), now_ms)
         elif rest:
             self._owner.core.fetches_requested(link.data, message, now_ms)
+
+    def _is_under_way(self, link: Link, fetch: wire.Fetch) -> bool:
+        """Let the peer follow the job if it asks to. Return whether the piece has been sent to it unasked."""
+        if fetch.announcements < 0:
+            return False
+        if link not in self._followers:
+            self._followers[link] = Follower(fetch.job_id, fetch.key)
+        return self._followers[link].has_crossed(fetch)
+
+    def made(self, attempt: AttemptRecord, result: Result) -> None:
+        """Send a new result to the caller that follows its job."""
+        core = self._owner.core
+        for link, follower in list(self._followers.items()):
+            if link.paused or core.numbers.get(follower.job_id) != attempt.assign.job:
+                continue
+            if core.results.has(*attempt.id) and (message := follower.announce(attempt.assign, result)):
+                link.send(wire.encode(message))
+                piece = result.pieces[message.key]
+                self._serve(effects.Serve(link.data, message.request, attempt.id, result.digest, piece), [])
 
     def _serve_kept(self, link: int, message: wire.Fetch, piece: Piece, damaged: list[str]) -> None:
         if damaged:

@@ -1,6 +1,7 @@
 """Turns the results and checkpoints that nodes produce into hashed pieces.
 
-Large files are hashed in a thread. A checkpoint file is moved away immediately, because its node keeps running.
+Large files are hashed in a thread, unless their node has computed the checksum (`sdk.inheritance.TEMPORARY`). A
+checkpoint file is moved away immediately, because its node keeps running.
 """
 
 from __future__ import annotations
@@ -13,8 +14,9 @@ from typing import Any, Protocol
 from tasksprint.client.core.records import AttemptId
 from tasksprint.limits import CHECKPOINT_BYTES, INLINE_HASH_BYTES
 from tasksprint.programs.node_process import Run
-from tasksprint.sdk import machine_faults
-from tasksprint.storage.result_store import ResultFileError, ResultStore, digest_file
+from tasksprint.sdk import inheritance, machine_faults
+from tasksprint.sdk.files import BESIDE
+from tasksprint.storage.result_store import ResultFileError, ResultStore, digest_file, summed_file
 from tasksprint.wire import node_protocol
 from tasksprint.wire.results import Piece, piece_digest
 
@@ -58,8 +60,8 @@ class ResultBuilder:
         large: list[tuple[str, Path]] = []
         try:
             for key, made in done.result.items():
-                if isinstance(made, bytes):
-                    pieces[key] = _of_value(made)
+                if isinstance(made, bytes) or made.checksum:
+                    pieces[key] = self._piece(run, made)
                     continue
                 path = self._store.file_of(Path(run.folder), made.name)
                 if path.stat().st_size > INLINE_HASH_BYTES:
@@ -76,6 +78,16 @@ class ResultBuilder:
         else:
             self._listener.made(attempt_id, pieces, done.read, run_us)
 
+    def _piece(self, run: Run, made: bytes | node_protocol.FilePiece) -> Piece:
+        if isinstance(made, bytes):
+            return _of_value(made)
+        if not made.checksum:
+            return digest_file(self._store.file_of(Path(run.folder), made.name))
+        if not inheritance.is_temporary(run.folder):
+            raise ResultFileError(f'the file {made.name!r} has a field besides "$file"')
+        path = Path(run.folder + BESIDE) if made.name == BESIDE else self._store.file_of(Path(run.folder), made.name)
+        return summed_file(path, made.checksum)
+
     def _not_found(self, attempt_id: AttemptId, error: Exception, about: str = "") -> None:
         self._listener.result_failed(attempt_id, f"{about}{error}", machine_faults.of_client_error(error, "protocol"))
 
@@ -83,11 +95,7 @@ class ResultBuilder:
         """Hash a result that has many files, in a thread."""
 
         def found() -> dict[str, Piece]:
-            file_of, folder = self._store.file_of, Path(run.folder)
-            return {
-                key: _of_value(made) if isinstance(made, bytes) else digest_file(file_of(folder, made.name))
-                for key, made in done.result.items()
-            }
+            return {key: self._piece(run, made) for key, made in done.result.items()}
 
         try:
             pieces = await asyncio.get_running_loop().run_in_executor(None, found)

@@ -17,15 +17,26 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tasksprint.sdk import machine_faults
+from tasksprint.wire.content import piece_checksum
+from tasksprint.wire.results import Piece
 from tasksprint.worker.pickling import blobs
-from tasksprint.worker.pickling.file_memory import MAP_BYTES
+from tasksprint.worker.pickling.file_memory import MAP_BYTES, contents
+
+
+def verified_copy(path: str | Path, piece: Piece | None) -> memoryview:
+    """Read a file into writable memory. Raises OSError if it differs from `piece`."""
+    data = contents(path, writable=True, as_copy=True)
+    if piece is not None and (len(data) != piece.size or (piece.checksum and piece_checksum(data) != piece.checksum)):
+        raise OSError(f"the file {path} is corrupt")
+    return data
 
 
 class SpoolFile:
     """A file that exists for as long as this object does."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, piece: Piece | None = None) -> None:
         self.path = str(path)
+        self.piece = piece  # The digest and the checksum, if the file is a result that was fetched.
         self.size = 0
         self.process = os.getpid()
 
@@ -44,6 +55,10 @@ class SpoolFile:
             raise
         self.size += size
         return Spooled(self, blobs.location(self.path, start, size, blobs.checksum(pickled, buffers)), size)
+
+    def copy(self) -> memoryview:
+        """Read the file into writable memory. Raises OSError if it is known to be damaged."""
+        return verified_copy(self.path, self.piece)
 
     def __del__(self) -> None:
         if os.getpid() == self.process:  # A forked child must not remove its parent's file.

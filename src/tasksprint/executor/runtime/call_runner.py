@@ -19,11 +19,12 @@ from tasksprint.executor.runtime.cancellation import Cancellation
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.nested_calls import NestedCallTracker
 from tasksprint.executor.runtime.open_calls import OpenCalls
+from tasksprint.executor.runtime.result_copies import fetch_copy
 from tasksprint.submitter.caller_job import End
 from tasksprint.view.operations import WITHDRAWN, StartTask
 from tasksprint.view.vocabulary import split_failure
+from tasksprint.wire.results import Piece
 from tasksprint.worker.pickling import blobs
-from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 FETCHES = 64  # The maximum number of concurrent result fetches. Each needs a request to the leader and an open file.
 MISSING_INPUT = "an argument is missing: the call that computes it was cancelled, or its data could not be uploaded"
@@ -41,7 +42,7 @@ class Arguments(Protocol):
 
     def on_task(self, call: Call[Any]) -> None: ...
 
-    def on_result(self, call: Call[Any], piece: Path | bytearray | bytes) -> None: ...
+    def on_result(self, call: Call[Any], piece: Path | bytes | bytearray) -> None: ...
 
 
 class CallRunner:
@@ -169,7 +170,7 @@ class CallRunner:
             if request is not None and request.stays and "raised" not in end.values:
                 self._open.resolve(call, None)
             elif "value" in end.values:
-                self._settle(call, end.values["value"])
+                self._settle_text(call, end.values["value"])
             else:
                 self._job.thread.in_background(self.fetch(call, end))
         elif end.state == "killed":
@@ -204,30 +205,26 @@ class CallRunner:
 
     async def fetch(self, call: Call[Any], end: End) -> None:
         """Resolve a future with the result of a task that has succeeded. Fetch the result if `end` lacks it."""
-        if "value" in end.values:
-            self._settle(call, end.values["value"])
+        if call.key in end.values:
+            self._settle_text(call, end.values[call.key])
             return
         try:
             async with self._fetch_slots:
-                piece = await self._job.calls.read_only_piece(end, "value", MAP_BYTES)
-            if piece.value is not None:
-                self._settle(call, bytearray(piece.value) if piece.is_file else piece.value)
-            elif piece.path is not None:
-                self._settle(call, piece.path)
-                piece.path.unlink()  # A memory map of the file stays valid after unlinking.
+                piece, data = await fetch_copy(self._job.calls, end, call.key)
+            self._settle(call, piece, data)
+            if piece.path is not None:
+                piece.path.unlink()
         except Exception as error:
             self._open.reject(call, outcomes.failure(call, str(error)))
 
-    def _settle(self, call: Call[Any], piece: Path | bytearray | bytes) -> None:
-        """Load a call's result from a file, from the contents of a file or from JSON text, and resolve its future."""
-        self._arguments.on_result(call, piece)
+    def _settle_text(self, call: Call[Any], text: bytes) -> None:
+        self._settle(call, Piece(len(text), b"", False, text), None)
+
+    def _settle(self, call: Call[Any], piece: Piece, data: memoryview | None) -> None:
+        """Load a call's result from the contents of its file (`data`) or from JSON text, and resolve its future."""
+        self._arguments.on_result(call, piece.path or (piece.read() if data is None else bytearray(data)))
         try:
-            if isinstance(piece, Path):
-                kind, value = blobs.read_file(piece, own=True)
-            elif isinstance(piece, bytearray):
-                kind, value = blobs.loads(memoryview(piece))
-            else:
-                kind, value = blobs.read_text(piece[1:-1].decode())
+            kind, value = blobs.read_text(piece.read()[1:-1].decode()) if data is None else blobs.loads(data)
             outcome = value if kind == blobs.VALUE else outcomes.exception(value)
         except BaseException as fault:  # Unpickling runs user code, which may raise anything.
             self._open.reject(call, outcomes.unloadable(call, fault))

@@ -50,6 +50,7 @@ class ExecutorJob:
         spec = JobSpec(settings.name or _script_name(), [], NODE, b"null", settings.seed)
         self.calls = await CallerJob.open(cluster.connection, spec, settings.name, grace_s=settings.grace_s)
         self.calls.parent_folder, self.first_task = cluster.folder, self.calls.next_task
+        self.calls.is_temporary = self.backend.is_temporary
         self.clients = ClientList(self.calls.query)
         self._output = OutputRelay(self.thread, self.log_poller, self._on_task_end)
 

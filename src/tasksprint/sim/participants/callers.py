@@ -166,7 +166,7 @@ class SimulatedCaller(Host):
     async def _fetch(self, calls: CallerJob, end: End) -> None:
         """Fetch and check a call's full result, which must work even if the client that stored it was lost."""
         try:
-            found = await calls.read_only_piece(end, "value")
+            found = await calls.read_only_piece(end, "value", CHUNK_BYTES)
         except ClusterError as error:
             if not (self.life > 1 and self.used.get(end.task)) and "has ended" not in str(error) and not calls._over:
                 self.world.violate("calls", f"{self.name}: the result of call {end.task} cannot be fetched: {error}")

@@ -17,11 +17,12 @@ import struct
 import sys
 import time
 from binascii import a2b_base64, b2a_base64
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
-from tasksprint.limits import FILE_FRESH_MS, REHASHED_BYTES_PER_MS
+from tasksprint.limits import FILE_FRESH_MS, LEAF_BYTES, REHASHED_BYTES_PER_MS
 from tasksprint.worker.pickling import unpickling
 from tasksprint.worker.pickling.file_memory import MAP_BYTES, contents
 
@@ -42,6 +43,9 @@ PROTOCOL = 5
 SIMPLE = frozenset([int, float, complex, bool, str, bytes, type(None)])
 
 Buffers = list[memoryview]
+
+# For each location that this process has mapped since `verify_mapped` was last called, the arguments of `_check_file`.
+_mapped: dict[str, tuple[str, tuple[int, int], str, float]] = {}
 
 
 class BufferCollector:
@@ -105,6 +109,18 @@ def write_file(path: str | os.PathLike[str], kind: str, pickled: bytes, buffers:
 
 def write(stream: io.FileIO, kind: str, pickled: bytes, buffers: Buffers) -> int:
     """Write a large blob to `stream` in the file format described above, and return its size."""
+    parts = file_parts(kind, pickled, buffers)
+    size = sum(map(len, parts))
+    if size >= MAP_BYTES and sys.platform == "linux":
+        with suppress(OSError):  # Allocating the blocks in one step makes writing about a quarter faster.
+            os.posix_fallocate(stream.fileno(), stream.tell(), size)
+    for at in range(0, len(parts), PARTS_PER_WRITE):
+        _write_parts(stream, parts[at : at + PARTS_PER_WRITE])
+    return size
+
+
+def file_parts(kind: str, pickled: bytes, buffers: Buffers) -> list[bytes | memoryview]:
+    """Return the bytes of a large blob's file, without copying them."""
     sizes = [len(pickled), *(buffer.nbytes for buffer in buffers)]
     head = struct.pack(f"<8sQ{len(sizes)}Q", kind.encode(), len(buffers), *sizes)
     parts: list[bytes | memoryview] = [head, pickled]
@@ -112,12 +128,26 @@ def write(stream: io.FileIO, kind: str, pickled: bytes, buffers: Buffers) -> int
     for buffer in buffers:
         parts += [bytes(-size % ALIGNMENT_BYTES), buffer]
         size += -size % ALIGNMENT_BYTES + buffer.nbytes
-    if size >= MAP_BYTES and sys.platform == "linux":
-        with suppress(OSError):  # Allocating the blocks in one step makes writing about a quarter faster.
-            os.posix_fallocate(stream.fileno(), stream.tell(), size)
-    for at in range(0, len(parts), PARTS_PER_WRITE):
-        _write_parts(stream, parts[at : at + PARTS_PER_WRITE])
-    return size
+    return parts
+
+
+def file_checksum(parts: Sequence[bytes | memoryview]) -> bytes:
+    """Return the checksum by which clients verify a file that consists of `parts` (see `wire.content`)."""
+    from xxhash import xxh3_128
+
+    whole, leaf, room = xxh3_128(), xxh3_128(), LEAF_BYTES
+    for part in parts:
+        rest = memoryview(part)
+        while len(rest) >= room:
+            leaf.update(rest[:room])
+            whole.update(leaf.digest())
+            leaf.reset()
+            rest, room = rest[room:], LEAF_BYTES
+        leaf.update(rest)
+        room -= len(rest)
+    if room < LEAF_BYTES:
+        whole.update(leaf.digest())
+    return whole.digest()
 
 
 def _write_parts(stream: io.FileIO, parts: list[bytes | memoryview]) -> None:
@@ -154,11 +184,23 @@ def read_location(blob: str, own: bool) -> Any:
     if span[1] < MAP_BYTES:
         _verify(data, path, expected)
         return loads(data)[1]
-    interval_ms = max(FILE_FRESH_MS, span[1] // REHASHED_BYTES_PER_MS)
-    age, changed_s = abs(time.time() - float(written_s)) * 1000 // interval_ms, os.stat(path).st_mtime
-    if age or changed_s > float(written_s):
-        _verify_file(path, span, expected, (age, changed_s))
+    _check_file(path, span, expected, float(written_s))
+    _mapped[blob] = path, span, expected, float(written_s)
     return loads(data)[1]
+
+
+def verify_mapped() -> None:
+    """Raise OSError if a file that `read_location` has mapped was damaged meanwhile. Call this when a call returns."""
+    while _mapped:
+        with suppress(FileNotFoundError):  # A removed file stays mapped, and nobody can write to it.
+            _check_file(*_mapped.popitem()[1])
+
+
+def _check_file(path: str, span: tuple[int, int], expected: str, written_s: float) -> None:
+    interval_ms = max(FILE_FRESH_MS, span[1] // REHASHED_BYTES_PER_MS)
+    age, changed_s = abs(time.time() - written_s) * 1000 // interval_ms, os.stat(path).st_mtime
+    if age or changed_s > written_s:
+        _verify_file(path, span, expected, (age, changed_s))
 
 
 @lru_cache(256)
