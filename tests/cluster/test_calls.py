@@ -78,7 +78,7 @@ def test_only_calls_that_were_never_assigned_can_be_withdrawn(on_cluster: OnClus
         calls = await CallerJob.open(harness.connection, NODE)
         uploaded, _ = await calls.put(b"1")
         await wait_for_ends(calls, 1)
-        calls._uploads.add = lambda job_id, task, piece: None  # type: ignore[method-assign]
+        calls._uploads.add = lambda job_id, task, piece: ""  # type: ignore[method-assign]
         calls._uploads.ask = lambda job_id, wanted: True  # type: ignore[method-assign]
         held, _ = await calls.put(b"2")  # This upload is assigned to a client, but its data is never sent.
         # No client has the label, so these calls are never assigned. Each depends on the previous one.

@@ -305,8 +305,8 @@ class CallerJob:
         else:
             piece = await self._loop.run_in_executor(None, _store_upload, source, self._new_file(), piece_of)
         task = self.next_task
-        self._uploads.add(self.job_id, task, piece)
-        self.start(StartTask(task, GIVEN, given_arguments(piece.digest), cores=0, retries=limits.RETRIES_MAX))
+        arguments = given_arguments(piece.digest, self._uploads.add(self.job_id, task, piece))
+        self.start(StartTask(task, GIVEN, arguments, cores=0, retries=limits.RETRIES_MAX))
         return task, "value"
 
     def _new_file(self) -> Path:

@@ -4,9 +4,9 @@ This process offers the data to the client that waits for it. Up to OFFERED_BYTE
 fetches larger data over the same connection. This process opens the connections itself, so it need not be reachable.
 If a connection breaks, the offer is repeated until the client has the data.
 
-Learning which client waits takes a round trip. But placement is deterministic, so the uploads of one burst normally go
-to the same clients as those of the previous burst. They are therefore offered there at once. A wrong guess wastes one
-transfer, and the data is then offered again.
+Learning which client waits takes a round trip. The uploads of a burst are therefore offered at once to the clients
+that got those of the previous burst, and their tasks name these clients. If a task is placed elsewhere all the same,
+the data is offered again.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Piece
 
 UNCONFIRMED_BYTES = 8 * MIB  # Offers bring no data while this much has been sent for uploads that have not ended.
-GUESSES = 64  # The maximum number of uploads per burst whose clients are guessed.
+EARLY_MAX = 64  # The maximum number of uploads per burst that are offered before their tasks are placed.
 
 _logger = logging.getLogger(__name__)
 
@@ -34,6 +34,7 @@ class _Client:
     """A client that waits for uploads from this process."""
 
     address: str
+    id: str = ""
     # The attempt number of each upload task that the client waits for.
     wanted: dict[int, int] = field(default_factory=dict)
     link: Link | None = None
@@ -71,13 +72,17 @@ class Uploads:
     def _is_awaited(self) -> bool:
         return any(client.wanted for client in self._clients.values())
 
-    def add(self, job_id: str, task: int, piece: Piece) -> None:
-        """Make the data of a new upload task available, and offer it to the client that will probably get the task."""
+    def add(self, job_id: str, task: int, piece: Piece) -> str:
+        """Make the data of a new upload task available. Return the id of the client that was offered it, or ""."""
         self._job_id, self.pieces[task] = job_id, piece
         place = self._pending[task] = len(self._pending)
         client = self._usual.get(place)
-        if client is not None and client.link is not None and client.takes_data and not self._is_awaited:
-            self._offer(client, task, 0)
+        if client is None or client.link is None or not client.takes_data or self._is_awaited:
+            return ""
+        if piece.size > OFFERED_BYTES and not (self.names_files and client.link.near):
+            return ""
+        self._offer(client, task, 0)
+        return client.id
 
     def ask(self, job_id: str, wanted: wire.UploadRequest) -> bool:
         """Offer a task's data to the client that waits for it. Return False if this process has no intact copy."""
@@ -92,8 +97,8 @@ class Uploads:
         self._job_id = job_id
         self._withdraw(wanted.task)
         client = self._clients.setdefault(wanted.address, _Client(wanted.address))
-        client.wanted[wanted.task] = wanted.attempt
-        if (place := self._pending.get(wanted.task, GUESSES)) < GUESSES:
+        client.id, client.wanted[wanted.task] = wanted.client, wanted.attempt
+        if (place := self._pending.get(wanted.task, EARLY_MAX)) < EARLY_MAX:
             self._usual[place] = client
         if client.link is not None:
             self._offer(client, wanted.task, wanted.attempt)

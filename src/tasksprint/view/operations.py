@@ -64,9 +64,15 @@ class LongStart(StartTask, tag="start", frozen=True, gc=False):
 GIVEN = "$given"  # The name of a task whose result is not computed, but uploaded by the Executor that drives the job.
 
 
-def given_arguments(digest: bytes) -> bytes:
-    """Return the arguments of a GIVEN task, by which a client recognizes data that has arrived before the task."""
-    return b'"%b"' % digest.hex().encode()
+def given_arguments(digest: bytes, client: str = "") -> bytes:
+    """Return the arguments of a GIVEN task: the digest of its data, and the client that has been sent it, if any."""
+    return f'"{digest.hex()} {client}"'.encode()
+
+
+def split_given_arguments(args: bytes) -> tuple[str, str]:
+    """Return the digest, in hexadecimal, and the client that `given_arguments` has encoded."""
+    digest, _, client = args.decode("ascii", "replace").strip('"').partition(" ")
+    return digest, client
 
 
 # The error of a task with a limit while the rules in force cannot enforce it.

@@ -91,6 +91,7 @@ class Rules:
     resumes_actors: bool = _since(7)  # A failed actor keeps its saved states, and can continue from one.
     recalls_calls: bool = _since(7)  # A call can be withdrawn while it waits on a client.
     finds_former_cache_keys: bool = _since(7)  # A cached call is also looked up under its key of release 0.2.
+    follows_offers: bool = _since(7)  # An upload is placed on the client to which its caller has sent the data.
     caches_on_clients: bool = _since(7)  # Clients keep the results of cached calls that the log cannot hold.
 
     def per_entry(self, limit: int) -> int:

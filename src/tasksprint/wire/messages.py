@@ -471,6 +471,7 @@ class UploadRequest(WireMessage, tag="calls_wanted", frozen=True, gc=False):
     task: int
     attempt: int
     address: str
+    client: str = ""  # The client's id.
 
 
 class CallsOver(WireMessage, tag="calls_over", frozen=True, gc=False):

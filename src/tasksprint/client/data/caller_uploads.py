@@ -26,7 +26,7 @@ from tasksprint.transfer import files
 from tasksprint.transfer.fetch import Fetcher, FetchRequest
 from tasksprint.transfer.plan import Damaged
 from tasksprint.transport import Link
-from tasksprint.view.operations import given_arguments
+from tasksprint.view.operations import split_given_arguments
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Piece
 
@@ -127,7 +127,7 @@ class CallerUploads:
             return
         job_id, task, number = name
         early, found = self._take_offer((job_id, task, 0)), self._take_offer(name)
-        is_early_valid = early is not None and given_arguments(early.message.digest) == effect.args
+        is_early_valid = early is not None and early.message.digest.hex() == split_given_arguments(effect.args)[0]
         if is_early_valid and (found is None or found.message.data is None):
             found = early
         if found is None:

@@ -219,7 +219,7 @@ class Callers:
     def _wanted(self, job: JobState, task: int, attempt: int) -> wire.UploadRequest:
         name = next(one.client for one in job.tasks[task].attempts if one.number == attempt)
         client = self._core.machine.client(name)
-        return wire.UploadRequest(job.number, task, attempt, client.address if client is not None else "")
+        return wire.UploadRequest(job.number, task, attempt, client.address if client is not None else "", name)
 
     def expire(self) -> None:
         """Send heartbeats to the callers, and end the jobs whose callers have timed out."""

@@ -38,6 +38,11 @@ INVALID_OPTIONS: tuple[dict[str, Any], ...] = (  # Invalid options. Each must fa
 )  # fmt: skip
 
 
+def _function(task: int) -> str:
+    """Return the name of an ordinary call. Half of the calls return a file, which a client may send unasked."""
+    return "filed" if task % 2 else "square"
+
+
 class CallerContext(Protocol):
     world: World
     network: Network
@@ -66,6 +71,7 @@ class SimulatedCaller(Host):
         self.invalid: set[int] = set()  # Calls with invalid options.
         # The argument of each call whose result is shared with other callers through the result cache, by task number.
         self.shared: dict[int, int] = {}
+        self.files: dict[int, bytes] = {}  # The expected value of each call that has returned it as a file.
         self.job_ids: list[str] = []
         self.over = False
         self.is_dead = False  # Whether the caller has crashed and will not restart.
@@ -133,7 +139,7 @@ class SimulatedCaller(Host):
                 received.add(end.task)
                 self._check_outcome(end)
                 self.known[end.task] = end
-                is_fetched = end.state == "done" and self.world.chance(600 if end.is_cached else 100)
+                is_fetched = end.state == "done" and self.world.chance(600 if end.is_cached or not end.values else 100)
                 if is_fetched and end.task not in self.released:
                     await self._fetch(calls, end)
                 if self.world.chance(100) and not self._is_needed(end.task, calls):
@@ -175,7 +181,9 @@ class SimulatedCaller(Host):
         if end.is_cached:
             self.world.counters.hit("cached result fetched")
         data = found.read()
-        if data != end.values["value"]:
+        if found.is_file:
+            self.world.counters.hit("file of a call fetched")
+        if data != end.values.get("value", self.files.get(end.task)):
             self.world.violate(
                 "calls", f"{self.name}: the fetched result of call {end.task} is {data!r}, but the call ended as {end}"
             )
@@ -195,7 +203,7 @@ class SimulatedCaller(Host):
             return
         given = [one for one in self.data if one not in self.released and self.world.chance(300)]
         self.used[task] = given
-        calls.start(StartTask(task, "square", text(task), [(one, "value") for one in given], keys=["value"]))
+        calls.start(StartTask(task, _function(task), text(task), [(one, "value") for one in given], keys=["value"]))
         if self.world.chance(50):
             self.killed.add(task)
             calls.kill(task)
@@ -246,7 +254,9 @@ class SimulatedCaller(Host):
             return
         seed = codec.seed64(self.seed, "task", "call", end.task)
         inputs = [self.data[one] for one in self.used[end.task]]
-        expected = {"value": text(work("square", text(end.task), inputs, seed))}
+        expected = {"value": text(work(_function(end.task), text(end.task), inputs, seed))}
+        if _function(end.task) == "filed":
+            self.files[end.task] = expected.pop("value")
         if end.state != "done" or end.values != expected:
             self.world.violate("calls", f"{self.name}: call {end.task} ended as {end}, expected {expected}")
 

@@ -43,7 +43,7 @@ class ScriptedPrograms:
 class ScriptedTasks:
     names = (
         "square", "again", "step", "map", "reduce", "merge", "after", "fail", "flaky", "noise", "extreme", "illegal",
-        "bulk", "last", "vote", "save", "endless",
+        "bulk", "filed", "last", "vote", "save", "endless",
     )  # fmt: skip
 
     def __init__(self, process: Process) -> None:
@@ -93,9 +93,10 @@ class ScriptedTasks:
     def _piece(self, run: ClientLine, key: str, value: bytes) -> bytes:
         """Return a piece as JSON text, or as a reference to a file.
 
-        A file is used for the piece named `file`, and for all pieces of half of the map tasks.
+        A file is used for the piece named `file`, for the task `filed`, and for all pieces of half of the map tasks.
         """
-        return value if key != "file" and (run.name != "map" or int(run.seed, 16) % 2) else self._write(run, key, value)
+        is_file = key == "file" or run.name == "filed" or (run.name == "map" and not int(run.seed, 16) % 2)
+        return self._write(run, key, value) if is_file else value
 
     def _write(self, run: ClientLine, key: str, value: bytes) -> bytes:
         """Write the value to a file in the task's directory, and return the protocol's reference to it."""

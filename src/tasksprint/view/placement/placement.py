@@ -37,6 +37,7 @@ from tasksprint.limits import (
     SHUNNED_MAX_MS,
     SHUNNED_MS,
 )
+from tasksprint.view.operations import GIVEN, split_given_arguments
 from tasksprint.view.placement import admission, backoff, fair_share
 from tasksprint.view.placement.capacity import (
     IGNORE_PAUSES,
@@ -147,6 +148,10 @@ def place_task(state: ClusterState, key: QueueKey, task: Task) -> bool:
         near = nearest(state, job, task, pool)
         if near is not None and not (kind == READY and runs_sooner(client, near) and is_cheap_to_move(job, task)):
             client = near
+    elif task.spec.name == GIVEN and state.rules.follows_offers:
+        offered = state.clients.get(split_given_arguments(task.args)[1])
+        if offered is not None and is_in_pool(state, offered, pool):
+            client = offered
     take_out(state, key, task.number)
     attach(state, job, task, client, kind)
     state.placement_budget -= cost_of(task)
