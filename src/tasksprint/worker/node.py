@@ -19,7 +19,7 @@ from tasksprint.worker.actors import steps
 from tasksprint.worker.caller_code.context import Blob
 from tasksprint.worker.caller_code.script import ResultPickler, dumps_error
 from tasksprint.worker.map import range_journal, ranges
-from tasksprint.worker.pickling import blobs, by_value, file_memory, given, legacy
+from tasksprint.worker.pickling import blobs, by_value, file_memory, given, legacy, result_files
 from tasksprint.worker.process import InitializerFailed, Worker
 
 if TYPE_CHECKING:
@@ -166,15 +166,15 @@ class Calls(Node):
                 self._load(function, arguments) if group is None else (inner.run_group, group, {})
             )
             given.begin(self._sprint, spreads, inner.complete_rounds(rounds))
-            dumps = partial(self._pickled_result, called=called, durable=durable)
+            dumps = partial(self._pickled_value, called=called, durable=durable)
             pieces = result_pieces.current = result_pieces.Pieces(dumps, self._file)
             value = called(*positional, **named)
             if given.current_calls is not None:
                 given.current_calls.complete()
             if os.getpid() != self._process:
                 os._exit(0)  # The function forked and this is the child. Only the parent may reply.
-            result = pieces.by_key | {"value": self._piece(blobs.VALUE, *dumps(value))}
-            result |= _reported(call, voted) | _no_handover(may_spread)
+            result = {"value": self._piece(blobs.VALUE, *self._pickled_result(value, called, durable))}
+            result |= pieces.by_key | _reported(call, voted) | _no_handover(may_spread)
             took_s = monotonic() - began_s
             # Omit the duration of a restarted call. It is too low, because its nested calls have run in other tasks.
             # Also omit it if the call uses checkpoints, so that a `map` keeps sending each item in a task of its own.
@@ -257,6 +257,10 @@ class Calls(Node):
         return called if self._invoke is None else partial(self._invoke, called), positional, named
 
     def _pickled_result(self, value: Any, called: object, durable: bool) -> tuple[bytes, blobs.Buffers]:
+        blobs.verify_mapped()
+        return self._pickled_value(value, called, durable)
+
+    def _pickled_value(self, value: Any, called: object, durable: bool) -> tuple[bytes, blobs.Buffers]:
         if type(value) in blobs.SIMPLE:
             return blobs.dumps_simple(blobs.out_of_band(value))
         try:
@@ -327,6 +331,7 @@ class Calls(Node):
                 os._exit(0)
             if call.uses_checkpoints:  # The function has caught `NeedsOwnTask`, so its value cannot be trusted.
                 raise running.NeedsOwnTask
+            blobs.verify_mapped()
             return value if type(value) in blobs.SIMPLE else (blobs.VALUE, *self._pickled_result(value, called, False))
         except BaseException as error:
             if os.getpid() != self._process:
@@ -366,6 +371,4 @@ class Calls(Node):
         return self._file(kind, pickled, buffers, name)
 
     def _file(self, kind: str, pickled: bytes, buffers: blobs.Buffers, name: str = "value") -> File:
-        with self._sprint.using_disk("write the result"):
-            blobs.write_file(self.folder / name, kind, pickled, buffers)
-        return File(name)
+        return result_files.write(self._sprint, name, kind, pickled, buffers)
