@@ -8,7 +8,7 @@ from typing import IO, TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from pathlib import Path
 
-# The name of a `SummedFile` that is not inside its task's directory. Its path is that of the directory, followed by
+# The name of a result's file that is not inside its task's directory. Its path is that of the directory, followed by
 # this name. Creating and removing a directory costs several times as much as writing 100 kB.
 BESIDE = ".result"
 

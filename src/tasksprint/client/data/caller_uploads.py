@@ -22,6 +22,8 @@ from msgspec.structs import replace
 from tasksprint.client.core.effects import TakeGiven
 from tasksprint.client.core.records import AttemptId
 from tasksprint.limits import MIB
+from tasksprint.sdk import inheritance
+from tasksprint.sdk.files import BESIDE
 from tasksprint.transfer import files
 from tasksprint.transfer.fetch import Fetcher, FetchRequest
 from tasksprint.transfer.plan import Damaged
@@ -141,7 +143,8 @@ class CallerUploads:
             if self._fetches[name].link >= link:  # The running fetch already uses the caller's newest connection.
                 return
             self._fetcher.stop(self._fetches.pop(name).wanted)
-        file = self._folder(job_id) / "tasks" / f"{task}.{number}" / KEY
+        folder = f"{self._folder(job_id)}/tasks/{task}.{number}"
+        file = Path(folder + BESIDE) if inheritance.is_temporary(folder) else Path(folder, KEY)
         if (piece := _brought(offer, file)) is not None:
             self._arrived(name, attempt, piece)
             return
