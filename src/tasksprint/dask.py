@@ -1,7 +1,7 @@
 """Run Dask graphs on a cluster: `dask.config.set(scheduler=tasksprint.dask.get)`.
 
-Each task of a graph becomes an Executor call. Its result stays on the machine that computed it, or goes to the machine
-that needs it. Only the requested results return to the caller. See docs/joblib-dask.md for details.
+The tasks of a graph run in bundles, each of which is an Executor call. A value that another bundle needs goes directly
+to its machine. Only the requested results return to the caller. See docs/joblib-dask.md for details.
 """
 
 from __future__ import annotations

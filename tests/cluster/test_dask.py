@@ -11,10 +11,12 @@ import random
 import signal
 import threading
 import time
+from collections import Counter
 
 import numpy
 import pytest
 from tests.cluster.isolated import isolated_cluster
+from tests.dask_graphs import SHAPES, generate
 from tests.waiting import TIMEOUT_S, wait_until
 
 import tasksprint.dask
@@ -25,6 +27,8 @@ dask = pytest.importorskip("dask")
 da = pytest.importorskip("dask.array")
 db = pytest.importorskip("dask.bag")
 dd = pytest.importorskip("dask.dataframe")
+
+Delayed = pytest.importorskip("dask.delayed").Delayed
 
 pytestmark = pytest.mark.cluster
 NUMBERS = numpy.arange(400.0).reshape(20, 20)
@@ -146,6 +150,129 @@ def test_an_input_that_cannot_be_pickled_raises_a_pickling_error():
         (generator + 1).compute()
 
 
+# --- bundles ----------------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def bundles(monkeypatch):
+    """Return the list of the (bundle, future) pairs that are submitted."""
+    from tasksprint.executor.dask.calls import GraphCalls
+
+    sent, submit = [], GraphCalls.submit_bundle
+
+    def recorded(calls, name, requirements, bundle):
+        sent.append((bundle, submit(calls, name, requirements, bundle)))
+        return sent[-1][1]
+
+    monkeypatch.setattr(GraphCalls, "submit_bundle", recorded)
+    return sent
+
+
+def stop_early(monkeypatch, limit_s):
+    """Give all bundles this deadline, and make them long however busy the machine is."""
+    from tasksprint.executor.dask import bundles, results
+
+    monkeypatch.setattr(bundles, "LEAST_S", 100)
+    monkeypatch.setattr(bundles, "TARGET_S", 100)
+    monkeypatch.setattr(results, "TARGET_S", 1e6)
+    monkeypatch.setattr(results, "LIMIT", limit_s / 1e6)
+
+
+def stopped_early(bundles):
+    done = [(bundle, future) for bundle, future in bundles if future.done() and not future.exception()]
+    return [future for bundle, future in done if len(future.result()[0]) < len(bundle.tasks)]
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("limit", ["none", "deadline", "tasks", "pieces", "bytes"])
+def test_generated_graphs_give_dasks_results(executor, bundles, monkeypatch, shape, limit):
+    if limit == "deadline":
+        stop_early(monkeypatch, 0)
+    elif limit != "none":
+        name = {"tasks": "TASKS_MAX", "pieces": "PIECES_MAX", "bytes": "BYTES"}[limit]
+        monkeypatch.setattr(f"tasksprint.executor.dask.bundles.{name}", 200 if limit == "bytes" else 4)
+    graph, keys = generate(limit + shape, shape, 300 if limit == "none" else 40)
+    assert executor(graph, keys) == dask.get(graph, keys)
+    if limit == "none":
+        assert max(len(bundle.tasks) for bundle, _ in bundles) > 1
+    elif limit == "deadline" and shape != "chains":
+        assert stopped_early(bundles)
+
+
+@pytest.mark.parametrize(
+    "options", [{"retries": 1}, {"timeout_s": 600}, {"replicas": 2, "quorum": 2}, {"side_effects": True}], ids=str
+)
+def test_options_that_apply_to_a_whole_call_keep_tasks_apart(executor, bundles, options):
+    graph, keys = generate(0, "tangle", 25)
+    assert executor.options(**options)(graph, keys) == dask.get(graph, keys)
+    assert not any(bundle.stops for bundle, _ in bundles)
+
+
+def test_each_task_runs_once_with_its_own_seed_wherever_bundles_end(cluster, shared, monkeypatch):
+    def draw(number, *inputs):
+        with open(shared / "runs", "a") as file:
+            print(number, file=file)
+        return random.random() + numpy.random.default_rng().random() + sum(inputs) / 4
+
+    graph, keys = generate(1, "tangle", 60, function=draw)
+    outcomes, started = [], []
+    for limit_s in (100, 0):
+        stop_early(monkeypatch, limit_s)
+        with cluster.executor(seed=1) as executor, dask.callbacks.Callback(pretask=lambda key, *_: started.append(key)):
+            outcomes.append((executor(graph, keys), executor.submit(random.random).result()))
+    assert outcomes[0] == outcomes[1]
+    assert set(Counter((shared / "runs").read_text().split()).values()) == set(Counter(started).values()) == {2}
+
+
+def test_an_error_inside_a_bundle_is_raised_instead_of_its_effects(executor):
+    graph = {("x", 0, side): (int, 1) for side in (0, 1)}
+    for level in range(1, 400):
+        function = operator.floordiv if level != 200 else operator.mod  # Level 201 then divides by zero.
+        graph |= {("x", level, side): (function, ("x", level - 1, 0), ("x", level - 1, 1)) for side in (0, 1)}
+    with pytest.raises(ZeroDivisionError):
+        executor(graph, ("x", 399, 0))
+
+
+def test_many_small_values_leave_one_bundle(executor, monkeypatch):
+    stop_early(monkeypatch, 100)
+    monkeypatch.setattr("tasksprint.executor.dask.bundles.LARGE_BYTES", 1 << 30)
+    graph = {("text", number): (bytes, 24_000) for number in range(700)}  # Together they exceed a node's longest line.
+    with dask.annotate(priority=1):
+        total = dask.delayed(lambda *texts: sum(map(len, texts)))(*(Delayed(key, graph) for key in graph))
+    assert total.compute(optimize_graph=False) == 700 * 24_000
+
+
+def test_an_iterator_reaches_a_task_in_the_caller_as_a_list():
+    lock = threading.Lock()
+    numbers = dask.delayed(lambda: (n for n in (1, 2)))()
+    assert dask.delayed(lambda numbers: lock and sum(numbers))(numbers).compute() == 3
+
+
+def test_killed_workers_do_not_change_the_results(executor, shared):
+    def add(number, *inputs):
+        if number in (40, 75) and not (shared / str(number)).exists():
+            (shared / str(number)).touch()
+            os.kill(os.getpid(), signal.SIGKILL)
+        return hash((number, *inputs))
+
+    graph, keys = generate(2, "layers", 100, function=add)
+    assert executor(graph, keys) == dask.get(graph, keys)
+    assert sorted(os.listdir(shared)) == ["40", "75"]
+
+
+def test_bundles_that_stopped_early_are_recomputed_when_their_client_dies(tmp_path, bundles, monkeypatch):
+    stop_early(monkeypatch, 0)
+    graph, keys = generate(3, "tangle", 40)
+    with isolated_cluster(tmp_path) as cluster, cluster.executor() as executor:
+        chunks = tasksprint.dask.scheduler(executor)(graph, keys, keeps=True)
+        holder = stopped_early(bundles)[0].end.client
+        on_holder = executor.options(labels=[holder]).submit(lambda: os.getenv("HOME").split("/")[-2])
+        cluster.clients[on_holder.result()].kill()
+        bundles.clear()
+        assert executor(dict(zip(keys, chunks, strict=True)), keys) == dask.get(graph, keys)
+        del chunks
+
+
 # --- shuffles ---------------------------------------------------------------------------------------------------------
 
 
@@ -176,7 +303,8 @@ def test_dataframe_shuffles_keep_all_rows(name):
 
 
 @pytest.mark.parametrize(("inputs", "outputs"), [(1, 1), (1, 9), (3, 2), (8, 8), (9, 9), (2, 65)])
-def test_each_row_reaches_the_partition_that_dask_gives_it(inputs, outputs):
+def test_each_row_reaches_the_partition_that_dask_gives_it(inputs, outputs, monkeypatch):
+    monkeypatch.setattr("tasksprint.executor.dask.shuffle.FAN_OUT", 8)
     shuffled = dd.from_pandas(table(200), npartitions=inputs).shuffle("key", npartitions=outputs, shuffle_method="disk")
     parts = shuffled.value.to_delayed()
     expected = [sorted(part) for part in dask.compute(*parts, scheduler="sync")]
@@ -193,9 +321,35 @@ def test_shuffles_inside_other_collections():
 
 
 @pytest.mark.parametrize(("inputs", "outputs"), [(1, 1), (4, 3), (9, 10)])
-def test_bag_groupby_keeps_all_items(inputs, outputs):
+def test_bag_groupby_keeps_all_items(inputs, outputs, monkeypatch):
+    monkeypatch.setattr("tasksprint.executor.dask.shuffle.FAN_OUT", 8)
     groups = db.range(100, npartitions=inputs).groupby(lambda n: n % 7, npartitions=outputs).map(tuple)
     assert dict(groups.compute()) == {key: list(range(key, 100, 7)) for key in range(7)}
+
+
+def test_a_shuffle_has_two_tasks_for_each_partition_and_moves_each_row_once(bundles):
+    frame = pandas.DataFrame({"key": numpy.arange(400_000), "value": 1})
+    assert dd.from_pandas(frame, npartitions=20).shuffle("key").map_partitions(len).compute().sum() == len(frame)
+    names = Counter(dask.utils.key_split(key) for bundle, _ in bundles for key, _ in bundle.tasks)
+    assert {name: count for name, count in names.items() if name.startswith("shuffle-")} == {
+        "shuffle-split": 20,
+        "shuffle-receive": 20,
+    }
+    inputs = (value for bundle, _ in bundles for value in bundle.inputs.values())
+    parts = [each for value in inputs if type(value) is dict for each in value.values()]
+    assert len({(each.task, each.key) for each in parts}) == len(parts) <= 20 * 20
+    assert sum(future.end.size for _, future in bundles if future.end) < 3 * frame.memory_usage().sum()
+
+
+@pytest.mark.parametrize("way", ["cache", "retries", "posttask", "deadline", "lock"])
+def test_a_shuffle_works_however_its_tasks_are_sent(executor, monkeypatch, way):
+    lock = threading.Lock()
+    groups = db.range(60, npartitions=5).groupby((lambda n: lock and n % 7) if way == "lock" else (7).__rmod__)
+    if way == "deadline":
+        stop_early(monkeypatch, 0)
+    scheduler = executor.options(**{way: "v1" if way == "cache" else 1}) if way in ("cache", "retries") else executor
+    with dask.callbacks.Callback(posttask=(lambda *_: None) if way == "posttask" else None):
+        assert dict(groups.compute(scheduler=scheduler)) == {key: list(range(key, 60, 7)) for key in range(7)}
 
 
 def test_a_shuffle_is_right_when_each_task_runs_twice():

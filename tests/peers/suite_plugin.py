@@ -45,7 +45,9 @@ def pytest_sessionstart():
         import dask.base
 
         import tasksprint.dask
+        from tasksprint.executor.dask.calls import GraphCall
 
+        GraphCall.__init__ = _recording(GraphCall.__init__)
         scheduler = tasksprint.dask.scheduler(tasksprint.Executor(**json.loads(os.environ["SUITE_CLUSTER"])))
         dask.config.set(scheduler=scheduler)
         # Dask's `assert_eq` uses the scheduler named "sync", whatever is configured.

@@ -78,12 +78,11 @@ class Submission:
         return CallSubmitter(self.mapped(function, arrays), self._cancel_soon, on_done)
 
     def mapped(
-        self, function: Callable[..., Any], arrays: Arrays | None = None, *, stays: bool = False, crash_retries: int = 0
+        self, function: Callable[..., Any], arrays: Arrays | None = None, *, crash_retries: int = 0
     ) -> SubmitOne:
         """Pickle `function` once, and return a callable that submits one call of it.
 
-        `arrays` collects the large arrays among the arguments, so that each array is sent only once. If `stays` is
-        true, the results remain on the cluster, and the futures are useful only as arguments of other calls. A call
+        `arrays` collects the large arrays among the arguments, so that each array is sent only once. A call
         without a time limit is retried `crash_retries` times if its worker process dies.
         """
         try:
@@ -91,7 +90,7 @@ class Submission:
         except PicklingError as error:
             reason = error
             return lambda _: self.session.open_calls.failed(name_of(function), reason)
-        return lambda arguments: self._submit(once, arguments, {}, arrays, stays, crash_retries)
+        return lambda arguments: self._submit(once, arguments, {}, arrays, crash_retries)
 
     def _submit(
         self,
@@ -99,15 +98,14 @@ class Submission:
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
         arrays: Arrays | None = None,
-        stays: bool = False,
         crash_retries: int = 0,
     ) -> Call[Any]:
         try:
             request = self.requests.request(function, args, kwargs, self.options, arrays)
         except PicklingError as error:
             return self.session.open_calls.failed(function.name, error)
-        request.is_kept, request.crash_retries = keeps_results(self.options), crash_retries
-        request.stays = request.is_kept or (stays and self.options["quorum"] == 1)
+        request.is_kept = request.stays = keeps_results(self.options)
+        request.crash_retries = crash_retries
         return self.session.submit(function.name, request)
 
     def _cancel_soon(self, calls: Sequence[Any]) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from dask._task_spec import Alias, DataNode, GraphNode, Task, TaskRef, convert_legacy_graph
@@ -16,6 +16,18 @@ def materialize(graph: Any) -> Graph:
     """Convert the graph that Dask passes to a scheduler (an expression or a mapping) to a new dict of tasks."""
     tasks: Graph = convert_legacy_graph(ensure_dict(graph if isinstance(graph, Mapping) else graph.__dask_graph__()))
     return tasks
+
+
+def cull(tasks: Graph, wanted: Iterable[Key]) -> Graph:
+    """Return the tasks that the wanted keys need. Keys that the graph lacks are skipped."""
+    needed: Graph = {}
+    stack = list(wanted)
+    while stack:
+        key = stack.pop()
+        if key not in needed and key in tasks:
+            needed[key] = tasks[key]
+            stack += needed[key].dependencies
+    return needed
 
 
 def fused_parts(node: GraphNode) -> tuple[Graph, Key, dict[Key, Any]] | None:

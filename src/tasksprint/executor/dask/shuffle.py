@@ -5,13 +5,16 @@ to it, and reader tasks read it after a barrier. That loses data on several mach
 runs twice. Dask chooses the method before it calls the scheduler, so the finished graph is rewritten. The readers are
 unchanged, but get their partition from an exchange of pure tasks instead of the store.
 
-The exchange splits the range of output partitions into at most FAN_OUT parts per stage. For n input and n output
-partitions it has about n * FAN_OUT * log(n, FAN_OUT) tasks rather than n * n. Rows keep their input order.
+One task *splits* each input partition into a dict with a part for each output partition, and one task *merges* each
+output partition. The scheduler stores every part as a piece of its own, so the data is stored once, and each row moves
+at most once. The number of pieces is quadratic, so a shuffle with more than FAN_OUT output partitions first goes
+through a coarser stage. Rows keep their input order.
 """
 
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -23,7 +26,7 @@ from dask.tokenize import tokenize
 from tasksprint.executor.dask.graph import Graph, Key, function_name, known_value, referenced_key, steps
 from tasksprint.worker.integrations import dask_exchange
 
-FAN_OUT = 8
+FAN_OUT = 256  # The maximum number of parts into which one task splits its data.
 
 # The constants below give the names of Dask's shuffle functions, and the positions of their arguments. FRAME_WRITER
 # takes (frame, column, partitions, store).
@@ -43,7 +46,15 @@ class _Shuffle:
     readers: list[tuple[Key, int, Key]] = field(default_factory=list)
 
 
-def replace_disk_shuffles(graph: Graph) -> None:
+@dataclass
+class Splits:
+    """The tasks whose values are dicts of parts, and the tasks that read only one part of each such input."""
+
+    counts: dict[Key, int] = field(default_factory=dict)  # The number of parts, by the key of the splitting task.
+    parts: dict[Key, int] = field(default_factory=dict)  # The part that is read, by the key of the merging task.
+
+
+def replace_disk_shuffles(graph: Graph) -> Splits:
     """Rewrite the graph in place. Afterwards no task depends on the old writers, barriers or stores."""
     shuffles: dict[Key, _Shuffle] = {}  # The shuffles, by the key of their store.
     for key, node in graph.items():
@@ -57,12 +68,14 @@ def replace_disk_shuffles(graph: Graph) -> None:
                 store, partition, barrier = (step.args[position] for position in READERS[name])
                 reader = key, known_value(partition, {}), referenced_key(barrier)
                 shuffles.setdefault(referenced_key(store), _Shuffle()).readers.append(reader)
+    splits = Splits()
     for store, shuffle in shuffles.items():
         if shuffle.readers:
-            _replace(graph, store, shuffle)
+            _replace(graph, store, shuffle, splits)
+    return splits
 
 
-def _replace(graph: Graph, store: Key, shuffle: _Shuffle) -> None:
+def _replace(graph: Graph, store: Key, shuffle: _Shuffle, splits: Splits) -> None:
     writers = sorted(shuffle.writers, key=lambda writer: writer.key[-1] if isinstance(writer.key, tuple) else 0)
     inputs = (key for writer in writers for key in writer.dependencies)
     if not writers or not all(key in graph for key in (store, *inputs)):
@@ -72,45 +85,58 @@ def _replace(graph: Graph, store: Key, shuffle: _Shuffle) -> None:
         )
     token = tokenize(store)
     if function_name(writers[0]) == FRAME_WRITER:
-        column = known_value(writers[0].args[1], {})
-        exchange = _Exchange(graph, token, partial(dask_exchange.select_rows, column), dask_exchange.merge_rows)
+        split = partial(dask_exchange.split_rows, known_value(writers[0].args[1], {}))
+        stages = _Stages(graph, splits, token, split, dask_exchange.merge_rows)
         sources = [writer.args[0] for writer in writers]
     else:
-        exchange = _Exchange(graph, token, dask_exchange.select_items, dask_exchange.merge_items)
-        sources = []
-        for writer in writers:
-            grouper, items, count, _, size = writer.args
-            collector = Task(None, dask_exchange.Collector)
-            sources.append(exchange.add("group", writer.func, grouper, items, count, collector, size))
-    received = dict(exchange.route(sources, sorted({partition for _, partition, _ in shuffle.readers})))
+        stages = _Stages(graph, splits, token, dask_exchange.split_items, dask_exchange.merge_items)
+        sources = [_grouped_items(writer) for writer in writers]
+    received = dict(stages.route(sources, sorted({partition for _, partition, _ in shuffle.readers})))
     for key, partition, barrier in shuffle.readers:
         graph[key] = graph[key].substitute({store: received[partition], barrier: received[partition]})
 
 
-class _Exchange:
-    """Adds the select and merge tasks that replace one disk shuffle."""
+def _grouped_items(writer: Task) -> Task:
+    """Return a bag's writer, changed so that it returns its items by output partition."""
+    grouper, items, count, _, size = writer.args
+    return Task(None, writer.func, grouper, items, count, Task(None, dask_exchange.Collector), size)
 
-    def __init__(self, graph: Graph, token: str, select: Callable[..., Any], merge: Callable[..., Any]) -> None:
-        self._graph, self._token, self._select, self._merge = graph, token, select, merge
+
+class _Stages:
+    """Adds the split and merge tasks that replace one disk shuffle."""
+
+    def __init__(
+        self, graph: Graph, splits: Splits, token: str, split: Callable[..., Any], merge: Callable[..., Any]
+    ) -> None:
+        self._graph, self._splits, self._token, self._split, self._merge = graph, splits, token, split, merge
         self._numbers = itertools.count()
-
-    def add(self, name: str, function: Callable[..., Any], *arguments: Any) -> TaskRef:
-        key = (f"shuffle-{name}-{self._token}", next(self._numbers))
-        self._graph[key] = Task(key, function, *arguments)
-        return TaskRef(key)
 
     def route(self, sources: Sequence[Any], partitions: Sequence[int]) -> Iterator[tuple[int, Key]]:
         """Add tasks that move the sources' data to the partitions. Yield each partition with its final task's key."""
-        ranges = _batches(partitions, -(-len(partitions) // FAN_OUT))
-        for wanted in ranges:
-            selected = [self.add("select", self._select, source, wanted[0], wanted[-1]) for source in sources]
-            if len(wanted) == 1:
-                yield wanted[0], self.add("receive", dask_exchange.Received, Task(None, self._merge, *selected)).key
-            # Each source was split into `len(ranges)` slices, one per group of output partitions. Merge the slices of
-            # that many sources into one, so that each task handles about as much data as in the previous stage.
+        count = len(partitions)
+        groups = _batches(partitions, 1 if count <= FAN_OUT else max(math.isqrt(count), -(-count // FAN_OUT)))
+        split = partial(self._split, [(group[0], group[-1]) for group in groups])
+        keys = [self._add("split", split, source) for source in sources]
+        self._splits.counts |= dict.fromkeys(keys, len(groups))
+        for part, group in enumerate(groups):
+            if len(group) == 1:
+                yield group[0], self._add_merge("receive", dask_exchange.receive, part, keys)
+            # Each source was split into `len(groups)` parts. Merge the parts of that many sources into one, so that
+            # each task of the next stage handles about as much data as one of this stage.
             else:
-                merged = [self.add("merge", self._merge, *batch) for batch in _batches(selected, len(ranges))]
-                yield from self.route(merged, wanted)
+                batches = _batches(keys, len(groups))
+                merged = [self._add_merge("merge", dask_exchange.gather, part, batch) for batch in batches]
+                yield from self.route([TaskRef(key) for key in merged], group)
+
+    def _add_merge(self, name: str, function: Callable[..., Any], part: int, sources: Sequence[Key]) -> Key:
+        key = self._add(name, function, self._merge, part, *map(TaskRef, sources))
+        self._splits.parts[key] = part
+        return key
+
+    def _add(self, name: str, function: Callable[..., Any], *arguments: Any) -> Key:
+        key = (f"shuffle-{name}-{self._token}", next(self._numbers))
+        self._graph[key] = Task(key, function, *arguments)
+        return key
 
 
 def _batches(items: Sequence[Any], size: int) -> list[Sequence[Any]]:

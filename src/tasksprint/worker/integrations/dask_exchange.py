@@ -1,15 +1,16 @@
 """The tasks that replace Dask's disk shuffle. `executor.dask.shuffle` inserts them into the task graph.
 
-Each kind of Dask collection (bag or data frame) has a `select_*` function, which keeps the data for a range of output
+Each kind of Dask collection (bag or data frame) has a `split_*` function, which divides data among spans of output
 partitions, and a `merge_*` function, which concatenates data in order. All of these functions are pure.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 Groups = dict[int, list[Any]]  # The items of a bag, by output partition.
+Spans = Sequence[tuple[int, int]]  # The first and the last output partition of each part, in ascending order.
 
 
 class Received:
@@ -33,8 +34,19 @@ class Collector(Groups):
             self.setdefault(partition, []).extend(items)
 
 
-def select_items(groups: Groups, first: int, last: int) -> Groups:
-    return {partition: items for partition, items in groups.items() if first <= partition <= last}
+def gather(merge: Callable[..., Any], part: int, *splits: Mapping[int, Any]) -> Any:
+    return merge(*(each[part] for each in splits))
+
+
+def receive(merge: Callable[..., Any], part: int, *splits: Mapping[int, Any]) -> Received:
+    return Received(gather(merge, part, *splits))
+
+
+def split_items(spans: Spans, groups: Groups) -> dict[int, Groups]:
+    return {
+        part: {each: groups[each] for each in range(first, last + 1) if each in groups}
+        for part, (first, last) in enumerate(spans)
+    }
 
 
 def merge_items(*parts: Groups) -> Groups:
@@ -44,12 +56,33 @@ def merge_items(*parts: Groups) -> Groups:
     return merged
 
 
-def select_rows(column: str, frame: Any, first: int, last: int) -> Any:
-    """Return the rows whose output partition, given in `column`, is between `first` and `last` inclusive."""
-    return frame[frame[column].between(first, last).to_numpy()]
+def split_rows(column: str, spans: Spans, frame: Any) -> dict[int, Any]:
+    """Divide the rows by their output partition, which is given in `column`. Rows outside all spans are dropped."""
+    import numpy
+
+    partitions = frame[column].to_numpy().astype(numpy.intp, copy=False)
+    # The part of each partition. NumPy's stable sort takes linear time for such short integers.
+    table = numpy.full(max(spans[-1][1], int(partitions.max(initial=0))) + 1, len(spans), numpy.uint16)
+    for part, (first, last) in enumerate(spans):
+        table[first : last + 1] = part
+    parts = table[partitions]
+    starts = [0, *numpy.bincount(parts, minlength=len(spans)).cumsum().tolist()]
+    order = parts.argsort(kind="stable")
+    return {part: frame.take(order[starts[part] : starts[part + 1]]) for part in range(len(spans))}
 
 
 def merge_rows(*frames: Any) -> Any:
     from dask.dataframe.core import _concat
 
     return _concat(list(frames))
+
+
+# --- Stored calls of earlier releases refer to these functions ---
+
+
+def select_items(groups: Groups, first: int, last: int) -> Groups:
+    return split_items([(first, last)], groups)[0]
+
+
+def select_rows(column: str, frame: Any, first: int, last: int) -> Any:
+    return split_rows(column, [(first, last)], frame)[0]

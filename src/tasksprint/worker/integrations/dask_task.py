@@ -1,4 +1,4 @@
-"""The node's side of the Dask integration, which runs a task of a Dask graph as one call."""
+"""The node's side of the Dask integration, which runs tasks of a Dask graph as a call."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ class NotShared(Exception):
 
 @dataclass(slots=True)
 class Deferred:
-    """A Dask task with its inputs. An input may itself be a `Deferred`, so that one call computes several tasks."""
+    """A Dask task, or a step of a fused one, whose value is the whole result of a call.
+
+    An input may itself be a `Deferred`. Cache keys depend on the pickle of this class, so its fields must not change.
+    """
 
     task: Callable[[dict[Any, Any]], Any]
     inputs: dict[Any, Any]
@@ -31,15 +34,9 @@ class Deferred:
     # A list that holds the task's result as its only element. It is empty until the task has run.
     result: list[Any] = field(default_factory=list)
 
-    @property
-    def depth(self) -> int:
-        return 1 + max((each.depth for each in self.inputs.values() if isinstance(each, Deferred)), default=0)
-
     def compute(self) -> Any:
         if not self.result:
-            for path, inode in self.directories.items():
-                if inode_of(path) != inode:
-                    raise NotShared(path)
+            check_directories(self.directories)
             inputs = {key: each.compute() if isinstance(each, Deferred) else each for key, each in self.inputs.items()}
             self.inputs = {}  # Drop the inputs, so that a chain of tasks frees its intermediate results early.
             if self.seed is not None:
@@ -49,14 +46,21 @@ class Deferred:
 
 
 class Runner:
-    """The callable that runs a `Deferred`. It is named after its Dask tasks, for errors and the dashboard."""
+    """The callable that runs a `Bundle` or a `Deferred`. It is named after its tasks, for errors and the dashboard."""
 
     def __init__(self, name: str) -> None:
         self.__qualname__ = name
 
-    def __call__(self, deferred: Deferred) -> Any:
+    def __call__(self, work: Any) -> Any:
         with running.without_checkpoints(NO_CHECKPOINTS, mutes=True):
-            return deferred.compute()
+            return work.compute()
+
+
+def check_directories(directories: Mapping[str, int]) -> None:
+    """Raise NotShared unless each path has the given inode number on this machine."""
+    for path, inode in directories.items():
+        if inode_of(path) != inode:
+            raise NotShared(path)
 
 
 def inode_of(path: str) -> int | None:

@@ -1,0 +1,126 @@
+"""Runs the Dask tasks that need the caller's process (see `placement`) in its threads.
+
+Only the steps that need it run here. The other steps of a fused task run on the cluster.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass
+from functools import cache
+from typing import Any
+
+from dask._task_spec import Alias, DataNode, GraphNode, Task, TaskRef
+from dask.core import toposort
+from dask.utils import key_split
+
+from tasksprint.executor.dask.annotations import Requirements
+from tasksprint.executor.dask.calls import GraphCalls, RemoteResult
+from tasksprint.executor.dask.graph import Graph, Key, function_name, fused_parts
+from tasksprint.executor.dask.placement import Findings, search, stores_into_caller
+from tasksprint.worker.integrations.dask_task import Deferred, NotShared, concrete
+from tasksprint.worker.integrations.task_seeds import derive
+
+_logger = logging.getLogger("tasksprint")
+
+
+@dataclass(frozen=True, slots=True)
+class ReadyTask:
+    """A Dask task whose inputs are ready. Each input is a plain value, a `RemoteResult` or a `Deferred`."""
+
+    key: Key
+    node: GraphNode
+    inputs: dict[Key, Any]
+    requirements: Requirements
+    is_fetched: bool  # Whether the result must be returned to the caller.
+
+
+class CallerTasks:
+    """Decides which tasks of one graph need the caller, and runs those."""
+
+    def __init__(self, calls: GraphCalls, graph: Graph, seed: int | None, slots: int) -> None:
+        self._calls, self._seed = calls, seed
+        # Whether the whole graph is free of locks, open files and local directories. If so, as is usual, the individual
+        # tasks need not be searched for them.
+        self.is_clear = search(graph).is_clear
+        self._unshared: set[str] = set()  # The local directories that at least one node cannot see.
+        suspects = {} if self.is_clear else calls.constants
+        self._clear_constants = {address for address, value in suspects.items() if search(value).is_clear}
+        self._threads = ThreadPoolExecutor(2 * slots, "tasksprint-dask")
+        self._warn = cache(_logger.warning)  # The cache ensures that each distinct warning is logged only once.
+
+    def search(self, node: GraphNode, inputs: Mapping[Key, Any]) -> Findings:
+        if self.is_clear:
+            return Findings()
+        return search([node, *(value for value in inputs.values() if id(value) not in self._clear_constants)])
+
+    def needs_caller(self, node: GraphNode, inputs: Mapping[Key, Any], findings: Findings) -> bool:
+        return (
+            findings.is_bound or stores_into_caller(node, inputs) or not self._unshared.isdisjoint(findings.directories)
+        )
+
+    def avoid(self, error: NotShared) -> None:
+        """Record that a node cannot see the directory in `error`. Later tasks that use it run in this process."""
+        self._unshared.add(error.args[0])
+        self._warn("Not all machines see %s, so the Dask tasks that use it run in this process.", error.args[0])
+
+    def start(self, task: ReadyTask) -> Future[Any]:
+        """Start a task. The future's result is its value or, unless that is fetched, possibly a `RemoteResult`."""
+        return self._threads.submit(self._run, task)
+
+    def close(self) -> None:
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+    def fetch(self, task: ReadyTask, value: Any) -> Any:
+        """Return an input of the task as a plain value, waiting for the cluster if necessary."""
+        if isinstance(value, RemoteResult):
+            value = Deferred(Alias("input"), {"input": self._calls.argument(value)})
+        if not isinstance(value, Deferred):
+            return value
+        if not value.result:
+            listed = Deferred(Task(None, concrete, TaskRef("input")), {"input": value})
+            future = self._calls.submit_task(key_split(task.key), task.requirements, listed, is_fetched=True)
+            value.result.append(future.result())
+        return value.result[0]
+
+    def _run(self, task: ReadyTask) -> Any:
+        value = self._evaluate(task, task.node, task.inputs)
+        if not isinstance(value, Deferred):
+            return self.fetch(task, value)
+        future = self._calls.submit_task(key_split(task.key), task.requirements, value, is_fetched=task.is_fetched)
+        return future.result() if task.is_fetched or future.exception() is not None else RemoteResult(future)
+
+    def _evaluate(self, task: ReadyTask, node: GraphNode, inputs: dict[Key, Any]) -> Any:
+        """Run the steps of a task that must run in this process, and defer its other steps to the cluster."""
+        if isinstance(node, Alias | DataNode):
+            return node(inputs)
+        findings = self.search(node, inputs)
+        if not self.needs_caller(node, inputs, findings):
+            arguments = {key: self._calls.argument(value) for key, value in inputs.items()}
+            seed = None if self._seed is None else derive(self._seed, (task.key, node.key))
+            return Deferred(node, arguments, seed, findings.directories)
+        if (parts := fused_parts(node)) is None:
+            return self._call_here(task, node, inputs, findings)
+        inner, result, arguments = parts
+        scope = {key: self._argument(task, argument, inputs) for key, argument in arguments.items()}
+        for key in toposort(inner, {key: step.dependencies & inner.keys() for key, step in inner.items()}):
+            scope[key] = concrete(self._argument(task, inner[key], scope))
+        return scope[result]
+
+    def _argument(self, task: ReadyTask, argument: Any, scope: dict[Key, Any]) -> Any:
+        if isinstance(argument, GraphNode):
+            return self._evaluate(task, argument, {key: scope[key] for key in argument.dependencies})
+        return scope[argument.key] if isinstance(argument, TaskRef) else argument
+
+    def _call_here(self, task: ReadyTask, node: GraphNode, inputs: dict[Key, Any], findings: Findings) -> Any:
+        if findings.is_bound and not function_name(node).startswith(("dask.array.", "dask.dataframe.io", "xarray.")):
+            text = "The Dask task %r holds a lock or an open file, so it runs in this process."
+            self._warn(text, key_split(task.key))
+        values = {key: self.fetch(task, value) for key, value in inputs.items()}
+        for _ in range(task.requirements.retries):
+            with contextlib.suppress(Exception):
+                return node(values)
+        return node(values)
