@@ -18,7 +18,6 @@ from joblib.parallel import AutoBatchingMixin, FallbackToBackend, ParallelBacken
 from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.integrations.shared_executors import executor_for
 from tasksprint.executor.libraries import CRASH_RETRIES
-from tasksprint.executor.map.range_sizes import TARGET_MIN_S
 from tasksprint.executor.options import DEFAULTS
 from tasksprint.executor.outcomes import CallFailed
 from tasksprint.executor.pickling.pickles import Arrays
@@ -35,6 +34,7 @@ PER_TASK_OPTIONS = {"retries", "timeout_s", "cache"}
 # times as large. joblib itself would only double the size.
 PROVEN_BATCH = 4
 BATCH_GROWTH = 8
+BATCH_S = 0.05  # Batches grow quickly until they take about this long, and at joblib's own pace from there.
 
 Submit = Callable[[tuple[Any, ...]], Future[Any]]
 # A counter that numbers the runs of `Parallel` objects that have no explicit seed. Each run derives its seed from its
@@ -126,8 +126,8 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         # Grow the batch size faster than joblib does. joblib only doubles it, so a loop of very short tasks would run
         # dozens of small, inefficient batches first.
         size, took_s = self._effective_batch_size, self._smoothed_batch_duration
-        if size >= PROVEN_BATCH and 0 < took_s < TARGET_MIN_S / 2:
-            self._effective_batch_size = int(size * min(TARGET_MIN_S / took_s, BATCH_GROWTH))
+        if size >= PROVEN_BATCH and 0 < took_s < BATCH_S / 2:
+            self._effective_batch_size = int(size * min(BATCH_S / took_s, BATCH_GROWTH))
             self._smoothed_batch_duration = self._DEFAULT_SMOOTHED_BATCH_DURATION
             return self._effective_batch_size
         return int(super().compute_batch_size())
