@@ -1,6 +1,7 @@
 """A mistake: an actor reads the clock, so it gives other results when its calls are replayed after a crash.
 
 `tasksprint sim actor_reads_clock.py` finds it. To fix it, read the clock in the script and pass the time to `open`.
+The option `saves` makes this small actor behave like a large one, which is saved only now and then.
 """
 
 import time
@@ -22,7 +23,7 @@ class Sessions:
 
 if __name__ == "__main__":
     with tasksprint.Executor() as executor:
-        sessions = executor.actor(Sessions)
+        sessions = executor.options(saves="periodic").actor(Sessions)
         for user in range(10):
             sessions.open(user).result()
         print(sessions.count().result(), "sessions are open")

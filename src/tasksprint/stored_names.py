@@ -43,6 +43,9 @@ TABLE = [
     ("apps.calls.dask_exchange", "tasksprint.worker.integrations.dask_exchange", "Collector Received merge_items"),
     ("apps.calls.dask_exchange", "tasksprint.worker.integrations.dask_exchange", "merge_rows select_items"),
     ("apps.calls.dask_exchange", "tasksprint.worker.integrations.dask_exchange", "select_rows"),
+    ("apps.calls.dask_exchange", "tasksprint.worker.integrations.dask_exchange", "gather receive"),
+    ("apps.calls.dask_exchange", "tasksprint.worker.integrations.dask_exchange", "split_items split_rows"),
+    ("worker.integrations.dask_bundle", "tasksprint.worker.integrations.dask_bundle", "Bundle"),
     ("apps.calls.dask_task", "tasksprint.worker.integrations.dask_task", "Deferred NotShared Runner concrete"),
     ("apps.calls.exceptions", "tasksprint.worker.pickling.exceptions", "Unpicklable create restore restore_reduced"),
     ("apps.calls.given", "tasksprint.worker.pickling.given", "InputFailed mapped memmap_view read_only result shared"),
@@ -61,6 +64,7 @@ TABLE = [
     ("apps.calls.worker", "tasksprint.worker.process", "InitializerFailed MissingModule"),
     ("apps.calls.node", "tasksprint.worker.process", "MissingModule"),
     ("executor.actors.handles", "tasksprint.executor.actors.handles", "Actor ActorPool Stream"),
+    ("executor.actors.remote", "tasksprint.executor.actors.remote", "RemoteActor handle result_itself"),
     ("executor.collection", "tasksprint.executor.collection", "Group Join Sort Top"),
     ("executor.collection", "tasksprint.executor.collection", "flattened mapped reduced returned written"),
     ("executor.dask_graph", "tasksprint.executor.dask.graph", "call"),
@@ -83,6 +87,10 @@ TABLE = [
     ("sdk.scheduler", "tasksprint.sdk.scheduler", "Scheduler"),
     ("sdk.tasks", "tasksprint.sdk.tasks", "Task"),
     ("submitter.errors", "tasksprint.submitter.errors", "ClusterError ClusterUnavailable"),
+    ("worker.actors.actor_state", "tasksprint.worker.actors.actor_state", "TooLarge"),
+    ("worker.actors.event_loop", "tasksprint.worker.actors.event_loop", "the_loop"),
+    ("worker.actors.saves", "tasksprint.worker.actors.saves", "load"),
+    ("worker.actors.tensors", "tasksprint.worker.actors.tensors", "fill storage_of tensor_of"),
 ]
 PREFIX = "tasksprint."
 # The module in the node command of an Executor's job. The command is stored with the job, and is part of cache keys.

@@ -11,10 +11,11 @@ from tasksprint.executor.actors.saving import SaveSchedule
 from tasksprint.worker.actors import steps
 
 
-def call(method="add", op=steps.CHANGE, *, size=10, given=None, is_alone=False):
+def call(method="add", op=steps.CHANGE, *, size=10, given=None, is_alone=False, overlaps=False):
     arguments = SimpleNamespace(data=bytes(size), location="", given=given or {})
     request = SimpleNamespace(arguments=arguments, table=SimpleNamespace(blob=""), inputs=arguments.given)
-    return SimpleNamespace(method=method, op=op, is_alone=is_alone, request=None if op == steps.SAVE else request)
+    request = None if op == steps.SAVE else request
+    return SimpleNamespace(method=method, op=op, is_alone=is_alone, overlaps=overlaps, request=request)
 
 
 def batcher(seconds=1e-6, result_bytes=10, *, is_enabled=True):
@@ -54,7 +55,7 @@ def test_a_slow_call_is_remembered_for_some_steps():
 
 
 def test_a_save_is_due_a_second_after_the_first_change():
-    schedule = SaveSchedule()
+    schedule = SaveSchedule("periodic")
     assert schedule.due_s() == math.inf
     schedule.changed(10.0, 0.0)
     schedule.changed(10.5, 0.0)
@@ -63,12 +64,12 @@ def test_a_save_is_due_a_second_after_the_first_change():
     assert not schedule.has_changes
     schedule.changed(12.0, 0.0)
     assert schedule.due_s() == math.inf, "a second save must wait for the first"
-    schedule.saved(0.001, 100)
+    schedule.saved(0.001, 100, is_logged=False)
     assert schedule.due_s() == 13.0
 
 
 def test_calls_that_are_sent_far_ahead_get_saves_between_them():
-    schedule = SaveSchedule()
+    schedule = SaveSchedule("periodic")
     schedule.sent()
     schedule.changed(10.0, 0.6)
     assert schedule.due_s() > 10.0
@@ -78,20 +79,20 @@ def test_calls_that_are_sent_far_ahead_get_saves_between_them():
 
 @pytest.mark.parametrize(("took_s", "size"), [(2.0, 0), (0.0, 2 * saving.STORED_BYTES_PER_S)])
 def test_an_expensive_save_takes_at_most_a_tenth_of_the_time(took_s, size):
-    schedule = SaveSchedule()
+    schedule = SaveSchedule("periodic")
     schedule.sent()
-    schedule.saved(took_s, size)
+    schedule.saved(took_s, size, is_logged=False)
     schedule.changed(0.0, 0.0)
     assert schedule.due_s() == 20.0
 
 
 def test_a_save_that_fails_is_tried_less_and_less_often_until_one_succeeds():
-    schedule, intervals = SaveSchedule(), []
+    schedule, intervals = SaveSchedule("periodic"), []
     for _ in range(20):
         schedule.sent()
         schedule.failed(0.0)
         intervals.append(schedule.interval_s)
     assert intervals[:3] == [2, 4, 8] and intervals[-1] == saving.INTERVAL_MAX_S
     schedule.sent()
-    schedule.saved(0.0, 0)
+    schedule.saved(0.0, 0, is_logged=False)
     assert schedule.interval_s == saving.INTERVAL_S

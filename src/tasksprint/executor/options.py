@@ -1,9 +1,9 @@
-"""The options of a call: the common task options, plus `prints` and `fetch`."""
+"""The options of a call: the common task options, plus `prints`, `fetch` and `saves`."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Literal
 
 from tasksprint.sdk import task_options
 
@@ -13,13 +13,14 @@ class CallOptions(task_options.TaskOptions, total=False):
 
     prints: bool | None
     fetch: bool
+    saves: Literal["auto", "always", "periodic"]
 
 
 Options = Mapping[str, Any]  # A value for every key of `CallOptions`.
 
 # The default options. As in `ProcessPoolExecutor`, a call that raises is not retried unless the user asks for retries.
-DEFAULTS: Options = {**task_options.DEFAULTS, "retries": 0, "prints": None, "fetch": True}
-_FLAGS = ("prints", "fetch")  # The options that only calls have.
+DEFAULTS: Options = {**task_options.DEFAULTS, "retries": 0, "prints": None, "fetch": True, "saves": "auto"}
+_FLAGS = ("prints", "fetch", "saves")  # The options that only calls have.
 
 
 def keeps_results(options: Options) -> bool:
@@ -40,8 +41,10 @@ def updated(options: Options, changes: Mapping[str, Any]) -> Options:
     for name in changes.keys() - DEFAULTS.keys():
         raise TypeError(f"options() has no option {name!r}; the options are {', '.join(DEFAULTS)}")
     result = task_options.updated(options, {name: value for name, value in changes.items() if name not in _FLAGS})
-    prints, fetch = (changes.get(name, options[name]) for name in _FLAGS)
-    result |= {"prints": None if prints is None else bool(prints), "fetch": bool(fetch)}
+    prints, fetch, saves = (changes.get(name, options[name]) for name in _FLAGS)
+    result |= {"prints": None if prints is None else bool(prints), "fetch": bool(fetch), "saves": saves}
+    if saves not in ("auto", "always", "periodic"):
+        raise ValueError(f"saves={saves!r} must be 'auto', 'always' or 'periodic'")
     if result["quorum"] > 1 and result["side_effects"]:
         raise ValueError("a call with side_effects runs on one machine at a time, so it cannot have a quorum")
     return result

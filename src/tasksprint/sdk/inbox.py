@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING, Any
 from tasksprint.sdk import streams
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 READ_BYTES = 1 << 18
 QUOTED_CHARS = 100  # The maximum number of characters of an invalid message that an error quotes.
+# Functions that may work while the node is idle. Each gets the input's descriptor, and returns once that is readable.
+while_waiting: list[Callable[[int], None]] = []
 
 
 class Inbox:
@@ -37,6 +39,8 @@ class Inbox:
 
     def wait(self) -> None:
         """Block until input arrives, and read it."""
+        for work in while_waiting:
+            work(self._reader)
         self._read()
 
     def saved(self, current: dict[str, Any]) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Seeds the global random generators that a node's code may use: `random` and `numpy.random`.
+"""Seeds the global random generators that a node's code may use: `random`, `numpy.random` and, on request, torch's.
 
 The generators must be seeded before every task. Seeding takes several microseconds, which would be wasted in a node
 that never imports these modules. So only modules that are already imported are seeded, and an import hook seeds a
@@ -15,7 +15,54 @@ from types import ModuleType
 from typing import Any
 
 _SEED_SALT = 0x9E3779B97F4A7C15  # Mixed into the seed, so that `random` and `self.random` give different numbers.
-_WATCHED = ("random", "numpy.random")
+_WATCHED = ("random", "numpy.random", "torch")
+
+
+class TorchSeeds:
+    """Seeds torch's global CPU generator, unless the user's code has ever seeded it in this process."""
+
+    def __init__(self) -> None:
+        self.for_each_task = False
+        self.is_lent = False  # Whether to seed each task even after `seed_once`, because the state will be put back.
+        self.module: Any = None  # torch, once it has been imported.
+        self.first_state: Any = None  # The generator's state before the user's code could draw from it.
+        self._only_seed: int | None = None
+        self._ours: set[int] = set()  # The seeds that the generator may have without the user's doing.
+
+    @property
+    def is_users(self) -> bool:
+        return self.module is not None and self.module.initial_seed() not in self._ours
+
+    def seed_once(self, seed: int) -> None:
+        """Use one sequence for all tasks. It starts from this seed, whenever torch is imported."""
+        if self._only_seed is None:
+            self._only_seed = seed
+            if self.module is not None and not self.is_users:
+                self.on_import(self.module)
+
+    def on_import(self, module: ModuleType) -> None:
+        self.module = module
+        if self._only_seed is not None:
+            module.default_generator.manual_seed(self._only_seed)
+        self._ours, self.first_state = {module.initial_seed()}, module.get_rng_state()
+
+    def on_task(self, seed: int) -> None:
+        if (self.is_lent or (self.for_each_task and self._only_seed is None)) and not self.is_users:
+            self.module.default_generator.manual_seed(seed)
+            self._ours = {seed} if self._only_seed is None else {seed, self._only_seed}
+
+    def restorer(self) -> Callable[[], None]:
+        """Return a function that gives the generator its current state back."""
+        state, ours = self.module.get_rng_state(), self._ours
+
+        def restore() -> None:
+            self.module.set_rng_state(state)
+            self._ours = ours
+
+        return restore
+
+
+torch_seeds = TorchSeeds()
 
 
 def watch(current: Callable[[], int]) -> list[Callable[[int], None]]:
@@ -30,7 +77,7 @@ def watch(current: Callable[[], int]) -> list[Callable[[int], None]]:
 
 def save_states() -> Callable[[], None]:
     """Record the states of the generators imported so far, and return a function that restores them."""
-    random, numpy = (sys.modules.get(name) for name in _WATCHED)
+    random, numpy, _ = (sys.modules.get(name) for name in _WATCHED)
     states: list[tuple[Callable[[Any], None], Any]] = []
     if random is not None:
         states.append((random.setstate, random.getstate()))
@@ -38,6 +85,8 @@ def save_states() -> Callable[[], None]:
         states.append((numpy.set_state, numpy.get_state()))
         made = numpy.default_rng.made
         states.append((lambda before: made.__setitem__(slice(None), before), list(made)))
+    if torch_seeds.for_each_task and torch_seeds.module is not None:
+        states.append((lambda restore: restore(), torch_seeds.restorer()))
 
     def restore_all() -> None:
         for restore, state in states:
@@ -47,6 +96,11 @@ def save_states() -> Callable[[], None]:
 
 
 def _seeder(name: str, module: ModuleType) -> Callable[[int], None]:
+    if name == "torch":
+        if not hasattr(module, "default_generator"):  # A module of the user has this name.
+            return lambda _: None
+        torch_seeds.on_import(module)
+        return torch_seeds.on_task
     seed: Callable[[Any], None] = module.seed
     if name == "random":
         return lambda number: seed(number ^ _SEED_SALT)

@@ -77,6 +77,8 @@ class InnerCalls:
         """
         self._spreads, self._began_s = spreads, began_s
         self._seed = given.work.seed
+        self.sender = self._seed  # What identifies the running call to the actors that it calls.
+        self.at_end: Callable[[], None] | None = None  # What `complete` must do last, once.
         self._spent_s = 0.0  # The time spent in nested calls. Restarting the outer call does not repeat this work.
         self._pending: dict[int, Inner] = {}
         self._outcomes: dict[int, Outcome] = {}
@@ -129,6 +131,9 @@ class InnerCalls:
             self.outcome(next(iter(self._pending.values())))
         if given.handover is not None:
             raise MoveToCluster
+        if (at_end := self.at_end) is not None:
+            self.at_end = None
+            at_end()
 
     def copy_of(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """Return a copy of the function, so that its changes to globals or closures do not affect the outer call."""
@@ -178,6 +183,7 @@ def current_calls() -> InnerCalls:
     """Return the nested calls of the running call, creating the object on first use."""
     if given.current_calls is None:
         given.current_calls = InnerCalls(given.spreads, given.rounds, given.began_s)
+        given.current_calls.sender = given.seed
     found: InnerCalls = given.current_calls
     return found
 

@@ -104,6 +104,10 @@ class Worker:
             self._script.initialized = dict(vars(self._script.module))
         self._may_restart, self._script.is_frozen = False, True
 
+    def start_over(self) -> None:
+        """Run the current task again in a new process."""
+        self._restart(self._environment)
+
     def prepare_legacy(self, modules: int, preparation: Mapping[str, Any], authkey: str) -> None:
         """Prepare the process for a call in the format of release 0.2. This may restart the process."""
         from tasksprint.worker.caller_code.modules import sent_modules

@@ -104,6 +104,57 @@ class Reconnecting(Locked):
         vars(self).update(state, lock=threading.Lock())
 
 
+class Node:
+    """An actor that passes each call on to other actors."""
+
+    def __init__(self, children, *, has_lock=False):
+        self.children, self.calls, self.lock = children, 0, has_lock and threading.Lock()
+
+    def adopt(self, child):
+        self.children.append(child)
+
+    def add(self, amount):
+        self.calls += 1
+        return sum(future.result() for future in [child.add(amount) for child in self.children])
+
+    def tell(self, other, method):
+        self.calls += 1
+        getattr(other, method)()
+
+    @tasksprint.read_only
+    def count(self):
+        return self.calls
+
+
+class Service:
+    def __init__(self):
+        self.loop, self.ticks, self.waiting = asyncio.get_running_loop(), 0, 0
+        self.task = asyncio.create_task(self._tick())
+
+    async def _tick(self):
+        while True:
+            await asyncio.sleep(0.01)
+            self.ticks += 1
+
+    def count(self):
+        return asyncio.run(asyncio.sleep(0, self.ticks))
+
+    async def is_same_loop(self):
+        return self.loop is asyncio.get_running_loop()
+
+    @tasksprint.read_only
+    async def meet(self, count, counter):
+        """Return only when `count` calls are running."""
+        self.waiting += 1
+        while self.waiting < count:
+            await asyncio.sleep(0.001)
+        return await asyncio.wrap_future(counter.add(1))
+
+
+def add_all(counter, amounts):
+    return [counter.add(amount).result() for amount in amounts]
+
+
 def count(end, journal=None, size=0):
     try:
         for number in range(end):

@@ -57,8 +57,6 @@ def test_bad_calls_fail_alone(ex):
         counter.total()
     with pytest.raises(TypeError, match="not callable"):
         counter()
-    with pytest.raises(pickle.PicklingError, match="only the script can call"):
-        ex.submit(id, counter).result()
     with pytest.raises(pickle.PicklingError):
         counter.add(threading.Lock()).result()
     with pytest.raises(pickle.PicklingError, match=r"the result of Counter\.run"):

@@ -1,7 +1,7 @@
 """An actor gives the same results as a plain object, while workers, clients and coordinators are killed."""
 
 import pytest
-from tests.cluster.actors import programs
+from tests.cluster.actors import programs, real_programs
 
 pytestmark = pytest.mark.cluster
 
@@ -22,3 +22,8 @@ def cluster_options():
 def test_an_actor_gives_the_results_of_a_plain_object(cluster, seed, faults):
     counts = programs.run(seed, cluster, faults)
     assert counts["calls"] > 20
+
+
+@pytest.mark.slow
+def test_callers_that_are_killed_change_an_actor_exactly_once(cluster):
+    assert real_programs.run(0, cluster, ["worker", "machine"])["tickets"] > 20

@@ -52,7 +52,8 @@ class ActorPlay(Play):
 
     def step(self) -> None:
         acts = [super().step, self.work, self.define, self.send, self.release, self.stop, self.copy, self.drain]
-        self.random.choices(acts, [40, 25, 2 if self.chains else 20, 15, 5, 1, 10, 1])[0]()
+        acts.append(self.resume)
+        self.random.choices(acts, [40, 25, 2 if self.chains else 20, 15, 5, 1, 10, 1, 2])[0]()
 
     def define(self) -> None:
         number, choose = self.job.next_task, self.random.choice
@@ -90,6 +91,17 @@ class ActorPlay(Play):
             self.caller.say(KillTask(self.random.choice(list(self.job.open))))
         elif self.chains:
             self.caller.say(EndActor(self.random.choice(sorted(self.chains))))
+
+    def resume(self) -> None:
+        """Continue a failed actor from its latest safe state."""
+        for row in self.stage.machine.actors(self.job, 0) or ():
+            if row["state"] == "failed" and row["safe"] in row["saves"]:
+                number, chain = row["actor"], self.chains[row["actor"]]
+                del chain[chain.index(row["safe"]) + 1 :]
+                needs = {name: self.options[number][name] for name in ("cores", "labels", "memory")}
+                self.caller.say(
+                    DefineActor(number, "", "Shop", is_stream=False, description=b"", resumes=row["safe"], **needs)
+                )
 
     def drain(self) -> None:
         if (client := self.actor()) is not None:

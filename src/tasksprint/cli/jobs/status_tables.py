@@ -15,7 +15,7 @@ DISK_FULL = 0.9  # A disk that is fuller than this fraction gets a warning.
 ENDED_SHOWN = 10  # The maximum number of ended jobs, and of dead clients, that `status` lists.
 COLUMNS = ("client", "host", "address", "python", "slots", "gpus", "labels", "runs", "waiting", "holds")
 JOB_COLUMNS = ("job", "name", "owner", "state", "began", "took", "tasks", "running", "queued", "failed", "error")
-ACTOR_COLUMNS = ("actor", "class", "job", "state", "client", "moves")
+ACTOR_COLUMNS = ("actor", "class", "job", "state", "client", "moves", "recovery")
 DEAD_COLUMNS = ("client", "address", "slots", "last heartbeat")
 
 
@@ -43,6 +43,7 @@ def actor_table(actors: list[dict[str, Any]], clients: list[dict[str, Any]]) -> 
             **row,
             "actor": row["name"] or f"{'stream' if row['stream'] else 'actor'} {row['actor']}",
             "client": names.get(row["client"], ""),
+            "recovery": row.get("recovery", "replay"),  # A leader of release 0.3 does not say.
         }
         for row in actors
     ]

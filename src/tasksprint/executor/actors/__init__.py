@@ -6,6 +6,7 @@
 - `step_tasks` builds the tasks, `batching` decides which calls share one, and `saving` when to save an actor.
 - `method_call` has the future of a call. `future_arguments` and `held_outcome` pass futures as arguments.
 - `definition` describes an actor's class, also for a later Executor.
+- `remote` is the handle that other calls get. `post_office` carries their calls, and `letters` makes each once.
 - `watcher` asks the cluster about actors that make no progress.
 
 `residents` connects all this to the Executor's session.

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from tasksprint.executor.actors.method_call import MethodCall
-from tasksprint.executor.futures import Call
+from tasksprint.executor.futures import Call, CallRequest
 from tasksprint.worker.actors import steps
 
 STEP_S = 0.02  # The intended maximum duration of a step with several calls.
@@ -27,7 +27,9 @@ class Batcher:
     """The measured cost of an actor's methods, as a share of what one step may cost."""
 
     def __init__(self, *, is_enabled: bool) -> None:
-        self._is_enabled = is_enabled
+        self.is_enabled = is_enabled
+        # Whether the actor has called an actor. That one may be waiting for the result of the call before.
+        self.calls_actors = False
         self._seconds: dict[str, float] = {}
         self._bytes: dict[str, float] = {}
 
@@ -46,9 +48,12 @@ class Batcher:
         last: MethodCall | None = None
         for call in calls:
             request = call.request
-            if request is None or not self._is_enabled or _needs_own_step(call) or (last and last.op != call.op):
+            if request is None or not self.is_enabled or _needs_own_step(call):
                 return count or 1, True
-            seconds += self._seconds.get(call.method, UNKNOWN_S)
+            if last and (last.op != call.op or last.overlaps != call.overlaps):
+                return count, True
+            if not call.overlaps:
+                seconds += STEP_S if self.calls_actors else self._seconds.get(call.method, UNKNOWN_S)
             result_bytes += self._bytes.get(call.method, 0.0)
             argument_bytes += len(request.arguments.data) + len(request.arguments.location)
             if request.arguments.given or request.table.blob:
@@ -64,7 +69,12 @@ class Batcher:
 
 def _needs_own_step(call: MethodCall) -> bool:
     """Return whether the call must be alone. A result that stays on the cluster may be lost, and delay its step."""
-    if call.is_alone or call.op == steps.SAVE or call.request is None:
-        return True
-    given = call.request.arguments.given
+    return (
+        call.is_alone or call.op not in (steps.CHANGE, steps.READ) or call.request is None or may_differ(call.request)
+    )
+
+
+def may_differ(request: CallRequest) -> bool:
+    """Return whether an argument is a result that stays on the cluster, and so is recomputed if it is lost."""
+    given = request.arguments.given
     return bool(given) and any(isinstance(each, Call) and not each.is_data for each in given.values())

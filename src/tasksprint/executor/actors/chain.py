@@ -3,7 +3,8 @@
 The cluster replays the chain by itself after a failure, even while no caller is connected. This module decides only
 what the steps are. If a step fails for good, because a call is killed, times out or keeps crashing its process, the
 later steps fail with it. Their calls are then sent again on top of the last good step, so the failed call has no effect
-on the object.
+on the object. If a replay differs but none of its answers has been given yet (see `saving`), the actor goes back to its
+last save in the same way.
 """
 
 from __future__ import annotations
@@ -12,17 +13,18 @@ import json
 import logging
 import math
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from concurrent.futures import CancelledError
+from functools import partial
 from itertools import takewhile
 from pickle import PicklingError
 from typing import Any, NamedTuple, Protocol
 
 from tasksprint.executor import outcomes
-from tasksprint.executor.actors.batching import Batcher
+from tasksprint.executor.actors.batching import Batcher, may_differ
 from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import Encoded, decoded
-from tasksprint.executor.actors.method_call import MethodCall
+from tasksprint.executor.actors.method_call import MethodCall, Restart
 from tasksprint.executor.actors.resident import Resident, SentStep, Services
 from tasksprint.executor.actors.saving import SavedStates, SaveSchedule
 from tasksprint.executor.actors.step_tasks import Inputs, Setups
@@ -38,9 +40,12 @@ from tasksprint.worker.pickling import blobs
 SMALL_AHEAD, AHEAD, NAMED_AHEAD = 2, 4, 1_000
 UNSAFE_S = 2.0  # A state that the user waits for and that is not safe after this time may have been lost.
 UNSAVED_ADVICE = (
-    "After a failure, all its calls will be repeated. Mark the methods that do not change the object with "
-    "@tasksprint.read_only, or define __getstate__ and __setstate__."
+    "After a failure, and after a clean restart of its cluster, all its calls will be repeated. Mark the methods that "
+    "do not change the object with @tasksprint.read_only, or define __getstate__ and __setstate__."
 )
+REPLAY_ADVICE = "To replay no call that has been answered, create it with options(saves='always')"
+NAMED_ADVICE = "Executor.restart continues from its last save, and Executor.kill discards it"
+POLL_S, POLL_MAX_S = 0.02, 0.25  # The time for which a step waits for overlapping calls doubles from the first value.
 _logger = logging.getLogger("tasksprint")
 
 
@@ -78,8 +83,8 @@ class ActorChain(Resident):
         self._constructor: tuple[CallRequest, int] | None = None  # The constructor's request and seed, until sent.
         self._is_adopting = False  # Whether the steps of an earlier Executor must end first.
         self._tail = self._confirmed = Link(0, False)  # The latest step that was sent, and the latest that succeeded.
-        self._schedule, self._states = SaveSchedule(), SavedStates()
-        self._has_warned = False
+        self._schedule, self._states = SaveSchedule(definition.options["saves"]), SavedStates()
+        self._warned: set[str] = set()
 
     def __str__(self) -> str:
         return f"actor {self.name!r} ({self.tasks.kind})" if self.name else f"actor {self.tasks.kind}"
@@ -91,7 +96,7 @@ class ActorChain(Resident):
 
     @property
     def has_calls(self) -> bool:
-        return bool(self.queue or self._states.awaited) or any(step.calls for step in self.flight)
+        return bool(self.queue or self._states.awaited or self._states.held) or any(step.calls for step in self.flight)
 
     @property
     def is_needed(self) -> bool:
@@ -109,6 +114,10 @@ class ActorChain(Resident):
         self.residents.request_report()
 
     def enqueue(self, call: MethodCall) -> None:
+        if self.error is not None and isinstance(call, Restart) and self._states.safe:
+            self.error = None
+            self.residents.add_again(self)
+            self._go_back()
         if self.error is not None:
             self.residents.reject(call, self.error)
             return
@@ -121,7 +130,9 @@ class ActorChain(Resident):
         if step is not None:
             call.is_killed = True
             self.calls.kill(step.task)
-        return step is not None
+        # It is too late to kill a call whose answer waits for a save, or a restart.
+        is_held = any(each is call for step in self._states.held for each in step.calls)
+        return step is not None or is_held or isinstance(call, Restart)
 
     def drop(self) -> None:
         """Stop the actor once its calls have ended."""
@@ -153,17 +164,30 @@ class ActorChain(Resident):
         if not (self.is_ready or self.flight):
             self._send_calls([], self._tail)  # An empty step, which succeeds once the object has been rebuilt.
         most = ahead or (NAMED_AHEAD if self.residents.job.settings.name else AHEAD)
-        while len(self.flight) < most and self._is_next_ready():
+        while (sent := len(self.flight) - self._schedule.in_flight) < most and self._is_next_ready():
+            if isinstance(first := self.queue[0], Restart):
+                self._restart(first)
+                return
+            if not ahead and self._must_wait(first):
+                break
             count, is_full = self.batcher.size(takewhile(self._is_plain, self.queue))
-            if not (is_full or ahead or count < len(self.queue)) and len(self.flight) >= SMALL_AHEAD:
+            if not (is_full or ahead or count < len(self.queue)) and sent >= SMALL_AHEAD:
                 break
             calls = self.residents.begin([self.queue.popleft() for _ in range(count or 1)])
             if calls and calls[0].op == steps.SAVE:
                 self._send_save(calls)
             elif calls:
-                self._send_calls(calls, self._tail)
+                self._send_calls(calls, self._tail, overlaps=calls[0].overlaps and not ahead)
                 self._save_if_due()
         self._save_if_due()
+
+    def _must_wait(self, call: MethodCall) -> bool:
+        """Return whether the steps on the cluster must end, or their state be safe, before the call is sent."""
+        if (self.flight and self.flight[-1].overlaps) or (call.overlaps and (self.flight or self._states.held)):
+            return True
+        # A large state that is not safe yet may be replaced by a different one, so no answer may depend on it.
+        is_strict = self._schedule.mode == "always" and self._schedule.holds_answers
+        return is_strict and bool(self.flight or not self._states.is_safe)
 
     def _is_plain(self, call: MethodCall) -> bool:
         """Return whether the call can be sent without looking at its arguments again."""
@@ -194,23 +218,38 @@ class ActorChain(Resident):
             return False
         self._constructor = None
         self.tasks.setups.add(request)
+        self.tasks.setups.torch_seeds[0] = seed
         self._describe()
         inputs = Inputs()
         inputs.add(request.inputs)
         step = steps.Step(op=steps.CREATE, calls=[[request.function.blob, seed, request.arguments.blob]])
+        if may_differ(request):
+            step["may_differ"] = True
         task = self.tasks.task((self.number, self.number), "__init__", step, inputs, (), with_setups=True)
         self._tail = Link(self.number, False)
         self.start(SentStep(self.number, steps.CREATE, [], [request] if _has_inputs(request) else []), task)
+        if self._schedule.holds_answers:
+            self._send_save([], is_automatic=True)
         return True
 
-    def _describe(self) -> None:
-        self.define(self.definition.description(self.tasks.setups) if self.is_persistent else b"")
+    def _describe(self, resumes: int = 0) -> None:
+        description = self.definition.description(self.tasks.setups) if self.is_persistent else b""
+        self.define(description, saves_calls=self._schedule.holds_answers, resumes=resumes)
+
+    def _store_code(self, after: Link) -> None:
+        """Prepare for a step that may have to load a state. One follows every save, so it must be small."""
+
+        def start(blob: str) -> int:
+            self.calls.start(task := self.tasks.data(self.calls.next_task, self.number, blob))
+            return task.task
+
+        if after.may_have_state and self.tasks.setups.store(start) and not self._is_restarting:
+            self._describe()
 
     def _send_calls(
-        self, calls: list[MethodCall], after: Link, *, is_oldest: bool = False, op: str = steps.READ
+        self, calls: list[MethodCall], after: Link, *, is_oldest: bool = False, overlaps: bool = False
     ) -> None:
-        """Send a step with these calls. `op` applies only if there are none."""
-        op = calls[0].op if calls else op
+        op = calls[0].op if calls else steps.READ
         inputs, rows, requests = Inputs(), [], []
         for call in calls:
             request = call.request
@@ -226,18 +265,34 @@ class ActorChain(Resident):
             rows.append(row)
             if _has_inputs(request):
                 requests.append(request)
-        sent = SentStep(self.calls.next_task, op, calls, requests)
-        self._start(sent, calls[0].method if calls else "", steps.Step(op=op, calls=rows), inputs, after, is_oldest)
+        self._store_code(after)
+        sent, step = (
+            SentStep(self.calls.next_task, op, calls, requests, overlaps=overlaps),
+            steps.Step(op=op, calls=rows),
+        )
+        if any(map(may_differ, requests)):
+            step["may_differ"] = True
+        if overlaps:
+            step["overlap_s"] = min(POLL_S * 2 ** min(10, *(call.polls for call in calls)), POLL_MAX_S)
+        self._start(sent, calls[0].method if calls else "", step, inputs, after, is_oldest)
         if op == steps.CHANGE:
-            self._tail = Link(sent.task, False)
+            self._tail, sent.is_held, self._schedule.was_called = (
+                Link(sent.task, False),
+                self._schedule.holds_answers,
+                True,
+            )
             self._schedule.changed(self.now_s, self.batcher.seconds(calls))
 
-    def _send_save(self, calls: list[MethodCall]) -> None:
+    def _send_save(self, calls: list[MethodCall], *, is_automatic: bool = False) -> None:
         if self._tail.may_have_state:
-            # The step after a save carries the actor's code. Such large arguments would keep a state out of the log.
-            self._send_calls([], self._tail, op=steps.CHANGE)
-        sent = SentStep(self.calls.next_task, steps.SAVE, calls)
-        self._start(sent, "(save)", steps.Step(op=steps.SAVE), Inputs(), self._tail, False)
+            # The step after a save has the actor's code among its inputs, but a step that saves must have only one.
+            self._store_code(self._tail)
+            empty = SentStep(self.calls.next_task, steps.CHANGE)
+            self._start(empty, "", steps.Step(op=steps.CHANGE, calls=[]), Inputs(), self._tail, False)
+            self._tail = Link(empty.task, False)
+        if_small = is_automatic and self._schedule.holds_answers and self._schedule.mode == "auto"
+        sent = SentStep(self.calls.next_task, steps.SAVE, calls, if_small=if_small)
+        self._start(sent, "(save)", steps.Step(op=steps.SAVE, if_small=if_small), Inputs(), self._tail, False)
         self._tail = Link(sent.task, True)
         self._schedule.sent()
 
@@ -251,7 +306,7 @@ class ActorChain(Resident):
     def _save_if_due(self) -> None:
         due_s, now_s = self._schedule.due_s(), self.now_s
         if due_s <= now_s:
-            self._send_save([])
+            self._send_save([], is_automatic=True)
         elif due_s < self._schedule.timer_s:
             self._schedule.timer_s = due_s
             self.residents.thread.later(due_s - now_s, self._on_save_timer)
@@ -260,16 +315,89 @@ class ActorChain(Resident):
         self._schedule.timer_s = math.inf
         self.send_soon()
 
+    # --- Restarts ---
+
+    @property
+    def _is_restarting(self) -> bool:
+        """Whether the only step on the cluster tries the actor's new code."""
+        return bool(self.queue) and isinstance(self.queue[0], Restart) and self.queue[0].undo is not None
+
+    def _restart(self, call: Restart) -> None:
+        """Take the next step of a restart, which stays first in the queue: save the object, and load it again."""
+        if self.flight or not self._states.is_safe or not self.residents.begin([call]):
+            return
+        if self._tail.task != self._states.safe and not call.has_saved:
+            call.has_saved = True
+            self._send_save([])
+        elif self._tail.task != self._states.safe:
+            self.residents.reject(self.queue.popleft(), PicklingError(f"{self} cannot be saved, so it cannot restart"))
+            self.send_soon()
+        else:
+            setups, request = self.tasks.setups, call.request
+            call.undo = partial(self._use_code, self.definition, setups)
+            self._use_code(call.definition, setups.successor(request))
+            self._store_code(self._tail)
+            step, inputs = steps.Step(op=steps.CHANGE, calls=[]), Inputs()
+            if request is not None:
+                step["new_class"] = request.function.blob
+                inputs.add(request.inputs)
+            sent = SentStep(self.calls.next_task, steps.CHANGE, [], [request] if request else [])
+            self._start(sent, "(restart)", step, inputs, self._tail, False)
+
+    def _use_code(self, definition: Definition, setups: Setups) -> None:
+        self.definition, self.tasks.setups = definition, setups
+
+    def _restarted(self, step: SentStep, end: End) -> None:
+        call = self.queue.popleft()
+        assert isinstance(call, Restart) and call.undo is not None
+        if end.state != "done":
+            call.undo()
+            self.residents.release(step.task)
+            self.residents.reject(call, outcomes.failure(f"the restart of {self}", end.error))
+            return
+        self._confirm(step)
+        self._tail, self._schedule.was_called, self._states.answered = self._confirmed, True, step.task
+        self._schedule.changed(self.now_s, 0.0)
+        self._describe()
+        self.residents.open_calls.resolve(call, None)
+
+    def _go_back(self) -> list[MethodCall]:
+        """Continue from the last safe state after a failure, and return the calls that have not been answered."""
+        states = self._states
+        unanswered = [(step.task, call) for step in (*states.held, *self.flight) for call in step.calls]
+        calls = [call for _, call in sorted(unanswered + states.awaited, key=lambda each: each[0])]
+        self._kill_steps()
+        for task in {*states.tasks, self._confirmed.task} - {states.safe}:
+            self.residents.release(task)
+        self._states, self._schedule = SavedStates(), SaveSchedule(self._schedule.mode)
+        self._states.tasks, self._states.safe, self._schedule.was_called = [states.safe], states.safe, True
+        self._tail = self._confirmed = Link(states.safe, True)
+        self._describe(resumes=states.safe)
+        return calls
+
+    def _kill_steps(self) -> None:
+        while self.flight:
+            if (step := self.flight.pop()).end is None:
+                self.calls.kill(step.task)
+            self.abandon(step)
+
     # --- Steps that have ended ---
 
     def handle(self, step: SentStep, end: End) -> None:
         kind, description = split_failure(end.error)
-        if kind == ACTOR_FAILED or "broken" in end.values or (step.op == steps.CREATE and end.state != "done"):
+        if self._is_restarting:
+            self._restarted(step, end)
+        elif kind == ACTOR_FAILED and self._states.held and self._states.answered < self._states.safe:
+            self.flight.appendleft(step)
+            self.put_back(self._go_back())
+        elif kind == ACTOR_FAILED or "broken" in end.values or (step.op == steps.CREATE and end.state != "done"):
             self.flight.appendleft(step)
             if "broken" in end.values:
                 description = f"its constructor raised {json.loads(end.values['broken'])}"
             elif kind != ACTOR_FAILED:
                 description = str(outcomes.failure("its constructor", end.error))
+            elif self._states.answered > self._states.safe and self._schedule.mode != "always":
+                description += f". {REPLAY_ADVICE}"
             self.fail(description)
         elif end.state == "failed" and step.op != steps.SAVE and not step.calls:
             self.fail(str(outcomes.failure("rebuilding it", end.error)))
@@ -277,9 +405,16 @@ class ActorChain(Resident):
             self._repair(step, end)
         else:
             self._confirm(step)
+            if "doubt" in end.values:
+                self._warn("doubt", f"{self} may differ after a failure: {json.loads(end.values['doubt'])}")
             {steps.CREATE: self._created, steps.SAVE: self._saved}.get(step.op, self._returned)(step, end)
         if self.pool is not None:
             self.pool.send_soon()
+
+    def _warn(self, subject: str, text: str) -> None:
+        if subject not in self._warned:
+            self._warned.add(subject)
+            _logger.warning("%s", text)
 
     def _confirm(self, step: SentStep) -> None:
         """Make a step that has succeeded the one that a repair builds on, and release what it replaces."""
@@ -295,17 +430,34 @@ class ActorChain(Resident):
     def _created(self, step: SentStep, end: End) -> None:
         kind, value = self._decode(step, step.value, "its constructor")
         if kind != blobs.VALUE:
+            self.is_ready = False
             self.fail(f"its constructor raised {type(value).__name__}: {value}", value)
 
     def _returned(self, step: SentStep, end: End) -> None:
         calls = step.calls
         if calls:
             self.batcher.measure(json.loads(end.values["took_s"]), end.size / len(calls))
+        unfinished = [calls[position] for position in json.loads(end.values.get("unfinished", b"[]"))]
+        for call in unfinished:
+            call.polls += 1
+        self.put_back(unfinished)
+        if step.is_held or self._states.held:
+            self._states.held.append(step)
+        else:
+            self._answer(step, set(unfinished))
+
+    def _answer(self, step: SentStep, unfinished: Container[MethodCall] = ()) -> None:
+        calls = step.calls
+        if step.op == steps.CHANGE and calls:
+            self._states.answered = step.task
         if len(calls) == 1:
-            self._resolve(step, calls[0], step.value)
+            if calls[0] not in unfinished:
+                self._resolve(step, calls[0], step.value)
             return
         kind, found = self._decode(step, step.value, self)
         for call, outcome in zip(calls, found if kind == blobs.VALUE else [None] * len(calls), strict=True):
+            if call in unfinished:
+                continue
             if kind != blobs.VALUE:
                 self.residents.reject(call, found)
             elif type(outcome) is tuple:
@@ -328,25 +480,36 @@ class ActorChain(Resident):
             return blobs.ERROR, outcomes.unloadable(what, fault)
 
     def _saved(self, step: SentStep, end: End) -> None:
-        took_s = json.loads(end.values["took_s"])[""]
-        if "saved" not in end.values:
+        took_s, held_answers = json.loads(end.values["took_s"])[""], self._schedule.holds_answers
+        if "saved" in end.values:
+            is_logged = json.loads(end.values["saved"]) == "logged"
+            self._schedule.saved(took_s, end.size, is_logged=is_logged)
+            self._states.tasks.append(step.task)
+            self._states.awaited += [(step.task, call) for call in step.calls]
+            if is_logged:
+                self._mark_safe(step.task)
+            else:
+                self.residents.request_report()
+        elif step.if_small:
+            self._schedule.outgrown(self.now_s)
+        else:
             self._schedule.failed(took_s)
             problem = f"{self} cannot be saved: {json.loads(end.values['unsaved'])}"
             for call in step.calls:
                 self.residents.reject(call, PicklingError(problem))
-            if not (step.calls or self._has_warned):
-                self._has_warned = True
-                _logger.warning("%s. %s", problem, UNSAVED_ADVICE)
-            return
-        self._schedule.saved(took_s, end.size)
-        self._states.tasks.append(step.task)
-        self._states.awaited += [(step.task, call) for call in step.calls]
-        if json.loads(end.values["saved"]) == "logged":
-            self._mark_safe(step.task)
-        else:
-            self.residents.request_report()
+            if not step.calls:
+                self._warn("unsaved", f"{problem}. {UNSAVED_ADVICE}")
+        if not self._schedule.holds_answers:
+            self._give_answers(step.task)
+        if self._schedule.holds_answers != held_answers:
+            self._describe()
+
+    def _give_answers(self, before: int) -> None:
+        for step in self._states.take_held(before):
+            self._answer(step)
 
     def _mark_safe(self, task: int) -> None:
+        self._give_answers(task)
         older, calls = self._states.mark_safe(task)
         for each in older:
             self.residents.release(each)
@@ -372,6 +535,8 @@ class ActorChain(Resident):
             return
         if step.op == steps.SAVE:
             self._schedule.failed(0.0)
+            self._give_answers(step.task)
+            self._describe()
         if step.op != steps.READ:
             again += self._rewind()
         (self if self.pool is None else self.pool).put_back(again)
@@ -394,26 +559,31 @@ class ActorChain(Resident):
 
     @property
     def awaits_report(self) -> bool:
-        return self._is_adopting or (bool(self._states.tasks) and self._states.tasks[-1] > self._states.safe)
+        return self._is_adopting or not self._states.is_safe
 
     def on_report(self, row: dict[str, Any]) -> None:
         if row["safe"] > self._states.safe and row["safe"] in self._states.tasks:
             self._mark_safe(row["safe"])
             self.send_soon()
-        if self._is_adopting and not row["steps"]:
+        if self._is_adopting and (not row["steps"] or row["state"] == ActorState.FAILED):
             self._finish_adoption(row)
         elif self.pool is not None and self.is_ready and row["state"] in (ActorState.WAITING, ActorState.UNPLACEABLE):
             self._hand_back()
-        elif self._states.awaited and not self.flight and self.now_s > self._states.confirmed_s + UNSAFE_S:
+        elif (
+            self.has_calls
+            and self.awaits_report
+            and not (self.flight or self._is_adopting)
+            and self.now_s > self._states.confirmed_s + UNSAFE_S
+        ):
             # The state may have been lost before it was copied. The cluster recomputes it only if a step needs it.
             self._send_calls([], self._tail)
 
     def _finish_adoption(self, row: dict[str, Any]) -> None:
-        self._is_adopting, self.is_ready = False, True
+        self._is_adopting, self.is_ready = False, bool(row["last"])
         if not row["last"]:
             self.fail("its constructor did not finish")
             return
-        if row["broken_at"] > row["last"]:
+        if row["broken_at"] > row["last"] and row["state"] != ActorState.FAILED:
             _logger.warning(
                 "a call of %s failed while no script was connected, and the calls after it were dropped: %s",
                 self,
@@ -421,6 +591,9 @@ class ActorChain(Resident):
             )
         self._states.tasks, self._states.safe = row["saves"], row["safe"]
         self._tail = self._confirmed = Link(row["last"], row["last"] in self._states.tasks)
+        self._states.answered = 0 if row["last"] == row["safe"] else row["last"]
+        self._schedule.was_called = row["last"] != self.number
+        self._schedule.holds_answers &= row.get("recovery") == "saved" or self._schedule.mode == "always"
         if not self._tail.may_have_state and row["last"] != self.number:
             self._schedule.changed(self.now_s, 0.0)
         self.send_soon()
@@ -434,13 +607,39 @@ class ActorChain(Resident):
                 self.calls.kill(step.task)
         self.pool.put_back([self.queue.popleft() for _ in range(len(self.queue))])
 
+    # --- The end ---
+
+    def fail(self, reason: str, cause: BaseException | None = None) -> None:
+        """End the actor. A named one keeps its states on the cluster, until the user restarts or kills it."""
+        if self.error is not None or not (self.name and (self.is_ready or self._is_adopting)):
+            super().fail(reason, cause)
+            return
+        queue = list(self.queue)
+        count = next((position for position, call in enumerate(queue) if isinstance(call, Restart)), len(queue))
+        self.queue = deque(queue[:count])
+        for step in self.flight:
+            if step.end is None:
+                self.calls.kill(step.task)
+        advice = NAMED_ADVICE if self._states.safe else "It has no saved state, so replace it with Executor.kill"
+        self.halt(outcomes.ActorFailed(f"{self} has failed: {reason}. {advice}"))
+        for call in queue[count:]:
+            self.enqueue(call)
+
+    def stop(self, error: BaseException) -> None:
+        if self.name and self._confirmed.task:
+            self.error = None  # A failed actor is still on the cluster.
+        super().stop(error)
+        if not self.residents.open_calls.broken:
+            for task in {*self._states.tasks, *self.tasks.setups.stored, self._confirmed.task} - {0}:
+                self.residents.release(task)
+        self._states, self._confirmed, self.tasks.setups = SavedStates(), Link(0, False), Setups()
+
     def on_stopped(self, error: BaseException) -> None:
-        calls = [*(call for step in self.flight for call in step.calls), *self.queue]
+        calls = [*(call for step in (*self._states.held, *self.flight) for call in step.calls), *self.queue]
         waiting = [call for _, call in self._states.awaited]
-        for task in {*self._states.tasks, self._confirmed.task} - {0}:
-            self.residents.release(task)
         self._constructor, self._states.awaited = None, []
         self.queue.clear()
+        self._states.held.clear()
         self._states.history.clear()
         if self.pool is not None:
             self.pool.on_member_stopped(self, calls)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import threading
 import weakref
 from collections.abc import Callable
@@ -25,6 +26,7 @@ from tasksprint.sdk.task_options import whole_number
 from tasksprint.worker.actors import steps
 
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]
+_logger = logging.getLogger("tasksprint")
 
 
 class Actors:
@@ -67,10 +69,7 @@ class Actors:
         """Return `count` new actors, each with the function that starts it."""
         residents = self._residents
         request, checked = self._request(count, factory, arguments, options, "actors")
-        methods, read_only = definitions.methods_of(factory)
-        definition = definitions.Definition(
-            name_of(factory), options, methods, read_only, request.modules, request.table.classes, checked
-        )
+        definition = _definition(factory, options, request, checked)
         chains = [ActorChain(residents, definition, name) for _ in range(count)]
         return [(chain, partial(chain.construct, request, residents.next_seed())) for chain in chains]
 
@@ -94,7 +93,7 @@ class Actors:
         return self._requests.request(pickled, *arguments, options), pickled.checked
 
     def _drop_with(self, handle: Actor, target: ActorChain | PoolQueue) -> None:
-        weakref.finalize(handle, self._residents.thread.post, target.drop).atexit = False
+        weakref.finalize(handle, self._residents.thread.post, self._residents.drop, target).atexit = False
 
     def find_or_create(
         self, executor: object, name: str, factory: Callable[..., Any], arguments: Arguments, options: Options
@@ -106,6 +105,13 @@ class Actors:
         if chain.definition.kind[: limits.NAME_CHARS] != name_of(factory)[: limits.NAME_CHARS]:
             raise ValueError(
                 f"the name {name!r} belongs to an actor of the class {chain.definition.kind}, not {name_of(factory)}"
+            )
+        if chain.definition.digest not in ("", definitions.code_digest(factory)):
+            _logger.warning(
+                "%s keeps the code that it was created with, which differs from this script's. To give it the new code "
+                "and keep its state, call Executor.restart(actor, %s)",
+                chain,
+                name_of(factory),
             )
         return Actor(chain, self._residents, self._requests, executor)
 
@@ -153,6 +159,21 @@ class Actors:
             raise ValueError("save() needs a single actor, not a pool")
         return self._residents.submit_method(target, steps.SAVE, "(save)", None)
 
+    def restart(self, actor: Actor, factory: type | None) -> None:
+        chain = self._target(actor, "restart")
+        if not isinstance(chain, ActorChain) or not chain.name:
+            raise ValueError("restart() needs an actor that has a name")
+        definition, request = chain.definition, None
+        if factory is not None:
+            if (
+                not isinstance(factory, type)
+                or name_of(factory)[: limits.NAME_CHARS] != definition.kind[: limits.NAME_CHARS]
+            ):
+                raise ValueError(f"restart() needs a new version of the class {definition.kind}, not {factory!r}")
+            request, checked = self._request(0, factory, ((), {}), definition.options, "actors")
+            definition = _definition(factory, definition.options, request, checked)
+        self._residents.submit_restart(chain, definition, request).result()
+
     def kill(self, actor: Actor) -> None:
         target = self._target(actor, "kill")
         with self._names_lock:
@@ -164,3 +185,10 @@ class Actors:
         if not isinstance(actor, Actor) or target_of(actor).residents is not self._residents:
             raise ValueError(f"{method}() needs an actor of this Executor")
         return target_of(actor)
+
+
+def _definition(factory: Any, options: Options, request: CallRequest, checked: Checked) -> definitions.Definition:
+    methods, read_only = definitions.methods_of(factory)
+    needs = request.modules, request.table.classes, checked
+    overlapping, digest = definitions.overlapping(factory, read_only, options), definitions.code_digest(factory)
+    return definitions.Definition(name_of(factory), options, methods, read_only, *needs, overlapping, digest)

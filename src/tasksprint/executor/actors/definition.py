@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 import inspect
 import json
 from dataclasses import dataclass, field
+from types import CodeType
 from typing import Any
 
 from tasksprint.executor.actors.step_tasks import OPTIONS, Setups
@@ -13,6 +15,8 @@ from tasksprint.executor.options import DEFAULTS, Options
 from tasksprint.executor.outcomes import ActorFailed
 from tasksprint.worker.actors import steps
 from tasksprint.worker.actors.actors import READ_ONLY
+
+_POSITIONS = ("__module__", "__doc__", "__firstlineno__", "__static_attributes__")
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +32,8 @@ class Definition:
     names: set[str] = field(default_factory=set)
     # The script's globals as the actor has first got them. Every call uses these, so that a replay sees the same.
     globals: Checked = field(default_factory=dict)
+    overlapping: frozenset[str] = frozenset()  # The read-only methods that are `async`.
+    digest: str = ""  # The digest of the class's code, or "" if it is unknown.
 
     def description(self, setups: Setups) -> bytes:
         """Return the JSON text from which `from_description` rebuilds this definition and the setups."""
@@ -38,6 +44,8 @@ class Definition:
             "prints": self.options["prints"],
             "methods": None if self.methods is None else sorted(self.methods),
             "read_only": sorted(self.read_only),
+            "overlapping": sorted(self.overlapping),
+            "digest": self.digest,
             "setups": setups.to_json(),
         }
         return json.dumps(found).encode()
@@ -53,7 +61,8 @@ def from_description(kind: str, description: str) -> tuple[Definition, Setups]:
     found = json.loads(description)
     options = {**DEFAULTS, **found["options"], "prints": found["options"]["prints"] or found.get("prints")}
     methods = None if found["methods"] is None else frozenset(found["methods"])
-    definition = Definition(kind, options, methods, frozenset(found["read_only"]))
+    read_only, overlapping = frozenset(found["read_only"]), frozenset(found.get("overlapping", ()))
+    definition = Definition(kind, options, methods, read_only, overlapping=overlapping, digest=found.get("digest", ""))
     return definition, Setups.from_json(found["setups"])
 
 
@@ -69,3 +78,34 @@ def methods_of(factory: Any) -> tuple[frozenset[str] | None, frozenset[str]]:
     }
     read_only = frozenset(name for name, each in methods.items() if getattr(each, READ_ONLY, False) is True)
     return None if "__getattr__" in found else frozenset(methods), read_only
+
+
+def overlapping(factory: Any, read_only: frozenset[str], options: Options) -> frozenset[str]:
+    """Return the methods whose calls may overlap. A call with a time limit or its own output needs its own step."""
+    if options["timeout_s"] or options["prints"]:
+        return frozenset()
+    return frozenset(name for name in read_only if inspect.iscoroutinefunction(getattr(factory, name)))
+
+
+def code_digest(factory: Any) -> str:
+    """Return a digest of the methods and constants of a class, which does not depend on where they are in a file."""
+    members = [("", factory)]
+    if isinstance(factory, type):
+        members = sorted(
+            ((name, each) for base in factory.__mro__ for name, each in vars(base).items()), key=lambda it: it[0]
+        )
+    parts = [(name, text) for name, each in members if name not in _POSITIONS and (text := _text_of(each))]
+    return hashlib.sha256(repr(parts).encode(errors="replace")).hexdigest()[:16]
+
+
+def _text_of(value: Any) -> str:
+    if isinstance(value, staticmethod | classmethod | property):
+        return _text_of(value.fget if isinstance(value, property) else value.__func__)
+    if inspect.isfunction(value):
+        return _text_of((value.__code__, value.__defaults__, vars(value).get("__wrapped__"), READ_ONLY in vars(value)))
+    if isinstance(value, CodeType):
+        return _text_of((value.co_code, value.co_names, value.co_consts))
+    if isinstance(value, tuple | frozenset):
+        texts = [*map(_text_of, value)]
+        return f"({','.join(texts if isinstance(value, tuple) else sorted(texts))})"
+    return repr(value) if isinstance(value, str | bytes | int | float) else ""

@@ -26,6 +26,7 @@ from tasksprint.executor.runtime.call_runner import MISSING_INPUT
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
+from tasksprint.wire.results import Piece
 from tasksprint.worker.pickling import blobs
 from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
@@ -127,14 +128,14 @@ class FutureArguments:
                     self._unfinished[each] = copy
             given[number] = self._copies[each]
 
-    def on_result(self, call: Call[Any], piece: Path | bytearray | bytes) -> None:
+    def on_result(self, call: Call[Any], piece: Path | bytearray | bytes, fetched: Piece | None = None) -> None:
         """Keep the result that has arrived for an ordinary call, if a step is waiting for it."""
         if not self._unfinished or (copy := self._unfinished.get(call)) is None:
             return
         if isinstance(piece, Path):
             with contextlib.suppress(OSError):  # The result is then fetched again.
                 os.link(piece, path := self._new_path())
-                copy.encoded = SpoolFile(path)
+                copy.encoded = SpoolFile(path, fetched)
         else:
             copy.encoded = bytes(piece) if isinstance(piece, bytearray) else piece[1:-1].decode()
 
@@ -186,6 +187,7 @@ class FutureArguments:
         with contextlib.suppress(ClusterError, OSError):  # The calls that need the outcome will fail.
             source = held.as_file(self._new_path())
             held.size = len(source) if isinstance(source, bytes) else source.stat().st_size
-            held.task, _ = await self._job.calls.put(source)
+            fetched = held.encoded.piece if isinstance(held.encoded, SpoolFile) else None
+            held.task, _ = await self._job.calls.put(source, fetched)
         self._uploading.remove(held)
         self.on_task(held)

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Callable, Iterator
+from functools import partial
 from pickle import PicklingError
 from typing import Any, Generic, NoReturn, Self, TypeVar
 
 from tasksprint.executor import outcomes
+from tasksprint.executor.actors import remote
 from tasksprint.executor.actors.chain import ActorChain
+from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import decoded
+from tasksprint.executor.actors.letters import Address
 from tasksprint.executor.actors.pool import PoolQueue
-from tasksprint.executor.actors.residents import Residents
+from tasksprint.executor.actors.residents import Relayed, Residents
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.executor.caller_code.script_globals import GlobalsTable, redefined_classes
 from tasksprint.executor.futures import Call
@@ -27,8 +31,10 @@ class Actor:
     """A handle to an object that lives in a worker process. `Executor.actor` returns it.
 
     Each method of the object is a method of the handle, which takes the same arguments and returns a future. Calling
-    the handle itself calls the object. The actor is stopped when its handle is garbage collected and its calls have
-    ended, unless it has a name.
+    the handle itself calls the object. A handle can be an argument of a call or of a method.
+
+    The actor is stopped when its handle is garbage collected and its calls have ended, unless it has a name or its
+    handle has been pickled.
     """
 
     # The attributes have a prefix, so that they do not hide methods of the user's class.
@@ -39,18 +45,13 @@ class Actor:
     ) -> None:
         self._ts_target, self._ts_session, self._ts_requests = target, session, requests
         self._ts_executor = executor  # This keeps the Executor from shutting down.
-        definition = target.definition
-        self._ts_function = Function(definition.kind, plain(None), GlobalsTable(), definition.globals, set(), "")
+        self._ts_function = _function_of(target.definition)
 
     def __getattr__(self, name: str) -> Callable[..., Call[Any]]:
-        if name.startswith(("_ts_", "__")):
+        if name.startswith("_ts_"):
             raise AttributeError(name)
         definition = self._ts_target.definition
-        is_unknown = name.startswith("_") if definition.methods is None else name not in definition.methods
-        if is_unknown:
-            raise AttributeError(
-                f"{definition.kind} has no method {name!r}; the attributes of an actor can be read only by its methods"
-            )
+        remote.check_method(definition.kind, definition.methods, name)
 
         def call(*args: Any, **kwargs: Any) -> Call[Any]:
             return _call(self, name, args, kwargs)
@@ -79,10 +80,15 @@ class Actor:
     def __dir__(self) -> list[str]:
         return sorted(name for name in self._ts_target.definition.methods or () if not name.startswith("__"))
 
-    def __reduce__(self) -> NoReturn:
-        raise PicklingError(
-            f"only the script can call the {self._ts_target}: pass the future of one of its methods instead"
-        )
+    def __reduce__(self) -> Any:
+        # The stand-in does not keep the Executor alive.
+        target, stand_in = self._ts_target, type(self)(self._ts_target, self._ts_session, self._ts_requests, None)
+        key = self._ts_session.post_office.register(Address(target, partial(_call, stand_in)))
+        remote.originals[key] = self
+        remote.stand_ins.setdefault(key, stand_in)
+        methods = target.definition.methods
+        names = None if methods is None else tuple(sorted(name for name in methods if not name.startswith("__")))
+        return remote.handle, (key, target.definition.kind, names)
 
     def __repr__(self) -> str:
         target = self._ts_target
@@ -102,9 +108,17 @@ def target_of(actor: Actor) -> ActorChain | PoolQueue:
     return actor._ts_target
 
 
-def _call(actor: Actor, method: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Call[Any]:
-    target, function = actor._ts_target, actor._ts_function
-    residents, definition = actor._ts_session, target.definition
+def _function_of(definition: Definition) -> Function:
+    return Function(definition.kind, plain(None), GlobalsTable(), definition.globals, set(), "")
+
+
+def _call(
+    actor: Actor, method: str, args: tuple[Any, ...], kwargs: dict[str, Any], relayed: Relayed | None = None
+) -> Call[Any]:
+    target, residents, definition = actor._ts_target, actor._ts_session, actor._ts_target.definition
+    if actor._ts_function.checked is not definition.globals:  # The actor has been given new code.
+        actor._ts_function = _function_of(definition)
+    function = actor._ts_function
     residents.open_calls.check_open()
     function.name = f"{definition.kind}.{method}"
     try:
@@ -118,7 +132,7 @@ def _call(actor: Actor, method: str, args: tuple[Any, ...], kwargs: dict[str, An
     except PicklingError as error:
         return residents.open_calls.failed(function.name, error)
     return residents.submit_method(
-        target, steps.READ if method in definition.read_only else steps.CHANGE, method, request
+        target, steps.READ if method in definition.read_only else steps.CHANGE, method, request, relayed
     )
 
 

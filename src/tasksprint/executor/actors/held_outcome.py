@@ -61,7 +61,7 @@ def encoded_piece(piece: Piece) -> Encoded:
     if piece.value is not None:
         return bytes(piece.value) if piece.is_file else piece.value[1:-1].decode()
     assert piece.path is not None
-    return SpoolFile(piece.path)
+    return SpoolFile(piece.path, piece)
 
 
 def decoded(encoded: Encoded) -> tuple[str, Any]:
@@ -71,7 +71,7 @@ def decoded(encoded: Encoded) -> tuple[str, Any]:
     elif isinstance(encoded, bytes):
         kind, value = blobs.loads(memoryview(bytearray(encoded)))
     elif isinstance(encoded, SpoolFile):
-        kind, value = blobs.read_file(encoded.path, own=True)
+        kind, value = blobs.loads(encoded.copy())
     else:
         kind, value = encoded[0], unpickling.loads(encoded[1], steps.buffers_of(encoded))
     return kind, value if kind == blobs.VALUE else outcomes.exception(value)

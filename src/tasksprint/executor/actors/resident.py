@@ -7,6 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+from msgspec.structs import replace
+
 from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.held_outcome import Encoded, encoded_piece
 from tasksprint.executor.actors.method_call import MethodCall
@@ -35,6 +37,9 @@ class SentStep:
     end: End | None = None  # Set once the step has ended and its value has arrived.
     value: Encoded | None = None
     fetch_error: str = ""
+    is_held: bool = False  # Whether its answers wait until the state after it is saved.
+    if_small: bool = False  # Whether it saves the object only if that is small.
+    overlaps: bool = False  # Whether its calls overlap, and may outlast it.
 
 
 class Services(Protocol):
@@ -55,6 +60,8 @@ class Services(Protocol):
     def begin(self, calls: list[MethodCall]) -> list[MethodCall]: ...
     def without_killed(self, calls: Sequence[MethodCall]) -> list[MethodCall]: ...
     def reject(self, call: MethodCall, error: BaseException) -> None: ...
+    def kill(self, call: MethodCall) -> None: ...
+    def add_again(self, resident: Resident) -> None: ...
 
 
 class Resident:
@@ -107,10 +114,11 @@ class Resident:
         if self.error is None and self.residents.can_have_actors():
             self.send()
 
-    def define(self, description: bytes = b"", *, is_stream: bool = False) -> None:
+    def define(self, description: bytes = b"", *, is_stream: bool = False, **fields: Any) -> None:
         """Create the actor on the cluster, or update its description. A new actor's first step must follow at once."""
         self.number = self.number or self.calls.next_task
-        self.calls.change_actor(self.tasks.definition(self.number, self.name, description, is_stream=is_stream))
+        action = self.tasks.definition(self.number, self.name, description, is_stream=is_stream)
+        self.calls.change_actor(replace(action, **fields))
 
     def start(self, step: SentStep, task: StartTask, *, is_oldest: bool = False) -> None:
         (self.flight.appendleft if is_oldest else self.flight.append)(step)
@@ -155,9 +163,13 @@ class Resident:
         """Remove the actor from the cluster. Unfinished and later calls raise `error`."""
         if self.error is not None:
             return
-        self.error = error
         if self.number and not self.residents.open_calls.broken:
             self.calls.change_actor(EndActor(self.number))
+        self.halt(error)
+
+    def halt(self, error: BaseException) -> None:
+        """Send no more steps. Unfinished and later calls raise `error`."""
+        self.error = error
         self.residents.remove(self)
         self.on_stopped(error)
         while self.flight:

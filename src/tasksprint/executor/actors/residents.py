@@ -18,8 +18,9 @@ from tasksprint.executor.actors import definition
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.held_outcome import HeldOutcome
-from tasksprint.executor.actors.method_call import FIRST_NUMBER, MethodCall
+from tasksprint.executor.actors.method_call import FIRST_NUMBER, RESTART, MethodCall, Restart
 from tasksprint.executor.actors.pool import PoolQueue
+from tasksprint.executor.actors.post_office import PostOffice
 from tasksprint.executor.actors.resident import Resident, SentStep
 from tasksprint.executor.actors.watcher import Watcher
 from tasksprint.executor.futures import CallRequest
@@ -33,6 +34,7 @@ from tasksprint.view.operations import StartTask
 RULES_S, RULES_POLL_S = 5.0, 0.1
 LAST_SAVE_S = 30.0  # How long the shutdown of a local cluster waits for its named actors to be saved.
 RELEASE_S = 0.2  # Releases wait this long for a step that they can share a log entry with.
+Relayed = tuple[int, Callable[[Any], None]]  # The number of a call that another has made, and what gets it at its end.
 OLD_CLUSTER = "actors and streams need a cluster whose coordinators all have TaskSprint 0.3 or later"
 
 
@@ -47,6 +49,7 @@ class Residents:
         self._method_numbers = itertools.count(FIRST_NUMBER + 1)
         # The session's thread:
         self._watcher = Watcher(self)
+        self.post_office = PostOffice(self)
         self._earlier: asyncio.Task[dict[str, int]] | None = None  # The named actors of earlier Executors.
         self._has_actor_rules: bool | None = False  # None while the cluster is being asked.
         self._releases: list[int] = []
@@ -61,14 +64,34 @@ class Residents:
             self.thread.post(start)
 
     def submit_method(
-        self, target: ActorChain | PoolQueue, op: str, method: str, request: CallRequest | None
+        self,
+        target: ActorChain | PoolQueue,
+        op: str,
+        method: str,
+        request: CallRequest | None,
+        relayed: Relayed | None = None,
     ) -> MethodCall:
         with self.thread.lock:
             self.open_calls.check_open()
-            call = MethodCall(self.open_calls.owner, next(self._method_numbers), target, op, method, request)
-            self.open_calls.add(call, _skip_if_cancelled)
+            number, on_end = relayed or (next(self._method_numbers), _skip_if_cancelled)
+            call = MethodCall(self.open_calls.owner, number, target, op, method, request)
+            self.open_calls.add(call, on_end)
             self.thread.post(target.enqueue, call)
         return call
+
+    def submit_restart(self, chain: ActorChain, new: definition.Definition, request: CallRequest | None) -> Restart:
+        with self.thread.lock:
+            self.open_calls.check_open()
+            call = Restart(self.open_calls.owner, next(self._method_numbers), chain, RESTART, "(restart)", request)
+            call.definition = new
+            self.open_calls.add(call)
+            self.thread.post(chain.enqueue, call)
+        return call
+
+    def drop(self, target: ActorChain | PoolQueue) -> None:
+        """Stop an actor or pool once its calls have ended, unless other calls may hold a handle to it."""
+        if not self.post_office.has(target):
+            target.drop()
 
     def next_seed(self) -> int:
         return self.seed_of(next(self._method_numbers))
@@ -143,6 +166,10 @@ class Residents:
         self.job.calls.release(self._releases)
         self._releases = []
 
+    def add_again(self, resident: Resident) -> None:
+        with self.thread.lock:
+            self.live = {**self.live, resident: None}
+
     def remove(self, resident: Resident) -> None:
         with self.thread.lock:
             self.live = {each: None for each in self.live if each is not resident}
@@ -196,13 +223,16 @@ class Residents:
         for stream in [each for each in self.live if not isinstance(each, ActorChain)]:
             stream.stop(RuntimeError(f"the Executor was shut down before the end of the {stream}"))
         for pool in dict.fromkeys(chain.pool for chain in chains if isinstance(chain.pool, PoolQueue)):
-            (pool.hand_out_all if at_once and self.job.settings.name else pool.drop)()
+            if at_once and self.job.settings.name:
+                pool.hand_out_all()
+            else:
+                self.drop(pool)
         for chain in chains:
             if at_once and self.job.settings.name and self.can_have_actors():
                 chain.send(ahead=math.inf)  # The calls of a named Executor continue without it.
                 chain.save_now()
             if chain.pool is None and not chain.is_persistent:
-                chain.drop()
+                self.drop(chain)
 
     async def save_named(self) -> None:
         """Save the actors that outlive a named Executor, so that they need no arguments that only this process has."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import copy
+import secrets
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -12,16 +14,18 @@ from tasksprint import limits
 from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import DEFAULTS, Options, prints_to_log
-from tasksprint.executor.runtime.task_builder import PYTHON, STEP_PREFIX
+from tasksprint.executor.runtime.task_builder import INPUT, MODULES, PYTHON, STEP_PREFIX
 from tasksprint.view.operations import DefineActor, StartTask
 from tasksprint.wire import option_encoding
 from tasksprint.worker.actors.steps import Step
 from tasksprint.worker.caller_code.context import Blob
+from tasksprint.worker.pickling import blobs
 
 CRASH_RETRIES = 3  # How often a step is retried at least, if its process dies.
-KEYS = ["value", "check", "took_s", "saved", "unsaved", "stale", "broken", "diverged"]
+INLINE_CHARS = 200  # A longer part of an actor's code is stored in a task of its own, and not repeated in steps.
+KEYS = ["value", "check", "took_s", "saved", "unsaved", "stale", "broken", "diverged", "doubt", "unfinished"]
 # The options that apply to actors and streams. The others are refused.
-OPTIONS = ("cores", "memory", "gpus", "labels", "retries", "timeout_s", "side_effects", "prints")
+OPTIONS = ("cores", "memory", "gpus", "labels", "retries", "timeout_s", "side_effects", "prints", "saves")
 
 
 def check_options(options: Options, what: str) -> None:
@@ -57,6 +61,10 @@ class Setups:
         self.pairs: dict[object, tuple[Blob, Blob]] = {}  # The (context, table of globals) pairs, oldest first.
         self.inputs = Inputs()
         self._kept: dict[int, Any] = {}  # Keeps the uploaded data of the pairs alive.
+        self.stored: list[int] = []  # The tasks that `store` has started.
+        self.code = 0  # How often the actor has been restarted. A process that has loaded other code must be replaced.
+        # The seed of torch if the Executor has a seed of the user's, and otherwise. A replay needs the same one.
+        self.torch_seeds = [0, secrets.randbits(52)]
 
     def add(self, request: CallRequest) -> bool:
         """Add the code of a call. Return whether it was new."""
@@ -69,11 +77,36 @@ class Setups:
         self.inputs.add(given)
         return True
 
+    def store(self, start: Callable[[str], int]) -> bool:
+        """Replace the long texts by inputs, whose tasks `start` starts. Return whether there were any."""
+        count = len(self.stored)
+
+        def short(blob: Blob) -> Blob:
+            if not isinstance(blob, str) or len(blob) <= INLINE_CHARS or not blob.startswith(blobs.VALUE):
+                return blob
+            self.stored.append(task := start(blob))
+            self.inputs.tasks[INPUT - task] = task
+            return INPUT - task
+
+        self.pairs = {key: (short(context), short(table)) for key, (context, table) in self.pairs.items()}
+        return len(self.stored) > count
+
+    def successor(self, request: CallRequest | None) -> Setups:
+        """Return the setups of a restart, with the code of the request if there is one."""
+        setups = copy.copy(self) if request is None else Setups()
+        setups.code, setups.torch_seeds = self.code + 1, self.torch_seeds
+        if request is not None:
+            setups.add(request)
+        return setups
+
     def to_json(self) -> dict[str, Any]:
         return {
             "pairs": list(self.pairs.values()),
             "tasks": list(self.inputs.tasks.items()),
             "inline": self.inputs.inline,
+            "stored": self.stored,
+            "code": self.code,
+            "torch_seeds": self.torch_seeds,
         }
 
     @classmethod
@@ -81,6 +114,8 @@ class Setups:
         setups = cls()
         setups.pairs = {place: (context, table) for place, (context, table) in enumerate(data["pairs"])}
         setups.inputs = Inputs(dict(data["tasks"]), data["inline"])
+        setups.stored, setups.code = data.get("stored", []), data.get("code", 0)
+        setups.torch_seeds = data.get("torch_seeds", setups.torch_seeds)
         return setups
 
 
@@ -101,6 +136,12 @@ class StepTasks:
     def definition(self, actor: int, name: str, description: bytes, *, is_stream: bool) -> DefineActor:
         cores, labels, memory = (self._fields[each] for each in ("cores", "labels", "memory"))
         return DefineActor(actor, name, self.kind[: limits.NAME_CHARS], cores, labels, memory, is_stream, description)
+
+    def data(self, task: int, actor: int, blob: str) -> StartTask:
+        """Return a step that only returns `blob`. It runs in the actor's node, so it needs no other process."""
+        arguments = msgspec.json.encode({"data": blob})
+        fields: dict[str, Any] = self._fields | {"timeout_ms": 0}
+        return StartTask(task, MODULES, arguments, actor=actor, **fields)
 
     def task(
         self,
@@ -125,7 +166,9 @@ class StepTasks:
         arguments: dict[str, Any] = {"step": step, **self._flags}
         if with_setups:
             setups = self.setups
-            step["setups"] = list(setups.pairs.values())
+            step["setups"], step["torch_seeds"] = list(setups.pairs.values()), setups.torch_seeds
+            if setups.code:
+                step["code"] = setups.code
             inputs = Inputs(setups.inputs.tasks | inputs.tasks, setups.inputs.inline | inputs.inline)
             arguments |= {"python": PYTHON, "gate": self._gate}
         if inputs.inline:

@@ -80,10 +80,10 @@ class Watcher:
 
     def _handle(self, resident: Resident, row: dict[str, Any]) -> None:
         state, reason, is_local = row["state"], row["reason"], self._job.is_local
+        resident.on_report(row)
         if state == ActorState.FAILED and not resident.flight:
             resident.fail(reason)
             return
-        resident.on_report(row)
         if not reason or state in (ActorState.FAILED, ActorState.NO_CLIENT if is_local else None):
             return
         is_stream = isinstance(resident, StreamFeed)

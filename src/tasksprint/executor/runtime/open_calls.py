@@ -31,7 +31,8 @@ class OpenCalls:
 
     def check_open(self) -> None:
         """Raise an exception if the Executor cannot accept calls."""
-        if self.is_closing:
+        # The session's thread submits the calls that running calls make to actors, which shutdown waits for.
+        if self.is_closing and not self._thread.is_current:
             raise RuntimeError("cannot schedule new futures after shutdown")
         if self.broken:
             raise BrokenProcessPool(self.broken)

@@ -53,6 +53,10 @@ class SessionThread:
         """Whether this process is a fork of the one that has the thread."""
         return os.getpid() != self._process
 
+    @property
+    def is_current(self) -> bool:
+        return threading.current_thread() is self._thread
+
     def post(self, action: Callable[..., object], *arguments: Any) -> None:
         """Run the action in the session's thread, after everything that was posted before it."""
         self._posted.append((action, arguments))

@@ -29,6 +29,7 @@ def row(state: ClusterState, job: JobState, actor: Actor) -> dict[str, Any]:
         "state": code.value,
         "reason": reason,
         "steps": len(actor.pending),
+        "recovery": "saved" if actor.saves_calls else "replay",
         "moves": max(actor.hosts - 1, 0),
     }
 
@@ -38,7 +39,9 @@ def for_caller(state: ClusterState, job: JobState, number: int) -> list[dict[str
     found = rows(state, job)
     for each in found:
         actor = job.actors[each["actor"]]
-        each["safe"] = max((task for task, save in actor.saves.items() if save.is_safe), default=0)
+        each["safe"] = max(
+            (task for task, save in actor.saves.items() if save.is_safe and task <= actor.last), default=0
+        )
         each["last"], each["saves"] = actor.last, [task for task in actor.saves if not job.tasks[task].released]
         each["broken_at"], each["broken_by"] = actor.broken_at, actor.broken_by
         if actor.number == number:

@@ -9,6 +9,7 @@ calls since the last saved state.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from tasksprint.limits import ACTORS_MAX, ARGS_BYTES, CORES_MAX, LABELS_MAX, MEMORY_MAX, NAME_CHARS
@@ -31,7 +32,8 @@ def define(state: ClusterState, job: JobState, action: DefineActor) -> None:
     known = job.actors.get(action.actor)
     if not _is_valid(action) or (known is None and len(job.actors) >= 2 * ACTORS_MAX):
         state.refuse("invalid actor", job)
-    elif known is not None:
+        return
+    if known is not None:
         known.description = action.description
     else:
         need = Need(action.cores, tuple(sorted(set(action.labels))), action.memory)
@@ -39,6 +41,23 @@ def define(state: ClusterState, job: JobState, action: DefineActor) -> None:
             action.actor, action.name, action.kind, need, action.is_stream, action.description
         )
         state.actor_jobs[job.number], job.has_actors = None, True
+    if state.rules.resumes_actors:
+        actor = job.actors[action.actor]
+        actor.saves_calls = action.saves_calls
+        if action.resumes:
+            _resume(state, job, actor, action.resumes)
+
+
+def _resume(state: ClusterState, job: JobState, actor: Actor, number: int) -> None:
+    """Make a safe saved state the actor's latest, and forget its failure. The caller abandons the later steps."""
+    save = actor.saves.get(number)
+    if save is None or not save.is_safe or actor.is_stopped:
+        state.refuse("invalid actor", job)
+        return
+    actor.error, actor.last, actor.broken_at, save.lost_ms = "", number, 0, 0
+    for later in [each for each in actor.saves if each > number and not actor.saves[each].is_safe]:
+        del actor.saves[later]
+    state.actors_due[job.number, actor.number] = None
 
 
 def _is_valid(action: DefineActor) -> bool:
@@ -119,8 +138,18 @@ def _advance(state: ClusterState, job: JobState, actor: Actor, search: HostSearc
         _assign(state, job, actor, search)
     if not actor.error:
         return
-    for task in _first_steps(job, actor, FAILED_PER_ENTRY):
-        tasks.fail(state, job, task, f"{ACTOR_FAILED}: {actor.error}")
+    may_resume = state.rules.resumes_actors and not (actor.is_stopped or actor.is_stream)
+
+    def is_kept(task: Task) -> bool:
+        """A safe state and the actor's code have no inputs. They wait until the actor is resumed."""
+        return may_resume and not task.inputs and task.number != actor.number
+
+    for task in _first_steps(job, actor, FAILED_PER_ENTRY, is_kept):
+        if not is_kept(task):
+            tasks.fail(state, job, task, f"{ACTOR_FAILED}: {actor.error}")
+        elif task.attempts:
+            attempts.detach(state, job, task, task.attempts[0], cancel=True)
+            place_again(state, job, task)
     if actor.host:
         hosts.vacate(state, job, actor)
         waiting = [other for other in job.actors.values() if other.pending and not other.host]
@@ -131,8 +160,8 @@ def _advance(state: ClusterState, job: JobState, actor: Actor, search: HostSearc
             del state.actor_jobs[job.number]
 
 
-def _first_steps(job: JobState, actor: Actor, count: int) -> list[Task]:
-    """Return the actor's first `count` active steps, and remove the ended steps before them from `actor.pending`."""
+def _first_steps(job: JobState, actor: Actor, count: int, is_extra: Callable[[Task], bool] | None = None) -> list[Task]:
+    """Return the actor's first `count` active steps, and the extra ones among them. Forget the ended steps before."""
     found, ended = [], []
     for number in actor.pending:
         task = job.tasks[number]
@@ -140,6 +169,7 @@ def _first_steps(job: JobState, actor: Actor, count: int) -> list[Task]:
             ended.append(number)
             continue
         found.append(task)
+        count += is_extra is not None and is_extra(task)
         if len(found) == count:
             break
     for number in ended:

@@ -458,6 +458,7 @@ class Actor(Struct, array_like=True):
     # The latest step that failed because of the step before it, and its error. Only a caller can continue such a chain.
     broken_at: int = 0
     broken_by: str = ""
+    saves_calls: bool = False  # Whether its caller holds each answer back until the state is saved.
 
 
 class Ending(Struct, array_like=True):

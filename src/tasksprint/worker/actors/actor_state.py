@@ -1,4 +1,4 @@
-"""Pickles the object of an actor, but only if a copy would behave like the original.
+"""Pickles the object of an actor, so that its parts share in a copy what they share in the original.
 
 Users do not ask for their actor to be pickled, so a copy that silently differs would be a wrong result. Pickling
 separates some objects that share their contents, such as an array and its views. This module keeps them together where
@@ -7,21 +7,28 @@ it can. Otherwise the object counts as unpicklable, and is rebuilt by its constr
 
 from __future__ import annotations
 
+import copyreg
 import dis
 import gc
 import io
+import pickle
 import sys
-import threading
-from collections import OrderedDict
-from functools import lru_cache, partial
-from types import CodeType, FunctionType
-from typing import Any
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Mapping
+from concurrent.futures import Future
+from enum import Enum
+from functools import lru_cache
+from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
+from typing import Any, NamedTuple
 
-from tasksprint.worker.actors import array_views
-from tasksprint.worker.caller_code.script import NAMED, ResultPickler, changed_globals
-from tasksprint.worker.pickling import blobs, by_value
+from tasksprint.sdk.seeding import torch_seeds
+from tasksprint.worker.actors import array_views, tensors
+from tasksprint.worker.actors.outside_state import Place
+from tasksprint.worker.caller_code.script import NAMED, ResultPickler
+from tasksprint.worker.pickling import blobs, copy_check
 
 _OWN_PICKLING = ("__getstate__", "__setstate__", "__reduce__", "__reduce_ex__")
+_WHOLE = (object, complex, FunctionType, BuiltinFunctionType, ModuleType, OrderedDict, defaultdict, deque)
 # For each type of dictionary view, the method that creates it.
 _DICT_VIEWS = {
     type(getattr(kind(), name)()): getattr(kind, name)
@@ -34,39 +41,100 @@ class NotSaveable(TypeError):
     """A copy of the object would not behave like the original."""
 
 
-def dumps(value: Any, threads: list[threading.Thread]) -> tuple[bytes, blobs.Buffers]:
-    """Return the pickle and the buffers of an actor's object. `threads` are those that its constructor has started."""
-    # A class that controls its own pickling is trusted to set its process up again.
-    if _has_default_pickling(type(value)):
-        if any(thread.is_alive() for thread in threads):
-            raise NotSaveable("its constructor has started a thread")
-        if names := changed_globals():
-            raise NotSaveable(f"it has assigned the global {names[0]}")
-    arrays: dict[int, list[Any]] = {}
-    made = by_value.dumps(value, partial(_StatePickler, arrays=arrays, shared=set()))
-    shared = {root for root, views in arrays.items() if array_views.overlap(views)}
-    return by_value.dumps(value, partial(_StatePickler, arrays={}, shared=shared)) if shared else made
+class TooLarge(Exception):
+    """The pickle exceeds the limit."""
+
+
+class State(NamedTuple):
+    """A pickled object, and what it consists of."""
+
+    pickled: bytes
+    buffers: blobs.Buffers
+    has_references: bool  # Whether it refers to globals by persistent ids, each of which is a module and attributes.
+    is_plain: bool  # Whether all its parts are of types that are known to be pickled whole.
+    kinds: set[type]
+    finalized: set[int]  # The `id` of each part that has a `__del__`.
+
+
+def dumps(value: Any, mutable_globals: Mapping[int, Place], limit_bytes: int) -> State:
+    """Pickle an actor's object. The parts of it that are in `mutable_globals` stay those globals."""
+    first = _StatePickler(limit_bytes, set())
+    state = first.state_of(value)
+    shared = {root for root, views in first.arrays.items() if array_views.overlap(views)}
+    held = mutable_globals.keys() & first.memo.copy().keys() if mutable_globals else set()
+    if not (shared or held):
+        return state
+    second = _ReferringPickler(limit_bytes, shared)
+    second.references = {key: _path_of(mutable_globals[key]) for key in held}
+    return second.state_of(value)._replace(has_references=bool(held))
+
+
+def _path_of(place: Place) -> tuple[str, ...]:
+    if isinstance(place.owner, type):
+        return place.owner.__module__, *place.owner.__qualname__.split("."), place.name
+    return place.owner.__name__, place.name
+
+
+class _Output(io.BytesIO):
+    """Takes a pickle and its large buffers, and ends the pickling early if they exceed a limit."""
+
+    def __init__(self, limit_bytes: int) -> None:
+        super().__init__()
+        self.collector, self._left_bytes = blobs.BufferCollector(), limit_bytes
+
+    def write(self, data: Any) -> int:
+        self._count(data)
+        return super().write(data)
+
+    def collect(self, buffer: pickle.PickleBuffer) -> bool:
+        is_inside = self.collector(buffer)
+        if not is_inside:
+            self._count(buffer)
+        return is_inside
+
+    def _count(self, data: Any) -> None:
+        self._left_bytes -= memoryview(data).nbytes
+        if self._left_bytes < 0:
+            raise TooLarge
 
 
 class _StatePickler(ResultPickler):
     """Refuses files, and keeps the identity of sentinels and the contents that objects share."""
 
-    def __init__(self, stream: Any, collector: Any, *, arrays: dict[int, list[Any]], shared: set[int]) -> None:
-        """`arrays` collects the arrays by the `id` of their root. Those whose root is in `shared` become views."""
-        super().__init__(stream, collector)
-        self._arrays, self._shared = arrays, shared
+    def __init__(self, limit_bytes: int, shared: set[int]) -> None:
+        """The arrays whose root has its `id` in `shared` become views."""
+        self._output = _Output(limit_bytes)
+        super().__init__(self._output, self._output.collect)  # type: ignore[arg-type]
+        self.arrays: dict[int, list[Any]] = {}  # The arrays, by the `id` of their root.
+        self._shared = shared
+        self._kinds: set[type] = set()
+        self._finalized: set[int] = set()
+        self._has_foreign_memory = False  # Whether an array is a view of something that is not an array.
         self._ndarray: Any = getattr(sys.modules.get("numpy"), "ndarray", ())
         self._block: Any = getattr(sys.modules.get("pandas._libs.internals"), "Block", ())
+        self._torch = torch_seeds.module and tensors.TorchReducer(torch_seeds.module)
         self._lenders: set[int] = set()  # The `id` of each object, such as a bytearray, whose memory an array uses.
         self._cells: dict[int, bool] = {}  # For the `id` of each closure cell: whether its function assigns it.
 
-    def dump(self, value: Any) -> None:
-        super().dump(value)
+    def state_of(self, value: Any) -> State:
+        self.dump(value)
         if self._lenders and not self._lenders.isdisjoint(self.memo.copy()):
             raise NotSaveable("it holds a buffer, and an array that uses the memory of that buffer")
+        is_plain = not self._has_foreign_memory and all(map(_is_pickled_whole, self._kinds))
+        output = self._output
+        return State(output.getvalue(), output.collector.buffers, False, is_plain, self._kinds, self._finalized)
 
     def reducer_override(self, value: Any) -> Any:
         kind = type(value)
+        self._kinds.add(kind)
+        if type(getattr(kind, "__del__", None)) is FunctionType:
+            if kind.__module__.startswith("asyncio."):
+                return _reduce_loop(value)
+            self._finalized.add(id(value))
+        if self._torch and (reduced := self._torch.reduce(value)) is not NotImplemented:
+            return reduced
+        if issubclass(kind, Future):
+            raise NotSaveable("it holds a future")
         if issubclass(kind, io.TextIOWrapper) and value not in (sys.stdout, sys.stderr):
             raise NotSaveable("it holds an open file")  # cloudpickle would copy the file's current contents.
         if kind is object:
@@ -92,9 +160,10 @@ class _StatePickler(ResultPickler):
             raise NotSaveable("it holds a writable numpy.memmap")
         if value.dtype.hasobject or root.dtype.hasobject or not root.flags.forc or not root.flags.writeable:
             return super().reducer_override(value)
+        self._has_foreign_memory |= root.base is not None
         if isinstance(root.base, memoryview):
             self._lenders.add(id(root.base.obj))
-        self._arrays.setdefault(id(root), []).append(value)
+        self.arrays.setdefault(id(root), []).append(value)
         if id(root) in self._shared:
             if type(value).__name__ not in ("ndarray", "memmap"):
                 raise NotSaveable(f"it holds a {type(value).__name__} that shares memory with another array")
@@ -109,7 +178,7 @@ class _StatePickler(ResultPickler):
         except AttributeError:
             return False
         # The object itself and the argument of getrefcount are two references.
-        return references > 2 and _has_default_pickling(type(value)) and type(value) not in self.dispatch_table
+        return references > 2 and has_default_pickling(type(value)) and type(value) not in self.dispatch_table
 
     def _check_closure(self, function: FunctionType) -> None:
         """Refuse functions that share a variable which one of them assigns, since each would get its own copy."""
@@ -120,7 +189,37 @@ class _StatePickler(ResultPickler):
             self._cells[id(cell)] = name in assigned
 
 
-def _has_default_pickling(kind: type) -> bool:
+class _ReferringPickler(_StatePickler):
+    references: dict[int, tuple[str, ...]]
+
+    def persistent_id(self, value: Any) -> tuple[str, ...] | None:
+        return self.references.get(id(value))
+
+
+def _reduce_loop(value: Any) -> Any:
+    from tasksprint.worker.actors import event_loop
+
+    if value is not event_loop.existing():
+        raise NotSaveable(f"it holds a {type(value).__name__} of asyncio")
+    return event_loop.the_loop, ()
+
+
+@lru_cache(1024)
+def _is_pickled_whole(kind: type) -> bool:
+    if (
+        kind in _WHOLE
+        or issubclass(kind, (type, Enum))
+        or issubclass(kind, getattr(sys.modules.get("numpy"), "dtype", ()))
+    ):
+        return True
+    if kind.__module__ == "numpy" and kind.__name__ == "ndarray":
+        return True
+    is_registered = kind in copyreg.dispatch_table or kind in ResultPickler.dispatch_table
+    is_python = copy_check.native_base(kind) in (None, dict, list) and not hasattr(kind, "__getnewargs__")
+    return is_python and has_default_pickling(kind) and not is_registered
+
+
+def has_default_pickling(kind: type) -> bool:
     return all(getattr(kind, name, None) is getattr(object, name, None) for name in _OWN_PICKLING)
 
 

@@ -9,9 +9,10 @@ that is repeated or interrupted cannot change it twice.
 from __future__ import annotations
 
 import os
-import threading
 import types
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from time import monotonic
 from typing import Any, TypeVar
 
@@ -19,10 +20,13 @@ from xxhash import xxh3_64, xxh3_128
 
 from tasksprint.sdk.faults import TaskFailed, describe_error
 from tasksprint.sdk.files import File
+from tasksprint.sdk.seeding import torch_seeds
 from tasksprint.worker import running
-from tasksprint.worker.actors import actor_state, fingerprints, steps
+from tasksprint.worker.actors import actor_state, fingerprints, mailbox, steps, tensors
+from tasksprint.worker.actors.outside_state import OutsideState
+from tasksprint.worker.actors.saves import Saver
 from tasksprint.worker.actors.steps import NodeServices, Step
-from tasksprint.worker.pickling import blobs, given, unpickling
+from tasksprint.worker.pickling import blobs, given
 from tasksprint.worker.process import InitializerFailed
 
 READ_ONLY = "__tasksprint_read_only__"
@@ -30,9 +34,10 @@ BROKEN = "!"  # A token starts with this, followed by the reason, if the constru
 REASON_CHARS = 500
 ERROR_NAME_CHARS = 30
 SAVE_CHECK = "save:"
-# The first save in a process is unpickled once, to see that it can be restored, unless it is larger than this.
-VERIFIED_BYTES = 64 << 20
+READ_DRAWS = "a read-only method draws from torch's generator, which the actor has seeded: remove its @read_only"
 NO_CHECKPOINTS = "an actor's state is saved as a whole; keep the progress in its attributes"
+_COROUTINE = 0x80  # The flag of the code of an `async` function.
+_NO_LOOP = nullcontext()
 _F = TypeVar("_F")
 
 
@@ -78,9 +83,12 @@ class ActorNode:
         self._process = os.getpid()
         self._object: Any = None
         self._token = ""  # The token of the object's current state, or "" if there is no usable object.
-        self._is_verified = False
-        self._threads: list[threading.Thread] = []  # The threads that the constructor has started.
-        self._loop: Any = None  # The event loop for `async` methods.
+        self._outside = OutsideState()
+        self._saver = Saver(self._outside)
+        self._code: int | None = None  # Which of the actor's versions of code this process has loaded.
+        self._setups: set[tuple[Any, ...]] = set()  # The code that calls have brought with their arguments.
+        self._is_async = False
+        self._overlapping: Any = None  # The `event_loop.OverlappingCalls`.
 
     def run(self, step: Step, chain: Sequence[str | File], durable: bool) -> dict[str, Any]:
         """Run a step, and return its result. `chain` has the previous step's token and, if it saved, its state."""
@@ -90,6 +98,14 @@ class ActorNode:
         op = step["op"]
         if op == steps.RESTORE:
             return {"token": step["token"], "state": step["state"], "check": SAVE_CHECK}
+        if op == steps.MAIL:
+            files = self._node.worker.load(step["files"])
+            letters = mailbox.serve(self._node.work, files, collects=step.get("collects", False))
+            return {"value": self._node.piece(blobs.VALUE, letters, [], "value")}
+        if "setups" in step and self._code not in (None, step.get("code", 0)):
+            self._node.worker.start_over()
+        if self._overlapping is not None and op == steps.CHANGE:
+            self._overlapping.cancel_all_but([])
         running.begin(self._node.work, refusal=NO_CHECKPOINTS).is_muted = True
         if op == steps.CREATE:
             return self._create(step, durable)
@@ -101,17 +117,35 @@ class ActorNode:
             if not state:
                 return {"token": "", "state": "", "stale": True}
             self._restore(step, token, state)
-        return self._save() if op == steps.SAVE else self._call_all(step, durable)
+        if op == steps.SAVE:
+            return self._save(only_if_small=step.get("if_small", False))
+        return self._read(step, durable) if op == steps.READ else self._call_all(step, durable)
+
+    def _set_up(self, step: Step) -> None:
+        """Load the actor's code. A process that has had an object before may hold its traces, and is replaced."""
+        if self._code is not None and (self._outside.changed() or self._outside.threads() or self._has_other_traces()):
+            self._node.worker.start_over()
+        with nullcontext() if self._code is None else self._outside.accepting():
+            self._node.set_up(step)
+        if "torch_seeds" in step:
+            torch_seeds.seed_once(step["torch_seeds"][0 if torch_seeds.for_each_task else 1])
+        self._code = step.get("code", 0)
+        self._outside.begin()
+
+    def _has_other_traces(self) -> bool:
+        return tensors.global_state() is not None or bool(self._is_async and _event_loop().background_work())
 
     def _create(self, step: Step, durable: bool) -> dict[str, Any]:
         node, check = self._node, Check()
         self._object, self._token = None, ""
         ((factory, seed, arguments),) = step["calls"]
         try:
-            node.set_up(step)
-            called, before = node.worker.load(factory), threading.enumerate()
-            self._object = self._invoke(called, seed, arguments)
-            self._threads = [thread for thread in threading.enumerate() if thread not in before]
+            self._set_up(step)
+            called = node.worker.load(factory)
+            self._is_async = _has_async_methods(called)
+            loaded = self._arguments("__init__", arguments, check if step.get("may_differ") else None)
+            self._object = self._invoke(called, seed, loaded)
+            self._is_async |= _has_async_methods(type(self._object))
         except BaseException as caught:
             steps.leave_if_forked(self._process, 1)
             error = (caught.__cause__ or caught) if isinstance(caught, InitializerFailed) else caught
@@ -121,7 +155,7 @@ class ActorNode:
             check.add("__init__", None, error)
             value = node.piece(blobs.ERROR, node.pickle_error(error, durable), [], "value")
             return {
-                "token": BROKEN + reason[:REASON_CHARS].encode(errors="replace").decode(),
+                "token": BROKEN + _brief(reason),
                 "check": check.text(),
                 "value": value,
             }
@@ -137,8 +171,13 @@ class ActorNode:
         """Load a saved state. An exception fails the attempt, which is then retried, preferably on another client."""
         self._object, self._token = None, ""
         try:
-            self._node.set_up(step)
+            self._set_up(step)
             _, self._object = blobs.read_text(state) if isinstance(state, str) else blobs.read_file(state, own=True)
+            if "new_class" in step:  # A class that cannot be imported is part of the state.
+                kind = self._node.worker.load(step["new_class"])
+                if isinstance(kind, type) and type(self._object) is not kind:
+                    self._object.__class__ = kind
+            self._is_async |= _has_async_methods(type(self._object))
         except Exception as error:
             if self._node.blames_machine(error):
                 self._node.work.unfit = describe_error(error)[0]
@@ -147,87 +186,146 @@ class ActorNode:
 
     def _call_all(self, step: Step, durable: bool) -> dict[str, Any]:
         """Call the step's methods. The result has the longest duration of each, from which the caller sizes batches."""
-        node, calls, check = self._node, step["calls"], Check()
+        calls, check = step["calls"], Check()
         changes = step["op"] == steps.CHANGE
         token, self._token = self._token, ""
         outcomes: list[steps.Outcome] = []
         took_s: dict[str, float] = {}
+        checks_arguments = check if changes and step.get("may_differ") else None
         for method, seed, arguments, *setup in calls:
             began_s = monotonic()
-            value, error, outcome = self._call(method, seed, arguments, setup, durable)
+            try:
+                called = self._method(method, setup)
+                value, error = self._invoke(called, seed, self._arguments(method, arguments, checks_arguments)), None
+                outcome = self._returned(value, method, called, durable)
+            except BaseException as caught:  # This includes SystemExit, which must not end the node.
+                value, error, outcome = None, caught, self._raised(caught, durable)
             if changes:
                 check.add(method, value, error)
             outcomes.append(steps.copied(*outcome) if len(calls) > 1 and type(outcome) is tuple else outcome)
             took_s[method] = max(took_s.get(method, 0.0), monotonic() - began_s)
         self._token = self._next_token(token, check) if changes else token
-        if len(outcomes) == 1:
-            kind, pickled, buffers = outcomes[0] if type(outcomes[0]) is tuple else _simple(outcomes[0])
-            piece = node.piece(kind, pickled, buffers, "value")
-        else:
-            piece = node.outcomes_piece(outcomes)
-        result = {"value": piece, "took_s": took_s}
+        result = {"value": self._value_piece(outcomes), "took_s": took_s}
         return result | {"token": self._token, "check": check.text()} if changes else result
 
-    def _call(
-        self, method: str, seed: int, arguments: Any, setup: list[Any], durable: bool
-    ) -> tuple[Any, BaseException | None, steps.Outcome]:
-        """Call one method. Return its value, its exception, and the encoding of whichever it had."""
-        node = self._node
-        try:
-            if setup:
-                node.worker.extend(*setup)
-            called = getattr(self._object, method)
-            value = self._invoke(called, seed, arguments)
-            if type(value) in (types.GeneratorType, types.AsyncGeneratorType):
-                raise TypeError(f"the method {method} is a generator: return a list, or use Executor.stream")
-            is_simple = type(value) in blobs.SIMPLE
-            return value, None, value if is_simple else (blobs.VALUE, *node.pickle_result(value, called, durable))
-        except BaseException as error:  # This includes SystemExit, which must not end the node.
-            steps.leave_if_forked(self._process, 1)
-            return None, error, (blobs.ERROR, node.pickle_error(error, durable), [])
+    def _read(self, step: Step, durable: bool) -> dict[str, Any]:
+        """Run read-only calls. They are not replayed, so they must leave torch's generator as it is."""
+        run, torch = self._overlap if step.get("overlap_s") else self._call_all, torch_seeds.module
+        if not torch_seeds.is_users:
+            with tensors.generator_lent():
+                return run(step, durable)
+        before, result = torch.get_rng_state(), run(step, durable)
+        return result if torch.equal(before, torch.get_rng_state()) else result | {"doubt": READ_DRAWS}
+
+    def _overlap(self, step: Step, durable: bool) -> dict[str, Any]:
+        """Start or continue `async` calls. The result lists the positions of those that have not ended."""
+
+        async def call(method: str, seed: int, arguments: Any, *setup: Any) -> steps.Outcome:
+            mailbox.overlapping_sender.set([seed, 0])
+            try:
+                called = self._method(method, setup)
+                positional, named = self._arguments(method, arguments, None)
+                self._node.work._seed(seed)
+                outcome = self._returned(await called(*positional, **named), method, called, durable)
+            except BaseException as error:
+                outcome = self._raised(error, durable)
+            return steps.copied(*outcome) if type(outcome) is tuple else outcome
+
+        self._overlapping = self._overlapping or _event_loop().OverlappingCalls()
+        given.begin(self._node.work, 0, ())
+        ended = self._overlapping.run({row[1]: partial(call, *row) for row in step["calls"]}, step["overlap_s"])
+        seeds = [row[1] for row in step["calls"]]
+        unfinished = [position for position, seed in enumerate(seeds) if seed not in ended]
+        outcomes = [ended.get(seed) for seed in seeds]
+        if len(outcomes) == 1 and type(only := outcomes[0]) is tuple:
+            outcomes = [(only[0], only[1], [memoryview(each) for each in steps.buffers_of(only)])]
+        return {"value": self._value_piece(outcomes), "took_s": {}, "unfinished": unfinished}
+
+    def _value_piece(self, outcomes: list[steps.Outcome]) -> str | File:
+        if len(outcomes) != 1:
+            return self._node.outcomes_piece(outcomes)
+        kind, pickled, buffers = outcomes[0] if type(outcomes[0]) is tuple else _simple(outcomes[0])
+        return self._node.piece(kind, pickled, buffers, "value")
+
+    def _method(self, name: str, setup: Sequence[Any]) -> Any:
+        """Return a method, after loading the code that its arguments need."""
+        if setup and (key := tuple(setup)) not in self._setups:
+            with self._outside.accepting():
+                self._node.worker.extend(*setup)
+            self._setups.add(key)
+        return getattr(self._object, name)
+
+    def _arguments(self, method: str, blob: Any, check: Check | None) -> Any:
+        arguments = self._node.worker.load(blob)
+        if check is not None:
+            check.add(f"{method}(<argument>)", fingerprints.ExactTraversal().digest(arguments, 0), None)
+        return arguments
+
+    def _returned(self, value: Any, method: str, called: object, durable: bool) -> steps.Outcome:
+        if type(value) in (types.GeneratorType, types.AsyncGeneratorType):
+            raise TypeError(f"the method {method} is a generator: return a list, or use Executor.stream")
+        return (
+            value if type(value) in blobs.SIMPLE else (blobs.VALUE, *self._node.pickle_result(value, called, durable))
+        )
+
+    def _raised(self, error: BaseException, durable: bool) -> steps.Outcome:
+        steps.leave_if_forked(self._process, 1)
+        if self._node.work.unfit:  # The call could not reach the script from this machine.
+            raise TaskFailed(self._node.work.unfit)
+        return blobs.ERROR, self._node.pickle_error(error, durable), []
 
     def _invoke(self, called: Callable[..., Any], seed: int, arguments: Any) -> Any:
-        positional, named = self._node.worker.load(arguments)
+        positional, named = arguments
         self._node.work._seed(seed)
         given.begin(self._node.work, 0, ())
-        value = called(*positional, **named)
+        with self._loop_if_async():
+            value = called(*positional, **named)
         if type(value) is types.CoroutineType:
-            if self._loop is None:
-                import asyncio
-
-                self._loop = asyncio.new_event_loop()
-            value = self._loop.run_until_complete(value)
+            self._is_async = True
+            value = _event_loop().the_loop().run_until_complete(value)
         if given.current_calls is not None:
             given.current_calls.complete()
         steps.leave_if_forked(self._process, 0)
         return value
 
+    def _loop_if_async(self) -> AbstractContextManager[None]:
+        context: AbstractContextManager[None] = _event_loop().as_current() if self._is_async else _NO_LOOP
+        return context
+
     def _next_token(self, token: str, check: Check) -> str:
         return xxh3_128(f"{token} {self._node.work.task} {check.text()}".encode()).hexdigest()
 
-    def _save(self) -> dict[str, Any]:
+    def _save(self, *, only_if_small: bool) -> dict[str, Any]:
         """Pickle the object. If that is impossible, the step changes nothing, and the earlier steps stay needed."""
         began_s = monotonic()
         result: dict[str, Any] = {"token": self._token, "check": SAVE_CHECK}
         try:
-            pickled, buffers = actor_state.dumps(self._object, self._threads)
-            self._verify(pickled, buffers)
+            if self._is_async and (work := _event_loop().background_work()):
+                raise actor_state.NotSaveable(f"it has started {work}")
+            pickled, buffers, doubt = self._saver.save(self._object, only_if_small=only_if_small)
         except Exception as error:
             text = str(error) if isinstance(error, actor_state.NotSaveable) else describe_error(error)[0]
-            reason = text[:REASON_CHARS].encode(errors="replace").decode()
-            return result | {"state": "", "unsaved": reason, "took_s": {"": monotonic() - began_s}}
+            return result | {"state": "", "unsaved": _brief(text), "took_s": {"": monotonic() - began_s}}
         state = self._node.piece(blobs.VALUE, pickled, buffers, "state")
         restores = {"step": {"op": steps.RESTORE, "version": steps.VERSION, "token": self._token, "state": state}}
-        saved = restores if isinstance(state, str) else True
-        return result | {"state": state, "saved": saved, "took_s": {"": monotonic() - began_s}}
+        result |= {"state": state, "saved": restores if isinstance(state, str) else True}
+        return result | {"took_s": {"": monotonic() - began_s}} | ({"doubt": _brief(doubt)} if doubt else {})
 
-    def _verify(self, pickled: bytes, buffers: blobs.Buffers) -> None:
-        """Raise an exception if the pickle cannot be loaded, because the actor would be lost with its process."""
-        size = len(pickled) + sum(buffer.nbytes for buffer in buffers)
-        # The finalizer of a copy might release something that the original still uses.
-        if not self._is_verified and size <= VERIFIED_BYTES and not hasattr(type(self._object), "__del__"):
-            unpickling.loads(pickled, [bytes(each) if each.readonly else bytearray(each) for each in buffers])
-        self._is_verified = True
+
+def _brief(text: str) -> str:
+    return text[:REASON_CHARS].encode(errors="replace").decode()
+
+
+def _event_loop() -> Any:
+    """Import `event_loop`, which most actors do not need, and which imports asyncio."""
+    from tasksprint.worker.actors import event_loop
+
+    return event_loop
+
+
+def _has_async_methods(kind: object) -> bool:
+    members = (each for base in getattr(kind, "__mro__", ()) for each in vars(base).values())
+    return any(type(each) is types.FunctionType and each.__code__.co_flags & _COROUTINE for each in members)
 
 
 def _simple(value: Any) -> tuple[str, bytes, blobs.Buffers]:

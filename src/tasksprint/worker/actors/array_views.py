@@ -21,7 +21,7 @@ def overlap(arrays: list[Any]) -> bool:
     """Return whether the memory ranges of any two of the arrays overlap."""
     if len(arrays) < 2:
         return False
-    spans = sorted(_span(array) for array in arrays if array.size)
+    spans = sorted(span(array) for array in arrays if array.size)
     return any(later[0] < earlier[1] for earlier, later in pairwise(spans))
 
 
@@ -29,7 +29,8 @@ def _address(array: Any) -> int:
     return int(array.__array_interface__["data"][0])
 
 
-def _span(array: Any) -> tuple[int, int]:
+def span(array: Any) -> tuple[int, int]:
+    """Return the address of the array's first byte in memory, and the address after its last."""
     start = _address(array)
     reaches = [(length - 1) * stride for length, stride in zip(array.shape, array.strides, strict=True)]
     return start + sum(min(each, 0) for each in reaches), start + sum(max(each, 0) for each in reaches) + array.itemsize

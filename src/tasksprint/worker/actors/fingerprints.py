@@ -9,11 +9,14 @@ a missed difference is better than an actor that fails without a reason.
 from __future__ import annotations
 
 import marshal
+import sys
 from collections.abc import Iterable, Mapping, Set
-from types import BuiltinFunctionType, FunctionType, ModuleType
+from types import BuiltinFunctionType, CellType, FunctionType, GeneratorType, ModuleType
 from typing import Any
 
 from xxhash import xxh3_64
+
+from tasksprint.worker.pickling import by_value, copy_check, transient
 
 DEPTH_MAX = 50  # Values that are nested more deeply are compared by type only.
 _BY_REPR = frozenset([float, complex, bool, str, type(None)])
@@ -83,6 +86,9 @@ class _Traversal:
             # Converting a lazy array, as of Dask or Zarr, would compute it or read it from storage.
             is_lazy = hasattr(kind, "__dask_graph__") or hasattr(kind, "chunks")
             return [] if is_lazy else self._array_parts(value, depth)
+        return self._reduced_parts(value, depth)
+
+    def _reduced_parts(self, value: Any, depth: int) -> Iterable[Any]:
         reduced = value.__reduce_ex__(4)
         if isinstance(reduced, str):
             return [reduced.encode()]
@@ -107,3 +113,38 @@ class _Traversal:
         if array.dtype.char in "gG":
             array = array.astype(complex)
         return [head, numpy.ascontiguousarray(array).reshape(-1).view("u1")]
+
+
+class ExactTraversal(_Traversal):
+    """Reads more of a value, to show whether it has changed. The digests of results are stored, and cannot follow."""
+
+    def _parts(self, value: Any, depth: int) -> Iterable[Any]:
+        kind: type = type(value)
+        is_generator = kind.__name__ in ("Random", "RandomState", "MT19937")
+        if transient.is_handle(kind) or (is_generator and by_value.reduce_generator(value) is not NotImplemented):
+            return []
+        if kind is dict and _FLAT.issuperset(map(type, value)) and _FLAT.issuperset(map(type, value.values())):
+            return [marshal.dumps(value, _MARSHAL_VERSION)]
+        if kind is CellType:
+            return [self.digest(value.cell_contents, depth)]
+        if kind is GeneratorType:
+            return [self.digest(value.gi_frame and (value.gi_frame.f_lasti, dict(value.gi_frame.f_locals)), depth)]
+        if issubclass(kind, getattr(sys.modules.get("torch"), "Tensor", ())):
+            data = copy_check.tensor_bytes(value).cpu().numpy()
+            return [data, self.digest([list(value.shape), value.grad if value.is_leaf else None], depth)]
+        if kind.__module__.startswith("pandas") and not issubclass(kind, type):  # Converting a table is slow.
+            return self._reduced_parts(value, depth)
+        return super()._parts(value, depth)
+
+    def _reduced_parts(self, value: Any, depth: int) -> Iterable[Any]:
+        kind: type = type(value)
+        if kind.__name__ == "Generator" and value is getattr(sys.modules.get("torch"), "default_generator", None):
+            return []
+        reduced = value.__reduce_ex__(4)
+        if isinstance(reduced, str):
+            return [reduced.encode()]
+        arguments, state, items, pairs = (*reduced[1:5], None, None, None)[:4]
+        if type(state) is dict:
+            derived = transient.derived(kind)
+            state = {name: each for name, each in state.items() if name not in derived and not transient.is_cache(name)}
+        return [self.digest([arguments, state, list(items or ()), list(pairs or ())], depth)]

@@ -19,6 +19,7 @@ from tasksprint.worker.process import Worker
 # The operations of a step. CHANGE and READ call methods, RESTORE returns a small saved state that is part of its
 # arguments, and TAKE returns the next items of a stream.
 CREATE, CHANGE, READ, SAVE, RESTORE, TAKE = "create", "change", "read", "save", "restore", "take"
+MAIL = "mail"  # This task belongs to no actor. It carries the calls that other calls make (see `mailbox`).
 # The format of what a cluster stores for an actor: its description, its steps and its saved states. Whatever has no
 # version has version 1.
 VERSION = 1
@@ -38,6 +39,14 @@ class Step(TypedDict, total=False):
     # CREATE and TAKE, the method is replaced by the pickled class or function.
     calls: list[list[Any]]
     inline: dict[str, str]  # The small results of other actors' calls, by input number.
+    torch_seeds: list[int]  # With `setups`: torch's seed if the Executor was given a seed, and otherwise.
+    code: int  # With `setups`: how often the actor has been given new code.
+    new_class: Blob  # For the first step with new code, the pickled class.
+    may_differ: bool  # Whether an argument is a result that may have been recomputed when the step is replayed.
+    overlap_s: float  # For READ, if its calls are `async` and overlap: how long to wait for one of them.
+    if_small: bool  # For SAVE, whether to give up unless the state fits into the log.
+    files: Blob  # For MAIL, the pickled files to write,
+    collects: bool  # and whether to wait for letters.
     token: str  # For RESTORE, the token of the state.
     state: str  # For RESTORE, the pickled object.
     position: int  # For TAKE, the number of items that the caller has received.

@@ -22,6 +22,7 @@ from types import (
     CellType,
     FrameType,
     FunctionType,
+    GeneratorType,
     GetSetDescriptorType,
     MappingProxyType,
     MemberDescriptorType,
@@ -44,6 +45,8 @@ COMPUTED_DEPTH = 4
 
 _SCALARS = frozenset([int, float, complex, bool, str, bytes, type(None)])
 _CONTAINERS = (dict, list, tuple, deque, set, frozenset)
+_VIEWS: Any = tuple(type(view(dict[int, int]())) for view in (dict.keys, dict.values, dict.items))
+_SHOW_ALL = (GeneratorType, GetSetDescriptorType, MemberDescriptorType)  # Their descriptors show all their state.
 _IMMUTABLE_TYPE, _HEAP_TYPE = 1 << 8, 1 << 9
 _MISSING: Any = object()
 
@@ -119,6 +122,11 @@ def _layout(kind: type) -> _Layout:
             elif is_native and (type(each) is GetSetDescriptorType or _is_native_property(each)):
                 getters[name] = each
     return _Layout(slots, getters, native)
+
+
+def native_base(kind: type) -> type | None:
+    """Return the nearest base class that is not written in Python, or None if that is `object`."""
+    return _layout(kind).native
 
 
 def _is_native(kind: type) -> bool:
@@ -222,7 +230,7 @@ class _Walk:
         return allowed
 
     def _compare(self, old: Any, new: Any) -> None:
-        kind: type = type(old)
+        kind: Any = type(old)
         if transient.is_handle(kind):
             return
         if issubclass(kind, type) or kind.__name__ != type(new).__name__:
@@ -275,6 +283,8 @@ class _Walk:
         elif issubclass(kind, _CONTAINERS):
             base = next(each for each in _CONTAINERS if issubclass(kind, each))
             self._sequence(base.__iter__(old), base.__iter__(new), base.__len__(old), base.__len__(new))
+        elif issubclass(kind, _VIEWS):
+            self._sequence(old, new, len(old), len(new))
         elif kind is MappingProxyType:
             self._mapping(old.items(), new.items(), is_ordered=False)
         elif kind is FunctionType:
@@ -397,7 +407,7 @@ class _Walk:
         if old.is_meta or self._affordable(size, BYTES_PER_OBJECT) < size:
             return
         self.budget -= size // BYTES_PER_OBJECT
-        if not torch.equal(_tensor_bytes(old), _tensor_bytes(new)):
+        if not torch.equal(tensor_bytes(old), tensor_bytes(new)):
             self._differs()
 
     def _extension(self, old: Any, new: Any, native: Any) -> None:
@@ -408,7 +418,13 @@ class _Walk:
         if self._computed >= COMPUTED_DEPTH:
             return
         layout = _layout(cast(type, type(old)))
-        is_known = bool(layout.slots or layout.getters) or native.__basicsize__ <= object.__basicsize__
+        # An object that a descriptor has computed is a view of its owner, which is judged as a whole.
+        is_known = (
+            self._computed
+            or layout.slots
+            or issubclass(native, _SHOW_ALL)
+            or native.__basicsize__ <= object.__basicsize__
+        )
         for name, getter in layout.getters.items():
             value = _read(getter, old)
             # A new object of the same type, such as a transpose, is derived from this one.
@@ -418,13 +434,18 @@ class _Walk:
             if "O" not in one.format:
                 self._memory(one, other)
                 return
+        if layout.getters and native.__module__.startswith(transient.UNSTABLE_REDUCTIONS):
+            return
         if self.budget > 0 and (reduced := _reduced(old, native)) is not None:
             self._part(reduced, _reduced(new, native), _SAME, None, is_computed=True)
+        elif not is_known and hasattr(native, "__len__") and hasattr(native, "__getitem__"):
+            self._sequence(old, new, len(old), len(new))
         elif not is_known and self.budget > 0:
             self.opaque.append(self._path)
 
 
-def _tensor_bytes(tensor: Any) -> Any:
+def tensor_bytes(tensor: Any) -> Any:
+    """Return the values of a tensor of torch as a flat tensor of bytes."""
     torch = sys.modules["torch"]
     tensor = tensor.detach()
     if tensor.layout != torch.strided:

@@ -5,6 +5,7 @@ A pickle refers to such a value by a number, which identifies an input of the cu
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -23,6 +24,8 @@ _inputs: dict[int, str | File] = {}
 # The variables below describe the running call. They are needed for nested calls, which are the calls that it submits
 # to an Executor (see inner.py).
 work: Any = None  # The SDK's state of the current task, including its seed.
+process = 0  # The id of the node's process. A child that the call has forked has another.
+seed = 0  # The seed with which the call began. It is the same in every run of the call, and so identifies it.
 spreads = 0  # The number of nested calls that the cluster can run at once.
 # One `inner.Round` for each time that this call was aborted so that its nested calls could run on the cluster.
 rounds: Sequence[Any] = ()
@@ -46,8 +49,9 @@ class InputFailed(Exception):
 
 def begin(*call: Any) -> None:
     """Reset the per-call state. The arguments are the new `work`, `spreads` and `rounds`."""
-    global work, spreads, rounds, began_s, current_calls, nested_count, handover
+    global work, process, seed, spreads, rounds, began_s, current_calls, nested_count, handover
     work, spreads, rounds = call
+    process, seed = os.getpid(), work.seed
     began_s, current_calls, nested_count, handover = time.monotonic(), None, 0, None
 
 

@@ -30,6 +30,8 @@ _is_client = re.compile(r"(Connection|ConnectionPool|PoolManager|Cursor|Lock)$")
 _is_cache = re.compile(r"cache|memo(?!r)|(^|_)lazy|^_*hash(_?(value|code))?_*$|^_mhash$|^_warned", re.IGNORECASE).search
 # The descriptors of extension types that give an address, or that build an interface when they are read.
 is_address = re.compile(r"^__|(^|_)(address|addr|ptr|pointer|handle|cdata|ctypes|cffi|capsule)$").search
+# The extension types of these modules put addresses or caches into their pickles, but their descriptors show all.
+UNSTABLE_REDUCTIONS = ("pandas.", "scipy.spatial._ckdtree")
 # For a class, the attributes that it derives from the others when it needs them.
 _DERIVED = {
     "pathlib.PurePath": "_str _pparts _drv _root _tail_cached _str_normcase_cached _raw_paths _parts _info",

@@ -51,7 +51,8 @@ def _twins(program: Program) -> Twins:
     known: list[Twins] = program.state.setdefault("actors", [])
     if not known or (len(known) < ACTORS_MAX and rng.random() < 0.1):
         (argument, value), size, is_picklable = program.number(), rng.choice((0, LARGE_BYTES)), rng.random() < 0.8
-        actor = with_cores(program, "actor's slot").actor(Ledger, argument, size, is_picklable=is_picklable)
+        executor = with_cores(program, "actor's slot").options(saves=rng.choice(("auto", "auto", "periodic", "always")))
+        actor = executor.actor(Ledger, argument, size, is_picklable=is_picklable)
         known.append(Twins(actor, Ledger(value), size > 0, is_picklable))
     return rng.choice(known)
 

@@ -18,6 +18,7 @@ KINDS = {
     "options": 0.3,
     "actors": 0.5,
     "streams": 0.3,
+    "handles": 0.15,
 }
 # The kind whose Executor has a name and whose script is killed, and the probability of such a program. It has no other
 # kinds, because they expect a new job.

@@ -1,0 +1,184 @@
+"""Makes each call that a call or an actor sends to an actor exactly once, however often its sender runs.
+
+The script records each letter under its sender and position (see `remote`). A sender that runs again must send the same
+letters, and gets the recorded answers. The record is in the script's memory, so it costs the coordinators nothing.
+"""
+
+from __future__ import annotations
+
+import io
+import pickle
+import sys
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, NamedTuple
+
+from tasksprint import codec
+from tasksprint.executor.actors import remote
+from tasksprint.executor.actors.chain import ActorChain
+from tasksprint.executor.actors.method_call import FIRST_NUMBER, MethodCall
+from tasksprint.executor.actors.pool import PoolQueue
+from tasksprint.executor.actors.remote import Letter
+from tasksprint.executor.actors.resident import SentStep, Services
+from tasksprint.executor.futures import Call
+from tasksprint.executor.outcomes import ActorFailed, CallFailed
+from tasksprint.worker.caller_code import script
+from tasksprint.worker.pickling import by_value, unpickling
+
+ANSWERS_BYTES = 256 << 20  # Beyond this, the oldest answers are forgotten.
+FORGOTTEN = "the call that sent it has run again, but the script no longer has the answer that it got the first time"
+UNKNOWN = "the handle comes from another Executor, or from a script that has exited"
+
+Reply = Callable[[bytes], None]
+
+
+class Address(NamedTuple):
+    """An actor or pool whose handle has been pickled."""
+
+    target: ActorChain | PoolQueue
+    # It takes the method, the arguments, and the call's number with a function that gets the call at its end.
+    submit: Callable[[str, tuple[Any, ...], dict[str, Any], tuple[int, Callable[[Any], None]]], Call[Any]]
+
+
+@dataclass(slots=True, eq=False)
+class _Record:
+    content: tuple[str, str, bytes]  # The actor, the method and the digest of the arguments.
+    call: Call[Any] | None = None  # The call, until it has an answer.
+    answer: bytes | None = None
+    replies: list[Reply] | None = field(default_factory=list)  # The runs that wait, or None once there is an answer.
+
+
+class Letters:
+    """The letters that the script has accepted. It belongs to the session's thread, except for `addresses`."""
+
+    def __init__(self, residents: Services) -> None:
+        self._residents = residents
+        self.addresses: dict[str, Address] = {}
+        self._records: dict[tuple[int, int], _Record] = {}
+        self._answered: deque[_Record] = deque()
+        self._answered_bytes = 0
+        self._waits: dict[_Record, tuple[ActorChain, SentStep]] = {}  # The calls that a step of an actor waits for.
+
+    def receive(self, letter: Letter, reply: Reply) -> Exception | None:
+        """Handle a letter. Return the exception that its sender must raise, if it is refused."""
+        place, content = (letter.sender, letter.position), (letter.actor, letter.method, letter.digest)
+        record, source = self._records.get(place), self._step_of(letter.task)
+        if letter.kind == remote.WAITING:
+            if record is not None and source is not None and not source[1].overlaps:
+                self._wait(record, *source)
+            return None
+        if letter.kind == remote.CALL and letter.actor not in self.addresses:
+            return ActorFailed(f"the method {letter.method} cannot be called: {UNKNOWN}")
+        if source is not None:
+            source[0].batcher.calls_actors = True
+        if record is None:
+            record = self._records[place] = _Record(content, replies=[reply] if letter.kind == remote.CALL else None)
+            if letter.kind == remote.CALL:
+                self._make(letter, record)
+        elif record.content != content:
+            return CallFailed(self._difference(record.content, content))
+        elif record.replies is not None:
+            record.replies.append(reply)
+        elif letter.kind == remote.CALL:
+            reply(record.answer or _pickled(True, CallFailed(f"{self._name(content)} is not repeated: {FORGOTTEN}")))
+        return None
+
+    def _name(self, content: tuple[str, str, bytes]) -> str:
+        return f"{self.addresses[content[0]].target.definition.kind}.{content[1]}"
+
+    def _difference(self, first: tuple[str, str, bytes], second: tuple[str, str, bytes]) -> str:
+        before, now = (f"called {self._name(each)}" if each[0] else "returned" for each in (first, second))
+        how = f"{now} with other arguments" if first[:2] == second[:2] else f"{now} where it first {before}"
+        return (
+            f"this call is running again, and {how}. Its earlier calls of actors have taken effect, so it must repeat "
+            "them exactly: do not let them depend on the time, on threads or on unseeded random numbers"
+        )
+
+    def _make(self, letter: Letter, record: _Record) -> None:
+        # The number determines the call's seed, so it must not depend on the order in which letters arrive.
+        number = 2 * FIRST_NUMBER + codec.seed64(letter.sender, "letter", letter.position) % FIRST_NUMBER
+        try:
+            args, kwargs = unpickling.loads(*pickle.loads(letter.arguments))
+            call = self.addresses[letter.actor].submit(
+                letter.method, args, kwargs, (number, partial(self._ended, record))
+            )
+        except BaseException as error:  # Unpickling runs user code, which may raise anything.
+            self._answer(record, True, error)
+            return
+        record.call = call
+        if call.done():
+            self._ended(record, call)
+
+    def _ended(self, record: _Record, call: Call[Any]) -> None:
+        error = call.exception()
+        self._answer(record, error is not None, call.result() if error is None else error)
+
+    def _answer(self, record: _Record, is_error: bool, value: Any) -> None:
+        if record.replies is None:
+            return
+        replies, answer = record.replies, _pickled(is_error, value)
+        record.call, record.answer, record.replies = None, answer, None
+        self._waits.pop(record, None)
+        for reply in replies:
+            reply(answer)
+        self._answered.append(record)
+        self._answered_bytes += len(answer)
+        while self._answered_bytes > ANSWERS_BYTES:
+            oldest = self._answered.popleft()
+            self._answered_bytes -= len(oldest.answer or b"")
+            oldest.answer = None
+
+    # --- Cycles ---
+
+    def _step_of(self, task: int) -> tuple[ActorChain, SentStep] | None:
+        chains = (each for each in self._residents.live if isinstance(each, ActorChain) and each.flight)
+        return next(((chain, step) for chain in chains for step in chain.flight if step.task == task), None)
+
+    def _wait(self, record: _Record, chain: ActorChain, step: SentStep) -> None:
+        """Record that an actor waits for a call. If that call waits for the actor in turn, fail it."""
+        call = record.call
+        if not isinstance(call, MethodCall):
+            return
+        self._waits[record] = chain, step
+        if names := self._cycle(call, chain, {chain}):
+            path = " waits for ".join([step.calls[0].name if step.calls else str(chain), *names])
+            text = f"{path}, but an actor runs one call at a time: do not wait for one of these futures"
+            self._answer(record, True, CallFailed(f"actors wait for each other in a cycle: {text}"))
+            self._residents.kill(call)  # This reaches the log before the answer is sent, so the call has no effect.
+
+    def _cycle(self, call: MethodCall, start: ActorChain, seen: set[object]) -> list[str]:
+        """Return the names of the calls that lead from `call` back to `start`, or [] if the call can still run."""
+        target: Any = call.target
+        names: list[str] = []
+        for member in target.members if isinstance(target, PoolQueue) else [target]:
+            waited = [
+                it.call
+                for it, (chain, step) in self._waits.items()
+                if chain is member and step.end is None and step in chain.flight
+            ]
+            onward = (self._cycle(it, start, seen | {member}) for it in waited if isinstance(it, MethodCall))
+            found = [] if member in seen else next(filter(None, onward), [])
+            if member is not start and not found:
+                return []
+            names = [call.name, *found]
+        return names
+
+
+class _AnswerPickler(by_value.Pickler):
+    """Writes the script's classes and functions by name, with a copy for a sender that lacks them."""
+
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, script.NAMED) and (name := script.name_in(sys.modules["__main__"], value)):
+            return script.named_or, (name, by_value.small_pickle(value, script.FALLBACK_BYTES))
+        return super().reducer_override(value)
+
+
+def _pickled(is_error: bool, value: Any) -> bytes:
+    with io.BytesIO() as stream:
+        try:
+            _AnswerPickler(stream).dump((is_error, value))
+        except Exception as error:
+            return pickle.dumps((True, by_value.pickling_error("the outcome of the actor's call", error)))
+        return stream.getvalue()

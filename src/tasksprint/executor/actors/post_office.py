@@ -1,0 +1,154 @@
+"""Collects the letters that running calls leave on their clients, and delivers the answers.
+
+`worker.actors.mailbox` is the other side. The script does not know where a call runs, so once a handle has been
+pickled, every client has one task that waits for letters, and at most one that delivers answers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import pickle
+import secrets
+from collections import defaultdict
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from tasksprint.executor.actors.held_outcome import decoded, encoded_piece
+from tasksprint.executor.actors.letters import Address, Letters
+from tasksprint.executor.actors.remote import Letter
+from tasksprint.executor.actors.resident import Services
+from tasksprint.executor.runtime.task_builder import INPUT, STEP_PREFIX
+from tasksprint.submitter.caller_job import End
+from tasksprint.submitter.errors import ClusterError
+from tasksprint.view.operations import StartTask
+from tasksprint.worker.actors import mailbox, steps
+from tasksprint.worker.pickling import blobs
+from tasksprint.worker.pickling.file_memory import MAP_BYTES
+
+RETRY_S = 0.5  # The pause after a task has failed.
+Files = dict[str, bytes | None]
+
+
+class _Outbox:
+    """The answers that one client has yet to get, by file name."""
+
+    def __init__(self) -> None:
+        self.files: Files = {}
+        self.is_filled = asyncio.Event()
+
+    def add(self, name: str, answer: bytes) -> None:
+        self.files[name] = answer
+        self.is_filled.set()
+
+
+class PostOffice:
+    """Serves the clients. Only `register` and `has` are for the user's threads too."""
+
+    def __init__(self, residents: Services) -> None:
+        self._residents, self._job = residents, residents.job
+        self._letters = Letters(residents)
+        self._keys: dict[object, str] = {}  # Under the lock: the key of each registered actor or pool.
+        self._outboxes: defaultdict[str, _Outbox] = defaultdict(_Outbox)
+
+    def register(self, address: Address) -> str:
+        """Accept calls of an actor from now on, and return the key by which its pickled handles refer to it."""
+        thread = self._job.thread
+        with thread.lock:
+            if address.target not in self._keys:
+                if not self._keys:
+                    thread.post(lambda: thread.in_background(self._follow_clients()))
+                key = self._keys[address.target] = secrets.token_hex(8)
+                self._letters.addresses[key] = address
+            return self._keys[address.target]
+
+    def has(self, target: object) -> bool:
+        """Return whether a call or an actor may hold a handle to the actor or pool."""
+        return target in self._keys
+
+    async def _follow_clients(self) -> None:
+        job, serving = self._job, dict[str, list[asyncio.Task[None]]]()
+        while True:
+            with contextlib.suppress(ClusterError):  # Connection errors are reported through the futures.
+                rows = await job.clients.get(fresh=not serving)
+                able = [client for client, row in rows.items() if not row.get("draining")]
+                for client in [each for each in serving if each not in able]:
+                    for task in serving.pop(client):
+                        task.cancel()
+                for client in [each for each in able if each not in serving]:
+                    serving[client] = [
+                        job.thread.in_background(work(client)) for work in (self._collect, self._deliver)
+                    ]
+            await asyncio.sleep(job.clients.interval_s if serving else RETRY_S / 10)
+
+    async def _collect(self, client: str) -> None:
+        receipts: Files = {}
+        while True:
+            if (letters := await self._run(client, receipts, collects=True)) is None:
+                continue
+            receipts = {}
+            for name, data in letters.items():
+                reply = partial(self._outboxes[client].add, name + mailbox.ANSWER)
+                if (refusal := self._letters.receive(Letter(*pickle.loads(data)), reply)) is not None:
+                    receipts[name + mailbox.REFUSAL] = pickle.dumps(refusal)
+                receipts[name + mailbox.LETTER] = None
+
+    async def _deliver(self, client: str) -> None:
+        outbox = self._outboxes[client]
+        while True:
+            while not outbox.files:
+                outbox.is_filled.clear()
+                await outbox.is_filled.wait()
+            files = dict(outbox.files)
+            if await self._run(client, files, collects=False) is not None:
+                for name in files:
+                    del outbox.files[name]
+
+    async def _run(self, client: str, files: Files, *, collects: bool) -> dict[str, bytes] | None:
+        """Run one task on the client, and return the letters that it has found, or None if it has failed."""
+        calls, ends, tasks = self._job.calls, asyncio.Queue[End](), list[int]()
+        try:
+            step, arguments = steps.Step(op=steps.MAIL, collects=collects), dict[str, Any]()
+            pickled = pickle.dumps(files)
+            if blobs.is_small(pickled, []):
+                step["files"] = blobs.text(blobs.VALUE, pickled)
+            else:
+                tasks.append(await self._upload(pickled))
+                step["files"], arguments["given_by"] = INPUT - tasks[0], [INPUT - tasks[0]]
+            inputs, encoded = [(task, "value") for task in tasks], msgspec.json.encode({"step": step, **arguments})
+            tasks.append(calls.next_task)
+            start = StartTask(
+                tasks[-1], STEP_PREFIX + "mail", encoded, inputs, ["value"], retries=0, cores=0, labels=[client]
+            )
+            self._job.start(start, ends.put_nowait)
+            if (end := await ends.get()).state == "done":
+                return await self._letters_of(end)
+        except asyncio.CancelledError:
+            for task in tasks:
+                calls.kill(task)
+            raise
+        except (ClusterError, OSError):
+            pass
+        finally:
+            for task in tasks:
+                self._residents.release(task)
+        await asyncio.sleep(RETRY_S)
+        return None
+
+    async def _upload(self, pickled: bytes) -> int:
+        path = self._job.cluster.result().folder / f"answers-{secrets.token_hex(8)}"
+        blobs.write_file(path, blobs.VALUE, pickled, [])
+        try:
+            return (await self._job.calls.put(path))[0]
+        finally:
+            path.unlink()
+
+    async def _letters_of(self, end: End) -> dict[str, bytes]:
+        if "value" in end.values:
+            encoded: Any = end.values["value"][1:-1].decode()
+        else:
+            encoded = encoded_piece(await self._job.calls.read_only_piece(end, "value", MAP_BYTES))
+        letters: dict[str, bytes] = decoded(encoded)[1]
+        return letters

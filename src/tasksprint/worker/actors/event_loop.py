@@ -1,0 +1,99 @@
+"""The one event loop of an actor that has `async` methods.
+
+It runs in the node's main thread, like all the actor's code: during an `async` call, and while the node waits for its
+next step. Stored pickles refer to `the_loop` by name.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import contextmanager
+from functools import cache
+from typing import Any
+
+from tasksprint.sdk import inbox
+
+
+@cache
+def the_loop() -> asyncio.AbstractEventLoop:
+    inbox.while_waiting.append(_run_until_readable)
+    return asyncio.new_event_loop()
+
+
+def existing() -> asyncio.AbstractEventLoop | None:
+    return the_loop() if the_loop.cache_info().currsize else None
+
+
+def _run_until_readable(descriptor: int) -> None:
+    loop: Any = the_loop()
+    # The loop always watches one socket of its own.
+    if loop.is_closed() or not (
+        loop._ready or loop._scheduled or asyncio.all_tasks(loop) or len(loop._selector.get_map()) > 1
+    ):
+        return
+    loop.add_reader(descriptor, loop.stop)
+    try:
+        loop.run_forever()
+    finally:
+        loop.remove_reader(descriptor)
+
+
+@contextmanager
+def as_current() -> Iterator[None]:
+    """Let a constructor or a plain method use the loop, as in `asyncio.create_task`.
+
+    The loop does not really run meanwhile, so such code can still call `asyncio.run` or `run_until_complete`.
+    """
+    loop, real = the_loop(), asyncio.get_running_loop
+    asyncio.set_event_loop(loop)
+
+    def running_or_ours() -> asyncio.AbstractEventLoop:
+        return asyncio._get_running_loop() or (loop if _is_current.get() else real())
+
+    token = _is_current.set(True)
+    asyncio.get_running_loop = asyncio.events.get_running_loop = running_or_ours
+    try:
+        yield
+    finally:
+        asyncio.get_running_loop = asyncio.events.get_running_loop = real
+        _is_current.reset(token)
+
+
+_is_current = contextvars.ContextVar("is_current", default=False)  # Other threads have no running loop.
+
+
+def background_work() -> str:
+    """Name something that the loop has yet to run, or return ""."""
+    loop: Any = existing()
+    if loop is None or loop.is_closed():
+        return ""
+    for task in asyncio.all_tasks(loop):
+        return f"the task {getattr(task.get_coro(), '__qualname__', task.get_name())}"
+    return "a timer of its event loop" if any(not each.cancelled() for each in loop._scheduled) else ""
+
+
+class OverlappingCalls:
+    """The read-only `async` calls that are under way, by their seeds.
+
+    A step starts the calls that are new here, and returns when any call has ended. The caller sends the others again in
+    its next step, so a new process needs no record of them.
+    """
+
+    def __init__(self) -> None:
+        self._tasks: dict[int, asyncio.Task[Any]] = {}
+
+    def run(self, calls: dict[int, Callable[[], Coroutine[Any, Any, Any]]], wait_s: float) -> dict[int, Any]:
+        """Return the results of the calls that end within `wait_s`."""
+        loop = the_loop()
+        self.cancel_all_but(list(calls))
+        for seed, call in calls.items():
+            self._tasks[seed] = self._tasks.get(seed) or loop.create_task(call())
+        loop.run_until_complete(asyncio.wait(self._tasks.values(), timeout=wait_s, return_when=asyncio.FIRST_COMPLETED))
+        return {seed: self._tasks.pop(seed).result() for seed in calls if self._tasks[seed].done()}
+
+    def cancel_all_but(self, seeds: Sequence[int]) -> None:
+        """Cancel the calls that the caller no longer waits for."""
+        for seed in self._tasks.keys() - seeds:
+            self._tasks.pop(seed).cancel()

@@ -1,0 +1,187 @@
+"""Finds the state that an actor keeps outside its object, which a saved state would lack.
+
+A new process gets the user's modules and the script's globals as they were before the actor first ran. So the globals,
+class attributes and default arguments are recorded at that time, and compared before each save. Whatever an import or a
+new table of globals changes is accepted, because a new process repeats it.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from enum import Enum
+from functools import lru_cache
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from types import FunctionType, ModuleType
+from typing import Any, NamedTuple
+
+from tasksprint.worker.actors.fingerprints import ExactTraversal
+from tasksprint.worker.pickling import blobs, transient
+
+MISSING: Any = object()
+# The threads of these packages serve whoever uses them, and are started again on demand.
+_SERVICE_THREADS = ("tasksprint.", "concurrent.futures.", "multiprocessing.", "tqdm.", "joblib.", "loky.", "fsspec.")
+_LIBRARIES = (
+    os.path.dirname(os.__file__) + os.sep,
+    os.path.dirname(os.path.dirname(os.path.dirname(__file__))) + os.sep,
+)
+
+
+class Place(NamedTuple):
+    """A global of a module, or an attribute of a class."""
+
+    owner: Any
+    name: str
+
+    def __str__(self) -> str:
+        if isinstance(self.owner, type):
+            return f"the class attribute {self.owner.__qualname__}.{self.name}"
+        return f"the global {self.owner.__name__}.{self.name}".replace(" __main__.", " ")
+
+    def get(self) -> Any:
+        return vars(self.owner).get(self.name, MISSING)
+
+    def set(self, value: Any) -> None:
+        if value is not MISSING:
+            setattr(self.owner, self.name, value)
+        elif self.name in vars(self.owner):
+            delattr(self.owner, self.name)
+
+
+class Content(NamedTuple):
+    """The value of a place, and the digest of what may change inside that value."""
+
+    value: Any
+    digest: bytes
+
+
+_NOTHING = Content(MISSING, b"")
+
+
+@lru_cache(4096)
+def _is_users(file: object) -> bool:
+    return isinstance(file, str) and not file.startswith(_LIBRARIES) and "-packages" + os.sep not in file
+
+
+@lru_cache(4096)
+def _is_watched(name: object) -> bool:
+    return isinstance(name, str) and not name.startswith(("__", "_abc_")) and not transient.is_cache(name)
+
+
+def content_of(value: Any, traversal: ExactTraversal) -> Content:
+    inner = value.__func__ if type(value) in (staticmethod, classmethod) else value
+    if type(inner) is FunctionType:
+        parts = (inner.__defaults__, inner.__kwdefaults__, inner.__closure__, vars(inner))
+        return Content(value, traversal.digest(parts, 0) if any(parts) else b"")
+    is_fixed = type(value) in blobs.SIMPLE or issubclass(type(value), type) or value is MISSING
+    return Content(value, b"" if is_fixed else traversal.digest(value, 0))
+
+
+class OutsideState:
+    """What this process has apart from the actor's object."""
+
+    def __init__(self) -> None:
+        self.imported: list[str] = []  # The user's modules that the actor has imported, in order.
+        self._known: dict[Place, Content] = {}
+        self._threads: set[threading.Thread] = set()
+        self._modules: tuple[int, list[ModuleType]] = (0, [])  # The size of `sys.modules`, and the user's modules.
+        self._is_accepting = self._is_finding = False
+
+    def begin(self) -> None:
+        """Record the state of a process that has been set up, and in which the actor has not run yet."""
+        if self not in sys.meta_path:
+            self._known = self._scan()
+            self.accept_threads()
+            sys.meta_path.insert(0, self)
+
+    @contextmanager
+    def accepting(self) -> Iterator[None]:
+        """Do not count what the block changes as the actor's state."""
+        if self._is_accepting:
+            yield
+            return
+        changed = {place: self._known.get(place, _NOTHING) for place in self.changed()}
+        threads, self._is_accepting = self.threads(), True
+        try:
+            yield
+        finally:
+            self._known, self._is_accepting = self._scan() | changed, False
+            self._threads = set(threading.enumerate()).difference(threads)
+
+    def changed(self) -> dict[Place, Content]:
+        """Return the places that the actor has changed, with their current contents."""
+        now, known = self._scan(), self._known
+        now |= dict.fromkeys(known.keys() - now.keys(), _NOTHING)
+        return {place: each for place, each in now.items() if not _is_same(each, known.get(place, _NOTHING))}
+
+    def original(self, place: Place) -> Any:
+        return self._known.get(place, _NOTHING).value
+
+    def mutable_globals(self) -> dict[int, Place]:
+        """Return the places whose values can change, by the `id` of the value."""
+        return {
+            id(each.value): place
+            for place, each in self._known.items()
+            if each.digest and not isinstance(each.value, tuple | frozenset | FunctionType)
+        }
+
+    def threads(self) -> list[threading.Thread]:
+        """Return the running threads that the actor has started."""
+        return [each for each in threading.enumerate() if each not in self._threads and not _is_service(each)]
+
+    def accept_threads(self) -> None:
+        self._threads = set(threading.enumerate())
+
+    def _scan(self) -> dict[Place, Content]:
+        if self._modules[0] != len(sys.modules):
+            modules = [each for each in list(sys.modules.values()) if type(each) is ModuleType]
+            self._modules = len(sys.modules), [each for each in modules if _is_users(vars(each).get("__file__"))]
+        found: dict[Place, Content] = {}
+        traversal, owners = ExactTraversal(), list[Any](dict.fromkeys([sys.modules["__main__"], *self._modules[1]]))
+        for owner in owners:
+            module = owner.__module__ if isinstance(owner, type) else owner.__name__
+            for name, value in list(vars(owner).items()):
+                kind: Any = type(value)
+                if not _is_watched(name) or issubclass(kind, ModuleType) or transient.is_handle(kind):
+                    continue
+                found[Place(owner, name)] = content_of(value, traversal)
+                is_own_class = issubclass(kind, type) and value.__module__ == module and not issubclass(value, Enum)
+                if is_own_class and value not in owners:
+                    owners.append(value)
+        return found
+
+    def find_spec(self, name: str, path: Sequence[str] | None = None, target: Any = None) -> ModuleSpec | None:
+        """Find a module as the other finders do. If it is the user's, record its state once it has been executed."""
+        if self._is_finding or threading.current_thread() is not threading.main_thread():
+            return None
+        self._is_finding = True
+        try:
+            finders = [each for each in sys.meta_path if hasattr(each, "find_spec")]
+            spec = next(filter(None, (each.find_spec(name, path, target) for each in finders)), None)
+        finally:
+            self._is_finding = False
+        if spec is not None and isinstance(spec.loader, SourceFileLoader) and _is_users(spec.origin):
+            execute = spec.loader.exec_module
+
+            def execute_and_record(module: ModuleType) -> None:
+                with self.accepting():
+                    execute(module)
+                self.imported.append(name)
+
+            spec.loader.exec_module = execute_and_record  # type: ignore[method-assign]
+        return spec
+
+
+def _is_same(one: Content, other: Content) -> bool:
+    if one.value is other.value:
+        return one.digest == other.digest
+    return type(one.value) is type(other.value) and type(one.value) in blobs.SIMPLE and one.value == other.value
+
+
+def _is_service(thread: threading.Thread) -> bool:
+    fields: Mapping[str, Any] = vars(thread)
+    module = getattr(fields.get("_target") or type(thread), "__module__", None) or ""
+    return module.startswith(_SERVICE_THREADS) or type(thread).__name__ == "_DummyThread"

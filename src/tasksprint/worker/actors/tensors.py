@@ -1,0 +1,119 @@
+"""What an actor that uses torch needs: exact copies of tensors and optimizers, and torch's global state.
+
+Pickled by torch itself, a tensor loses its gradient, and tensors that share memory become separate. Stored pickles
+refer to `storage_of`, `tensor_of` and `fill` by name.
+"""
+
+from __future__ import annotations
+
+import copyreg
+import ctypes
+import operator
+import pickle
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from typing import Any
+
+from tasksprint.sdk.seeding import torch_seeds
+
+
+class _Storage:
+    """The memory of some tensors. It is pickled once, so that they share it again."""
+
+    def __init__(self, storage: Any) -> None:
+        self._storage = storage
+
+    def __reduce__(self) -> Any:
+        size = self._storage.nbytes()
+        memory = (ctypes.c_ubyte * size).from_address(self._storage.data_ptr()) if size else bytearray()
+        return storage_of, (pickle.PickleBuffer(memory),)
+
+
+class TorchReducer:
+    """Reduces the objects of torch in one pickle."""
+
+    def __init__(self, torch: Any) -> None:
+        self._torch = torch
+        self._storages: dict[tuple[int, int], _Storage] = {}
+
+    def reduce(self, value: Any) -> Any:
+        torch, kind = self._torch, type(value)
+        if value is torch.default_generator:
+            return operator.attrgetter("default_generator"), (torch,)
+        if issubclass(kind, torch.optim.Optimizer) and kind.__getstate__ is torch.optim.Optimizer.__getstate__:
+            # A scheduler replaces `step` by a wrapper, which only notes that the method has been called.
+            return copyreg.__newobj__, (kind,), {name: each for name, each in vars(value).items() if name != "step"}  # type: ignore[attr-defined]
+        if kind in (torch.Tensor, torch.nn.Parameter) and self._is_ordinary(value):
+            storage = value.untyped_storage()
+            key = storage.data_ptr() or id(value), storage.nbytes()
+            shared = self._storages.setdefault(key, _Storage(storage))
+            layout = value.storage_offset(), tuple(value.shape), value.stride()
+            state = value.requires_grad, value.grad if value.is_leaf else None, vars(value)
+            return tensor_of, (kind, shared, value.dtype, layout), state, None, None, fill
+        return NotImplemented
+
+    def _is_ordinary(self, tensor: Any) -> bool:
+        is_special = tensor.is_quantized or tensor.is_nested or tensor.is_conj() or tensor.is_neg()
+        return tensor.device.type == "cpu" and tensor.layout == self._torch.strided and not is_special
+
+
+def storage_of(data: Any) -> Any:
+    torch: Any = import_module("torch")
+    size = memoryview(data).nbytes
+    storage = torch.UntypedStorage(size)
+    if size:
+        memoryview((ctypes.c_ubyte * size).from_address(storage.data_ptr())).cast("B")[:] = memoryview(data).cast("B")
+    return storage
+
+
+def tensor_of(kind: Any, storage: Any, dtype: Any, layout: tuple[Any, ...]) -> Any:
+    import torch
+
+    tensor = torch.empty(0, dtype=dtype, device="cpu").set_(storage, *layout)
+    return tensor if kind is torch.Tensor else kind(tensor, requires_grad=False)
+
+
+def fill(tensor: Any, state: tuple[bool, Any, dict[str, Any]]) -> None:
+    tensor.requires_grad, tensor.grad = state[:2]
+    vars(tensor).update(state[2])
+
+
+def global_state() -> tuple[Any, ...] | None:
+    """Return the state of torch's generator and its settings, or None if a new process would have the same."""
+    torch = torch_seeds.module
+    if torch is None:
+        return None
+    generator = _generator(torch)
+    settings = str(torch.get_default_dtype()), torch.is_grad_enabled(), torch.are_deterministic_algorithms_enabled()
+    is_unused = torch.equal(torch.get_rng_state(), torch_seeds.first_state)
+    return None if is_unused and settings == ("torch.float32", True, False) else (generator, *settings)
+
+
+def _generator(torch: Any) -> bytes:
+    state = torch.get_rng_state()
+    return ctypes.string_at(state.data_ptr(), state.numel())
+
+
+def set_global_state(state: tuple[Any, ...]) -> None:
+    import torch
+
+    generator, dtype, has_gradients, is_deterministic = state
+    torch.set_rng_state(torch.frombuffer(bytearray(generator), dtype=torch.uint8))
+    torch.set_default_dtype(getattr(torch, dtype.removeprefix("torch.")))
+    torch.set_grad_enabled(has_gradients)
+    if is_deterministic != torch.are_deterministic_algorithms_enabled():
+        torch.use_deterministic_algorithms(is_deterministic)
+
+
+@contextmanager
+def generator_lent() -> Iterator[None]:
+    """Seed torch's generator for each call in the block, and give it its state back afterwards."""
+    before = None if torch_seeds.module is None else torch_seeds.module.get_rng_state()
+    torch_seeds.is_lent = True
+    try:
+        yield
+    finally:
+        torch_seeds.is_lent = False
+        if torch_seeds.module is not None:
+            torch_seeds.module.set_rng_state(torch_seeds.first_state if before is None else before)

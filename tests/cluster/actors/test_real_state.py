@@ -1,0 +1,136 @@
+"""An actor with a real kind of state continues like a plain object after its worker is killed."""
+
+import os
+import signal
+import subprocess
+import sys
+from importlib.util import find_spec
+
+import pytest
+from tests.cluster.actors import real_kinds
+from tests.waiting import TIMEOUT_S
+
+import tasksprint
+from tasksprint import Executor
+
+pytestmark = pytest.mark.cluster
+needs_torch = pytest.mark.skipif(not find_spec("torch"), reason="torch is not installed")
+
+
+@pytest.fixture(scope="module")
+def local():
+    with Executor(2) as executor:
+        yield executor.options(cores=0)
+
+
+@pytest.mark.parametrize(
+    "kind", [pytest.param(kind, marks=[pytest.mark.slow] if kind.needs else []) for kind in real_kinds.ALL]
+)
+def test_an_actor_is_saved_exactly_or_says_why_not(local, kind, caplog):
+    if kind.needs and not find_spec(kind.needs):
+        pytest.skip(f"{kind.needs} is not installed")
+    expected, actor = local.submit(real_kinds.plain_outcomes, kind, 6), local.actor(kind)
+    found = [actor.change().result() for _ in range(3)]
+    error = local.save(actor).exception()
+    assert kind.cause in str(error) if kind.cause else error is None
+    found.append(actor.change().result())
+    os.kill(actor.pid().result(), signal.SIGKILL)
+    found += [actor.change().result() for _ in range(2)]
+    local.kill(actor)
+    assert found == expected.result()
+    assert "may differ" not in caplog.text
+
+
+def test_what_cannot_be_compared_causes_one_warning(local, caplog):
+    class Compressor:
+        def __init__(self):
+            self.__setstate__({})
+
+        def __getstate__(self):
+            return {"stream": None}
+
+        def __setstate__(self, _):
+            self.stream = __import__("zlib").compressobj()
+
+        def add(self):
+            self.stream.compress(b"a")
+
+    class Holder(list):
+        def __init__(self):
+            self.part = Compressor()
+
+    own, foreign = local.actor(Compressor), local.actor(Holder)
+    own.add().result(), own.add().result()
+    assert caplog.text.count("may differ after a failure: self.stream is created again") == 1
+    assert "self.part.stream is created again" in str(local.save(foreign).exception())
+
+
+def test_the_finalizer_of_a_checked_copy_does_not_run(local, tmp_path):
+    class Owner:
+        def __init__(self, path):
+            self.path = path
+            path.touch()
+
+        def __setstate__(self, state):
+            vars(self).update(state)
+
+        def __del__(self):
+            self.path.unlink(missing_ok=True)
+
+        def exists(self):
+            return self.path.exists()
+
+    owner = local.actor(Owner, tmp_path / "owned")
+    assert local.save(owner).result() is None
+    assert owner.exists().result()
+
+
+@pytest.mark.slow
+@needs_torch
+def test_torch_has_one_sequence_in_an_actor_that_reads_do_not_disturb(local):
+    class Sampler(real_kinds.Kind):
+        def __init__(self):
+            self.lock = __import__("threading").Lock()
+
+        def draw(self):
+            return __import__("torch").rand(1).item()
+
+        peek = tasksprint.read_only(lambda self: self.draw())
+
+    actor = local.actor(Sampler)
+    drawn = [method().result() for method in (actor.peek, actor.draw, actor.peek, actor.peek, actor.draw)]
+    os.kill(actor.pid().result(), signal.SIGKILL)
+    assert len({*drawn, actor.draw().result()}) == 6
+
+
+SEEDS = """
+import tasksprint
+
+def draw(_=None):
+    import torch
+    return torch.rand(1).item()
+
+def seed():
+    import torch
+    torch.manual_seed(5)
+
+class Drawer:
+    draw = staticmethod(draw)
+
+def run(workers, **options):
+    with tasksprint.Executor(workers, **options) as ex:
+        return [ex.submit(draw).result(), *ex.map(draw, range(3)), ex.actor(Drawer).draw().result()]
+
+first, users = run(1, seed=1), run(1, seed=1, initializer=seed)
+seed()
+print(first == run(2, seed=1), len(set(first)), users[:4] == [draw() for _ in range(4)], users[4] == users[0])
+"""
+
+
+@pytest.mark.slow
+@needs_torch
+def test_an_explicit_seed_makes_torch_reproducible_unless_the_user_has_seeded_it():
+    done = subprocess.run(
+        [sys.executable, "-c", SEEDS], capture_output=True, text=True, timeout=2 * TIMEOUT_S, check=False
+    )
+    assert done.stdout == "True 5 True True\n", done.stderr
