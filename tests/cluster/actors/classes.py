@@ -146,7 +146,7 @@ class Service:
     async def meet(self, count, counter):
         """Return only when `count` calls are running."""
         self.waiting += 1
-        while self.waiting < count:
+        while self.waiting < count:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
         return await asyncio.wrap_future(counter.add(1))
 

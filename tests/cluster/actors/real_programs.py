@@ -1,7 +1,7 @@
 """Runs an actor with a real kind of state, and one that is not deterministic, while real processes are killed.
 
-The first must give the results of a plain object. The second is called by the script, by calls and by another actor, and
-must have issued exactly the tickets that they got.
+The first must give the results of a plain object. The second is called by the script, by calls and by another actor,
+and must have issued exactly the tickets that they got.
 """
 
 from __future__ import annotations
@@ -58,7 +58,8 @@ class RealProgram:
     def make_calls(self) -> None:
         choose = self.random.choice
         self.changes += [self.actor.change() for _ in range(choose([1, 2, 5]))]
-        self.orders[order := next(self.numbers)] = [self.tickets.issue(order) for _ in range(choose([1, 20]))]
+        order = next(self.numbers)
+        self.orders[order] = [self.tickets.issue(order) for _ in range(choose([1, 20]))]
         for call in (self.agent.buy, *[lambda *args: self.executor.submit(buy, self.tickets, *args)] * 2):
             order = next(self.numbers)
             self.orders[order] = [call(order, choose([1, 4]), choose([0, 0.3]))]
