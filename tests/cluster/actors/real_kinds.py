@@ -8,7 +8,7 @@ import threading
 
 import tasksprint
 
-HISTORY, SETTINGS, MODEL = [], {"rate": 1}, None
+HISTORY, SETTINGS, MODEL = [], {"rates": [1]}, None
 
 
 class Kind:
@@ -67,10 +67,10 @@ class LateThread(Kind):
 
 class HeldGlobal(Kind):
     def __init__(self):
-        self.settings = SETTINGS
+        self.settings, self.rates = SETTINGS, SETTINGS["rates"]
 
     def change(self):
-        return self.settings is SETTINGS
+        return self.settings is SETTINGS, self.rates is SETTINGS["rates"]
 
 
 class SetUpAgain(Kind):

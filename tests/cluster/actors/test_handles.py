@@ -111,6 +111,18 @@ def test_a_handle_works_only_with_its_own_executor(ex, cluster):
         other.submit(lambda own: pickle.loads(data).add(1), other.actor(Counter)).result()
 
 
+@pytest.mark.slow
+def test_named_actors_call_each_other_in_a_later_script(cluster):
+    with cluster.executor(name="tree") as executor:
+        assert executor.named_actor("root", Node, [executor.named_actor("leaf", Counter)]).add(1).result() == 1
+    with cluster.executor(name="tree") as executor:
+        with pytest.raises(ActorFailed, match="has not called get_actor"):
+            executor.get_actor("root").add(1).result()
+        executor.get_actor("leaf")
+        assert executor.get_actor("root").add(1).result() == 2
+        executor.end()
+
+
 def test_an_async_actor_has_one_loop_and_its_reads_overlap(ex):
     service, counter = ex.actor(Service), ex.actor(Counter)
     assert service.is_same_loop().result()

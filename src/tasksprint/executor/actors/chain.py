@@ -186,8 +186,12 @@ class ActorChain(Resident):
         if (self.flight and self.flight[-1].overlaps) or (call.overlaps and (self.flight or self._states.held)):
             return True
         # A large state that is not safe yet may be replaced by a different one, so no answer may depend on it.
-        is_strict = self._schedule.mode == "always" and self._schedule.holds_answers
-        return is_strict and bool(self.flight or not self._states.is_safe)
+        return self._awaits_copies and self._schedule.mode == "always" and bool(self.flight or not self._states.is_safe)
+
+    @property
+    def _awaits_copies(self) -> bool:
+        """Whether answers wait until a large state is safe. A temporary cluster has no second client to copy it to."""
+        return self._schedule.holds_answers and not self.residents.job.backend.is_temporary
 
     def _is_plain(self, call: MethodCall) -> bool:
         """Return whether the call can be sent without looking at its arguments again."""
@@ -219,6 +223,7 @@ class ActorChain(Resident):
         self._constructor = None
         self.tasks.setups.add(request)
         self.tasks.setups.torch_seeds[0] = seed
+        self.tasks.setups.may_have_handles = self.residents.has_handles
         self._describe()
         inputs = Inputs()
         inputs.add(request.inputs)
@@ -231,6 +236,12 @@ class ActorChain(Resident):
         if self._schedule.holds_answers:
             self._send_save([], is_automatic=True)
         return True
+
+    def note_handles(self) -> None:
+        """Record for later scripts that the actor may hold handles, whose calls they must carry."""
+        self.tasks.setups.may_have_handles = True
+        if self.is_persistent and self.number and not (self._is_adopting or self._is_restarting):
+            self._describe()
 
     def _describe(self, resumes: int = 0) -> None:
         description = self.definition.description(self.tasks.setups) if self.is_persistent else b""
@@ -480,10 +491,11 @@ class ActorChain(Resident):
             return blobs.ERROR, outcomes.unloadable(what, fault)
 
     def _saved(self, step: SentStep, end: End) -> None:
-        took_s, held_answers = json.loads(end.values["took_s"])[""], self._schedule.holds_answers
+        times, held_answers = json.loads(end.values["took_s"]), self._schedule.holds_answers
+        took_s = times[""]
         if "saved" in end.values:
             is_logged = json.loads(end.values["saved"]) == "logged"
-            self._schedule.saved(took_s, end.size, is_logged=is_logged)
+            self._schedule.saved(took_s, end.size, is_logged=is_logged, cpu_s=times.get("cpu", 0.0))
             self._states.tasks.append(step.task)
             self._states.awaited += [(step.task, call) for call in step.calls]
             if is_logged:
@@ -499,7 +511,7 @@ class ActorChain(Resident):
                 self.residents.reject(call, PicklingError(problem))
             if not step.calls:
                 self._warn("unsaved", f"{problem}. {UNSAVED_ADVICE}")
-        if not self._schedule.holds_answers:
+        if not self._awaits_copies:
             self._give_answers(step.task)
         if self._schedule.holds_answers != held_answers:
             self._describe()

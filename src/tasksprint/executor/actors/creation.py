@@ -12,7 +12,7 @@ from typing import Any
 from tasksprint import limits
 from tasksprint.executor.actors import definition as definitions
 from tasksprint.executor.actors.chain import ActorChain
-from tasksprint.executor.actors.handles import Actor, ActorPool, Stream, target_of
+from tasksprint.executor.actors.handles import Actor, ActorPool, Stream, register, target_of
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.residents import Residents
 from tasksprint.executor.actors.step_tasks import check_options
@@ -143,6 +143,8 @@ class Actors:
             definition, setups = definitions.from_description(row["class"], row["description"])
             chain = self._named[name] = ActorChain(residents, definition, name)
             residents.add(chain, partial(chain.adopt, row["actor"], setups))
+            if setups.may_have_handles:
+                register(Actor(chain, residents, self._requests, None))
         return self._named.get(name)
 
     def stream(

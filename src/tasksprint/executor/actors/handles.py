@@ -81,11 +81,8 @@ class Actor:
         return sorted(name for name in self._ts_target.definition.methods or () if not name.startswith("__"))
 
     def __reduce__(self) -> Any:
-        # The stand-in does not keep the Executor alive.
-        target, stand_in = self._ts_target, type(self)(self._ts_target, self._ts_session, self._ts_requests, None)
-        key = self._ts_session.post_office.register(Address(target, partial(_call, stand_in)))
+        target, key = self._ts_target, register(self)
         remote.originals[key] = self
-        remote.stand_ins.setdefault(key, stand_in)
         methods = target.definition.methods
         names = None if methods is None else tuple(sorted(name for name in methods if not name.startswith("__")))
         return remote.handle, (key, target.definition.kind, names)
@@ -106,6 +103,15 @@ class ActorPool(Actor):
 
 def target_of(actor: Actor) -> ActorChain | PoolQueue:
     return actor._ts_target
+
+
+def register(actor: Actor) -> str:
+    """Let running calls call the actor, and return the key by which they refer to it."""
+    # The stand-in does not keep the Executor alive.
+    stand_in = type(actor)(actor._ts_target, actor._ts_session, actor._ts_requests, None)
+    key = actor._ts_session.post_office.register(Address(actor._ts_target, partial(_call, stand_in)))
+    remote.stand_ins.setdefault(key, stand_in)
+    return key
 
 
 def _function_of(definition: Definition) -> Function:

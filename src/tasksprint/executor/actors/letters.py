@@ -29,7 +29,8 @@ from tasksprint.worker.pickling import by_value, unpickling
 
 ANSWERS_BYTES = 256 << 20  # Beyond this, the oldest answers are forgotten.
 FORGOTTEN = "the call that sent it has run again, but the script no longer has the answer that it got the first time"
-UNKNOWN = "the handle comes from another Executor, or from a script that has exited"
+UNKNOWN = "the handle comes from another Executor, or from an earlier script and this one has not called get_actor"
+EARLIER = "an earlier script has submitted its sender, and only that script knew whether it has been made already"
 
 Reply = Callable[[bytes], None]
 
@@ -71,6 +72,8 @@ class Letters:
             return None
         if letter.kind == remote.CALL and letter.actor not in self.addresses:
             return ActorFailed(f"the method {letter.method} cannot be called: {UNKNOWN}")
+        if 0 < letter.task < self._residents.job.first_task:
+            return ActorFailed(f"a call of an actor is refused: {EARLIER}")
         if source is not None:
             source[0].batcher.calls_actors = True
         if record is None:

@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.held_outcome import decoded, encoded_piece
 from tasksprint.executor.actors.letters import Address, Letters
 from tasksprint.executor.actors.remote import Letter
@@ -45,7 +46,7 @@ class _Outbox:
 
 
 class PostOffice:
-    """Serves the clients. Only `register` and `has` are for the user's threads too."""
+    """Serves the clients. Only the public members are for the user's threads too."""
 
     def __init__(self, residents: Services) -> None:
         self._residents, self._job = residents, residents.job
@@ -59,14 +60,26 @@ class PostOffice:
         with thread.lock:
             if address.target not in self._keys:
                 if not self._keys:
-                    thread.post(lambda: thread.in_background(self._follow_clients()))
-                key = self._keys[address.target] = secrets.token_hex(8)
-                self._letters.addresses[key] = address
+                    thread.post(self._open)
+                # The handle of an actor that outlives the script must work in later scripts too.
+                is_persistent = isinstance(target := address.target, ActorChain) and target.is_persistent
+                key = f"{self._job.calls.job_id} {target}" if is_persistent else secrets.token_hex(8)
+                self._keys[target], self._letters.addresses[key] = key, address
             return self._keys[address.target]
+
+    @property
+    def is_open(self) -> bool:
+        return bool(self._keys)
 
     def has(self, target: object) -> bool:
         """Return whether a call or an actor may hold a handle to the actor or pool."""
         return target in self._keys
+
+    def _open(self) -> None:
+        self._job.thread.in_background(self._follow_clients())
+        for each in self._residents.live:
+            if isinstance(each, ActorChain):
+                each.note_handles()
 
     async def _follow_clients(self) -> None:
         job, serving = self._job, dict[str, list[asyncio.Task[None]]]()

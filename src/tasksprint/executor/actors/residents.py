@@ -93,6 +93,11 @@ class Residents:
         if not self.post_office.has(target):
             target.drop()
 
+    @property
+    def has_handles(self) -> bool:
+        """Whether the handle of any actor has been pickled."""
+        return self.post_office.is_open
+
     def next_seed(self) -> int:
         return self.seed_of(next(self._method_numbers))
 

@@ -19,7 +19,8 @@ from tasksprint.executor.futures import CallRequest
 INTERVAL_S = 1.0
 INTERVAL_MAX_S = 3_600.0
 COST_FACTOR = 10
-QUICK_S, SLOW_SAVES = 0.025, 3  # A state is not quick to pickle if this many saves in a row take longer than this.
+# A state is not quick to save if SLOW_SAVES in a row exceed one of these times. A busy machine alone should not count.
+QUICK_CPU_S, QUICK_S, SLOW_SAVES = 0.025, 0.25, 3
 STORED_BYTES_PER_S = 200e6  # The assumed rate at which a saved state is hashed and copied.
 
 
@@ -56,9 +57,9 @@ class SaveSchedule:
         self.in_flight += 1
         self._changed_s, self._work_s = math.inf, 0.0
 
-    def saved(self, took_s: float, size: int, *, is_logged: bool) -> None:
+    def saved(self, took_s: float, size: int, *, is_logged: bool, cpu_s: float = 0.0) -> None:
         self.in_flight -= 1
-        self._slow_saves = self._slow_saves + 1 if took_s > QUICK_S else 0
+        self._slow_saves = self._slow_saves + 1 if took_s > QUICK_S or cpu_s > QUICK_CPU_S else 0
         is_cheap = is_logged and self._slow_saves < SLOW_SAVES
         self.holds_answers = self.mode == "always" or (self.mode == "auto" and is_cheap)
         self.interval_s = max(INTERVAL_S, COST_FACTOR * (took_s + size / STORED_BYTES_PER_S))

@@ -62,6 +62,7 @@ class Setups:
         self.inputs = Inputs()
         self._kept: dict[int, Any] = {}  # Keeps the uploaded data of the pairs alive.
         self.stored: list[int] = []  # The tasks that `store` has started.
+        self.may_have_handles = False  # Whether a script has pickled the handle of any actor.
         self.code = 0  # How often the actor has been restarted. A process that has loaded other code must be replaced.
         # The seed of torch if the Executor has a seed of the user's, and otherwise. A replay needs the same one.
         self.torch_seeds = [0, secrets.randbits(52)]
@@ -95,6 +96,7 @@ class Setups:
         """Return the setups of a restart, with the code of the request if there is one."""
         setups = copy.copy(self) if request is None else Setups()
         setups.code, setups.torch_seeds = self.code + 1, self.torch_seeds
+        setups.may_have_handles = self.may_have_handles
         if request is not None:
             setups.add(request)
         return setups
@@ -106,6 +108,7 @@ class Setups:
             "inline": self.inputs.inline,
             "stored": self.stored,
             "code": self.code,
+            "handles": self.may_have_handles,
             "torch_seeds": self.torch_seeds,
         }
 
@@ -115,6 +118,7 @@ class Setups:
         setups.pairs = {place: (context, table) for place, (context, table) in enumerate(data["pairs"])}
         setups.inputs = Inputs(dict(data["tasks"]), data["inline"])
         setups.stored, setups.code = data.get("stored", []), data.get("code", 0)
+        setups.may_have_handles = data.get("handles", False)
         setups.torch_seeds = data.get("torch_seeds", setups.torch_seeds)
         return setups
 

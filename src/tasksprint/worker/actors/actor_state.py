@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 
 from tasksprint.sdk.seeding import torch_seeds
 from tasksprint.worker.actors import array_views, tensors
-from tasksprint.worker.actors.outside_state import Place
+from tasksprint.worker.actors.outside_state import Route
 from tasksprint.worker.caller_code.script import NAMED, ResultPickler
 from tasksprint.worker.pickling import blobs, copy_check
 
@@ -50,29 +50,23 @@ class State(NamedTuple):
 
     pickled: bytes
     buffers: blobs.Buffers
-    has_references: bool  # Whether it refers to globals by persistent ids, each of which is a module and attributes.
+    has_references: bool  # Whether it refers to globals by persistent ids, each of which is a `Route`.
     is_plain: bool  # Whether all its parts are of types that are known to be pickled whole.
     kinds: set[type]
     finalized: set[int]  # The `id` of each part that has a `__del__`.
 
 
-def dumps(value: Any, mutable_globals: Mapping[int, Place], limit_bytes: int) -> State:
+def dumps(value: Any, mutable_globals: Mapping[int, Route], limit_bytes: int) -> State:
     """Pickle an actor's object. The parts of it that are in `mutable_globals` stay those globals."""
     first = _StatePickler(limit_bytes, set())
     state = first.state_of(value)
-    shared = {root for root, views in first.arrays.items() if array_views.overlap(views)}
-    held = mutable_globals.keys() & first.memo.copy().keys() if mutable_globals else set()
+    shared = {root for root, views in first.arrays.items() if root in mutable_globals or array_views.overlap(views)}
+    held = mutable_globals.keys() & {*first.memo.copy(), *shared} if mutable_globals else set()
     if not (shared or held):
         return state
     second = _ReferringPickler(limit_bytes, shared)
-    second.references = {key: _path_of(mutable_globals[key]) for key in held}
+    second.references = {key: mutable_globals[key] for key in held}
     return second.state_of(value)._replace(has_references=bool(held))
-
-
-def _path_of(place: Place) -> tuple[str, ...]:
-    if isinstance(place.owner, type):
-        return place.owner.__module__, *place.owner.__qualname__.split("."), place.name
-    return place.owner.__name__, place.name
 
 
 class _Output(io.BytesIO):
@@ -190,9 +184,9 @@ class _StatePickler(ResultPickler):
 
 
 class _ReferringPickler(_StatePickler):
-    references: dict[int, tuple[str, ...]]
+    references: dict[int, Route]
 
-    def persistent_id(self, value: Any) -> tuple[str, ...] | None:
+    def persistent_id(self, value: Any) -> Route | None:
         return self.references.get(id(value))
 
 

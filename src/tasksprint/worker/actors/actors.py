@@ -13,7 +13,7 @@ import types
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from time import monotonic
+from time import monotonic, process_time
 from typing import Any, TypeVar
 
 from xxhash import xxh3_64, xxh3_128
@@ -297,7 +297,7 @@ class ActorNode:
 
     def _save(self, *, only_if_small: bool) -> dict[str, Any]:
         """Pickle the object. If that is impossible, the step changes nothing, and the earlier steps stay needed."""
-        began_s = monotonic()
+        began_s, began_cpu_s = monotonic(), process_time()
         result: dict[str, Any] = {"token": self._token, "check": SAVE_CHECK}
         try:
             if self._is_async and (work := _event_loop().background_work()):
@@ -309,7 +309,8 @@ class ActorNode:
         state = self._node.piece(blobs.VALUE, pickled, buffers, "state")
         restores = {"step": {"op": steps.RESTORE, "version": steps.VERSION, "token": self._token, "state": state}}
         result |= {"state": state, "saved": restores if isinstance(state, str) else True}
-        return result | {"took_s": {"": monotonic() - began_s}} | ({"doubt": _brief(doubt)} if doubt else {})
+        took_s = {"": monotonic() - began_s, "cpu": process_time() - began_cpu_s}
+        return result | {"took_s": took_s} | ({"doubt": _brief(doubt)} if doubt else {})
 
 
 def _brief(text: str) -> str:

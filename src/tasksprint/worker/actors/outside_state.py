@@ -10,11 +10,14 @@ from __future__ import annotations
 import os
 import sys
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from enum import Enum
 from functools import lru_cache
+from importlib import import_module
 from importlib.machinery import ModuleSpec, SourceFileLoader
+from itertools import islice
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
@@ -24,10 +27,15 @@ from tasksprint.worker.pickling import blobs, transient
 MISSING: Any = object()
 # The threads of these packages serve whoever uses them, and are started again on demand.
 _SERVICE_THREADS = ("tasksprint.", "concurrent.futures.", "multiprocessing.", "tqdm.", "joblib.", "loky.", "fsspec.")
+_POOL_MODULES = ("concurrent.futures.", "threading", "queue", "asyncio.", "tasksprint.")
 _LIBRARIES = (
     os.path.dirname(os.__file__) + os.sep,
     os.path.dirname(os.path.dirname(os.path.dirname(__file__))) + os.sep,
 )
+ROUTES_MAX = 20_000
+
+# The way to an object: a module's name, and then the names of attributes, or keys in tuples of their own.
+Route = tuple[Any, ...]
 
 
 class Place(NamedTuple):
@@ -40,6 +48,12 @@ class Place(NamedTuple):
         if isinstance(self.owner, type):
             return f"the class attribute {self.owner.__qualname__}.{self.name}"
         return f"the global {self.owner.__name__}.{self.name}".replace(" __main__.", " ")
+
+    @property
+    def route(self) -> Route:
+        if isinstance(self.owner, type):
+            return self.owner.__module__, *self.owner.__qualname__.split("."), self.name
+        return self.owner.__name__, self.name
 
     def get(self) -> Any:
         return vars(self.owner).get(self.name, MISSING)
@@ -58,12 +72,20 @@ class Content(NamedTuple):
     digest: bytes
 
 
+_MUTABLE = (dict, list, set, bytearray, deque)
 _NOTHING = Content(MISSING, b"")
 
 
 @lru_cache(4096)
 def _is_users(file: object) -> bool:
-    return isinstance(file, str) and not file.startswith(_LIBRARIES) and "-packages" + os.sep not in file
+    if not isinstance(file, str) or file.startswith(_LIBRARIES) or "-packages" + os.sep in file:
+        return False
+    return not any(_has_installed_packages(root) for root in sys.path if root and file.startswith(root + os.sep))
+
+
+@lru_cache(64)
+def _has_installed_packages(folder: str) -> bool:
+    return os.path.isdir(folder) and any(name.endswith(".dist-info") for name in os.listdir(folder))
 
 
 @lru_cache(4096)
@@ -88,6 +110,7 @@ class OutsideState:
         self._known: dict[Place, Content] = {}
         self._threads: set[threading.Thread] = set()
         self._modules: tuple[int, list[ModuleType]] = (0, [])  # The size of `sys.modules`, and the user's modules.
+        self._routes: tuple[object, dict[int, Route]] = (None, {})  # A value of `_known`, and its routes.
         self._is_accepting = self._is_finding = False
 
     def begin(self) -> None:
@@ -120,13 +143,14 @@ class OutsideState:
     def original(self, place: Place) -> Any:
         return self._known.get(place, _NOTHING).value
 
-    def mutable_globals(self) -> dict[int, Place]:
-        """Return the places whose values can change, by the `id` of the value."""
-        return {
-            id(each.value): place
-            for place, each in self._known.items()
-            if each.digest and not isinstance(each.value, tuple | frozenset | FunctionType)
-        }
+    def mutable_globals(self) -> dict[int, Route]:
+        """Return the routes to the objects in the globals that can change, by the `id` of the object."""
+        if self._routes[0] is not self._known:
+            self._routes = (
+                self._known,
+                _routes({place: each.value for place, each in self._known.items() if each.digest}),
+            )
+        return self._routes[1]
 
     def threads(self) -> list[threading.Thread]:
         """Return the running threads that the actor has started."""
@@ -175,6 +199,38 @@ class OutsideState:
         return spec
 
 
+def _routes(values: Mapping[Place, Any]) -> dict[int, Route]:
+    """Return the shortest route to each container, array and instance in the values."""
+    found: dict[int, Route] = {}
+    parts = [(place.route, value) for place, value in values.items()]
+    for route, value in parts:
+        kind: Any = type(value)
+        is_instance = kind.__dictoffset__ and not issubclass(kind, (type, FunctionType, ModuleType, Enum))
+        if id(value) in found or not (is_instance or kind in _MUTABLE or kind is tuple or kind.__name__ == "ndarray"):
+            continue
+        if kind is not tuple:  # Equal constants may be one object.
+            found[id(value)] = route
+        inner: Iterable[tuple[Any, Any]] = ()
+        if kind in (dict, list, tuple):
+            items = value.items() if kind is dict else enumerate(value)
+            inner = (((key,), each) for key, each in items if type(key) in (str, int))
+        elif is_instance and _is_users_class(kind):  # A library's object may be laid out differently once it is loaded.
+            inner = ((name, each) for name, each in getattr(value, "__dict__", {}).items() if _is_watched(name))
+        parts += [((*route, key), each) for key, each in islice(inner, max(ROUTES_MAX - len(parts), 0))]
+    return found
+
+
+def _is_users_class(kind: type) -> bool:
+    return kind.__module__ == "__main__" or _is_users(getattr(sys.modules.get(kind.__module__), "__file__", None))
+
+
+def follow(route: Route) -> Any:
+    value: Any = import_module(route[0])
+    for key in route[1:]:
+        value = value[key[0]] if type(key) is tuple else getattr(value, key)
+    return value
+
+
 def _is_same(one: Content, other: Content) -> bool:
     if one.value is other.value:
         return one.digest == other.digest
@@ -184,4 +240,9 @@ def _is_same(one: Content, other: Content) -> bool:
 def _is_service(thread: threading.Thread) -> bool:
     fields: Mapping[str, Any] = vars(thread)
     module = getattr(fields.get("_target") or type(thread), "__module__", None) or ""
+    if module == "concurrent.futures.thread":  # The thread of a pool has no state while it waits for work.
+        frame = sys._current_frames().get(thread.ident or 0)
+        while frame is not None and frame.f_globals.get("__name__", "").startswith(_POOL_MODULES):
+            frame = frame.f_back
+        return frame is None
     return module.startswith(_SERVICE_THREADS) or type(thread).__name__ == "_DummyThread"

@@ -12,14 +12,13 @@ import pickle
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from functools import reduce
 from importlib import import_module
 from typing import Any, NamedTuple
 
 from tasksprint.worker.actors import actor_state, copies, tensors
 from tasksprint.worker.actors.actor_state import NotSaveable, State
 from tasksprint.worker.actors.fingerprints import ExactTraversal
-from tasksprint.worker.actors.outside_state import Content, OutsideState, Place, content_of
+from tasksprint.worker.actors.outside_state import Content, OutsideState, Place, content_of, follow
 from tasksprint.worker.pickling import blobs, unpickling
 
 # A state is checked by loading it, which takes as much memory again. The first limit applies if the object has only
@@ -133,5 +132,5 @@ def load(pickled: bytes, buffers: Sequence[Any], modules: Sequence[str], of_torc
 
 def _loads(pickled: bytes, buffers: Sequence[Any]) -> Any:
     unpickler = unpickling.Unpickler(io.BytesIO(pickled), buffers=buffers)
-    unpickler.persistent_load = lambda path: reduce(getattr, path[1:], import_module(path[0]))  # type: ignore[method-assign]
+    unpickler.persistent_load = follow  # type: ignore[method-assign]
     return unpickler.load()
