@@ -54,6 +54,28 @@ def test_a_slow_call_is_remembered_for_some_steps():
     assert sizes[:5] == [1] * 5 and sizes[-1] == 100
 
 
+def test_overlapping_calls_share_a_step_however_slow_they_are():
+    overlapping = call("new", steps.READ, overlaps=True)
+    assert batcher().size([overlapping] * 3 + [call(op=steps.READ)]) == (3, True)
+
+
+def test_an_actor_that_calls_actors_gets_one_call_at_a_time():
+    found = batcher()
+    found.calls_actors = True
+    assert found.size([call()] * 5) == (1, True)
+
+
+@pytest.mark.parametrize(("mode", "holds"), [("auto", [1, 0, 1, 1, 0, 1]), ("always", [1] * 6), ("periodic", [0] * 6)])
+def test_answers_wait_for_saves_that_are_small_and_quick(mode, holds):
+    schedule, found = SaveSchedule(mode), []
+    for is_logged, cpu_s in [(True, 0), (False, 0), (True, 1), (True, 1), (True, 1), (True, 0)]:
+        schedule.sent()
+        schedule.saved(0.0, 100, is_logged=is_logged, cpu_s=cpu_s)
+        schedule.changed(0.0, 0.0)
+        found.append(schedule.due_s() < 0)
+    assert found == holds
+
+
 def test_a_save_is_due_a_second_after_the_first_change():
     schedule = SaveSchedule("periodic")
     assert schedule.due_s() == math.inf

@@ -1,5 +1,7 @@
 """How an actor is rebuilt from its steps and saved states, and when that fails."""
 
+from functools import partial
+
 import pytest
 from tests.view.actors.caller import LARGE, SMALL, ActorCaller, copy, leave, stage_with
 from tests.view.stage import digest_of, task
@@ -7,7 +9,7 @@ from tests.view.stage import digest_of, task
 from tasksprint.limits import RETURN_MS, TICK_STEP_MAX_MS
 from tasksprint.names import ONLY
 from tasksprint.view.actors import saved_states
-from tasksprint.view.operations import Drain, Held, Release
+from tasksprint.view.operations import DefineActor, Drain, Held, Release
 
 STALE = {"stale": b"true"}
 
@@ -67,6 +69,29 @@ def test_a_replay_that_differs_fails_the_actor_and_names_the_method(check, how):
     steps += actor.send()
     assert actor.failures() == dict.fromkeys(steps, error)
     assert (actor.row["state"], actor.row["client"], other.row["state"]) == ("failed", "", "busy")
+
+
+def test_a_failed_actor_keeps_its_saved_state_and_continues_from_it():
+    stage, actor = started("a", "b", "c")
+    saved = actor.save(SMALL)
+    (changed,) = actor.send()
+    actor.done(changed)
+    actor.send()
+    leave(actor.host)
+    actor.done(saved, check="save:", saved=SMALL)
+    actor.done(changed, check="add:2")
+    resume = partial(DefineActor, actor.number, "", "Shop", is_stream=False, description=b"", **actor.needs)
+    actor.caller.say(resume(resumes=changed))
+    assert actor.row["state"] == "failed"
+
+    leave(stage.actors["b"])
+    actor.caller.say(resume(resumes=saved, saves_calls=True))
+    assert (actor.row["state"], actor.row["last"], actor.row["recovery"]) == ("idle", saved, "saved")
+    actor.tail = saved
+    (step,) = actor.send()
+    actor.done(saved, check="save:", saved=SMALL)
+    actor.done(step)
+    assert actor.row["last"] == step
 
 
 def test_a_step_that_cannot_be_replayed_fails_the_actor():

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tasksprint.executor.futures import Call
+from tasksprint.executor.runtime.task_builder import STEP_PREFIX
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.vocabulary import Obstacle
@@ -52,7 +53,8 @@ async def report_stalls(
             report = await connection.query(queries.JobStatus(job_id))
             for row, sentence in zip(report.get("unplaceable_tasks", ()), report.get("unplaceable", ()), strict=False):
                 call, reason = calls.get(row["task"]), row["reason"]
-                if (row["task"], reason) in reported:
+                # A task that collects the calls of actors is for one client, and is killed once that has left.
+                if (row["task"], reason) in reported or row.get("name", "").startswith(STEP_PREFIX):
                     continue
                 reported.add((row["task"], reason))
                 if call is not None and fail is not None and row["code"] == Obstacle.NO_SUITABLE_CLIENT:
