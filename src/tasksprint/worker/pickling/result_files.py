@@ -1,4 +1,4 @@
-"""Writes the large pieces of a call's result to files."""
+"""Writes the pieces of a call's result to files, unless they are small."""
 
 from __future__ import annotations
 
@@ -6,6 +6,17 @@ from tasksprint.sdk import inheritance
 from tasksprint.sdk.files import BESIDE, File, SummedFile
 from tasksprint.sdk.task_context import TaskContext
 from tasksprint.worker.pickling import blobs
+
+# On a temporary local cluster, a call's value above this size costs less as a file than as text in the log.
+LOGGED_BYTES = 8 << 10
+
+
+def of_value(task: TaskContext, pickled: bytes, buffers: blobs.Buffers) -> str | File:
+    """Return the piece for the value of an ordinary call."""
+    is_cheaper_as_file = len(pickled) > LOGGED_BYTES and inheritance.is_temporary(task.folder_path)
+    if blobs.is_small(pickled, buffers) and not is_cheaper_as_file:
+        return blobs.text(blobs.VALUE, pickled)
+    return write(task, "value", blobs.VALUE, pickled, buffers)
 
 
 def write(task: TaskContext, name: str, kind: str, pickled: bytes, buffers: blobs.Buffers) -> File:
