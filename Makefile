@@ -7,8 +7,9 @@ INPUTS ?= 100000
 SEEDS ?= 300
 MINUTES ?= 10
 OPTIONS ?=
+TABLES ?=
 
-.PHONY: develop check test quick fuzz differential actors models reached soak memory docs build clean
+.PHONY: develop check test quick fuzz differential actors models reached soak memory benchmarks docs build clean
 
 develop:            ## Create a virtual environment with an editable install and all development tools.
 	$(PYTHON) -m venv $(VENV)
@@ -43,6 +44,9 @@ soak:               ## Run a real cluster under load and faults for MINUTES minu
 
 memory:             ## Check that the daemons' memory levels off over 10,000 small maps.
 	python bench/many_maps.py
+
+benchmarks:         ## Measure the published TABLES (by default all) with OPTIONS, and write them into the documentation.
+	python bench/figures.py $(TABLES) $(OPTIONS)
 
 test:               ## Run the README's test command, in a new virtual environment.
 	python3 -m venv --clear .venv-test && .venv-test/bin/pip install '.[test]' && .venv-test/bin/pytest -n auto

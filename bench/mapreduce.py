@@ -31,6 +31,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import json
 import os
 import random
 import resource
@@ -47,7 +48,7 @@ import psutil
 
 SAMPLE_S = 0.3  # The interval between memory samples.
 # Ray's default niceness of 15 would put it at a disadvantage on a busy machine.
-ENVIRONMENT = {**os.environ, "LC_ALL": "C", "RAY_worker_niceness": "0"}
+ENVIRONMENT = {**os.environ, "LC_ALL": "C", "RAY_worker_niceness": "0", "RAY_USAGE_STATS_ENABLED": "0"}
 JOB = """
 def map(line):
     for word in line.split():
@@ -389,6 +390,10 @@ def measure(work: str, folder: Path, options: argparse.Namespace) -> None:
         for name, peer in peers.items():
             their[name].append(timed(peer, folder))
             assert outputs_match(folder), f"{work}: the result of {name} differs from TaskSprint's"
+    if options.json:
+        seconds = {name: statistics.median(cost.seconds for cost in costs) for name, costs in their.items()}
+        print(json.dumps({"seconds": statistics.median(cost.seconds for cost in our), "baselines": seconds}))
+        return
     print(f"{work}, {mib} MiB: TaskSprint {format_medians(our, mib)}", flush=True)
     for name, costs in their.items():
         ratio = statistics.median(mine.seconds / peer.seconds for mine, peer in zip(our, costs, strict=True))
@@ -405,6 +410,7 @@ def main() -> None:
     parser.add_argument("--duckdb", type=os.path.abspath, help="a Python interpreter that has duckdb")
     parser.add_argument("--ray", type=os.path.abspath, help="a Python interpreter that has ray")
     parser.add_argument("--spark", type=os.path.abspath, help="a Python interpreter that has pyspark")
+    parser.add_argument("--json", action="store_true", help="print the times of each workload as a line of JSON")
     options = parser.parse_args()
     for work in options.work:
         with tempfile.TemporaryDirectory(dir=".") as folder:

@@ -1,0 +1,105 @@
+"""The tables that come from `tasksprint bench` and from the other scripts in bench/."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from typing import Any
+
+from tables.isolation import BENCH, Run
+from tables.pages import Rows, duration, installed, megabytes, number
+
+SHAPES = {
+    "independent": "10,000 independent tasks",
+    "chain": "A chain of 500 that is declared in advance",
+    "events": "A chain of 500 in which each result starts the next task",
+    "fan_in": "Fan-in from 1,000 tasks",
+    "shuffle": "A shuffle of 32 × 32 pieces of 64 KiB",
+}
+FAULTS = {
+    "leader-killed": "Leader killed",
+    "leader-stopped": "Leader stopped for 5 s",
+    "follower-killed": "Follower killed",
+    "client-killed": "Client killed",
+}
+MAPREDUCE = {"count": "Word count in Python", "sort": "Sorting lines", "join": "Joining two tables"}
+TRANSFERS = {(256 << 20, 1): "1 × 256 MiB", (4 << 20, 64): "64 × 4 MiB", (1 << 10, 10_000): "10,000 × 1 KiB"}
+
+
+def _bench(run: Run, *words: str) -> dict[str, Any]:
+    return run.python("-m", "tasksprint", "bench", *words, "--json")
+
+
+def _script(run: Run, name: str, *words: str) -> dict[str, Any]:
+    return run.python(str(BENCH / name), *words, "--json")
+
+
+def tasks(run: Run) -> Rows:
+    found = _bench(run, "tasks", "--rounds", run.size(3, 1), "--scale", run.size(1, 0.01))
+    rows = [["Workload", "TaskSprint", "Pool"]]
+    for shape, label in SHAPES.items():
+        rows.append([label, *(duration(found["shapes"][shape][each]) for each in ("seconds", "pool_seconds"))])
+    disk = found["disk"]
+    return [*rows, [f"One synced write on {disk['file_system']}", duration(disk["fdatasync_ms"] / 1e3), "–"]]
+
+
+def faults(run: Run) -> Rows:
+    chosen = [word for fault in FAULTS for word in ("--only", fault)]
+    found = _bench(run, "faults", "--trials", run.size(5, 1), *chosen)
+    if "faults" in found:  # The command also fails if a pause was longer than its goal, but that is a result.
+        run.problems.clear()
+    rows = [["Fault", "Median pause", "Worst pause"]]
+    for fault, label in FAULTS.items():
+        rows.append([label, *(duration(found["faults"][fault][each]) for each in ("median_s", "worst_s"))])
+    return [*rows, ["None", "–", duration(found["without_a_fault"]["worst_s"])]]
+
+
+def mapreduce(run: Run) -> Rows:
+    rows = [["Workload", "TaskSprint", "Baseline", "Baseline's time"]]
+    duckdb = ["--duckdb", sys.executable] if installed("duckdb") else []
+    for work, label in MAPREDUCE.items():
+        found = _script(run, "mapreduce.py", work, "--mib", run.size(200, 2), "--rounds", "1", *duckdb)
+        baselines = [[name, duration(seconds)] for name, seconds in found["baselines"].items()]
+        rows += [[label, duration(found["seconds"]), *each] for each in baselines or [["not installed", "–"]]]
+    return rows
+
+
+def shell_commands(run: Run) -> Rows:
+    parallel = ["--parallel"] if shutil.which("parallel") else []
+    found = _script(run, "map.py", "--count", run.size(2_000, 10), "--rounds", "1", *parallel)
+    times = [duration(found["map"]), duration(found["xargs"]), duration(found["parallel"]) if parallel else "–"]
+    return [["Workload", "`tasksprint map`", "xargs", "GNU parallel"], ["2,000 commands", *times]]
+
+
+def transfers(run: Run) -> Rows:
+    rows = [["Files", "TaskSprint", "Baseline"]]
+    for row in _bench(run, "links", "--mib", run.size(256, 10), "--rounds", run.size(3, 1))["rows"]:
+        if label := TRANSFERS.get((row["size"], row["count"])):
+            rates = (row["size"] * row["count"] / 1e6 / row["seconds"][it] for it in ("two machines", "blocking TLS"))
+            rows.append([label, *(f"{number(rate)} MB/s" for rate in rates)])
+    return rows
+
+
+def job_sizes(run: Run) -> Rows:
+    sizes = ["--small", run.size(10_000, 100), "--large", run.size(200_000, 200)]
+    found = _script(run, "growth.py", "independent", *sizes)
+    rows = [["Measure", "10,000 tasks", "200,000 tasks"]]
+    rows.append(["CPU time per task", *(f"{number(found[each])} µs" for each in ("small_us", "large_us"))])
+    for role in ("coordinator", "client"):
+        peaks = [mib for name, mib in found["memory_mib"].items() if name.startswith(role)]
+        rows.append([f"Peak memory of a {role}", *(megabytes(max(each) * 2**20) for each in zip(*peaks, strict=True))])
+    return rows
+
+
+def large_clusters(run: Run) -> Rows:
+    found = [
+        _script(run, "large_cluster.py", "--clients", run.size(10_000, 20), "--no-tls"),
+        _script(run, "large_cluster.py", "--clients", run.size(157, 10), "--slots", run.size(64, 2)),
+    ]
+    return [
+        ["Measure", "10,000 clients with one slot", "157 clients with 64 slots"],
+        ["Leader's cores while idle", *(number(each["idle"]["leader_cores"]) for each in found)],
+        ["Leader's cores while busy", *(number(each["busy"]["leader_cores"]) for each in found)],
+        ["Slots that have a task", *(f"{each['busy']['busy_share']:.0%}" for each in found)],
+        ["Time to notice that a tenth of the clients died", *(duration(each["deaths"]["seconds"]) for each in found)],
+    ]

@@ -1,0 +1,194 @@
+"""The systems that are compared, behind one interface. Each has two workers, and listens only on loopback."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future, ProcessPoolExecutor
+from functools import cache
+from typing import Any
+
+WORKERS = 2
+DASK_WORKER_BYTES = 400_000_000  # The memory limit of Dask's workers for data that is larger than memory.
+
+Function = Callable[..., Any]
+
+
+def process_id() -> int:
+    """Return the worker's process id. This function needs no library, so it is the first call of each system."""
+    return os.getpid()
+
+
+class System:
+    """A running system. A *handle* is its kind of future, which may be an argument of later calls."""
+
+    def submit(self, function: Function, *arguments: Any) -> Any:
+        raise NotImplementedError
+
+    def get(self, handles: list[Any]) -> list[Any]:
+        return [handle.result() for handle in handles]
+
+    def call(self, function: Function, *arguments: Any) -> Any:
+        return self.get([self.submit(function, *arguments)])[0]
+
+    def map(self, function: Function, items: Iterable[Any]) -> list[Any]:
+        return self.get([self.submit(function, item) for item in items])
+
+    def put(self, value: Any) -> Any:
+        raise NotImplementedError
+
+    def actor(self, cls: type, *arguments: Any) -> Function:
+        """Create an actor. Return a function that takes a method's name and arguments, and returns a handle."""
+        raise NotImplementedError
+
+    def stream(self, generate: Function, *arguments: Any) -> Iterator[Any]:
+        raise NotImplementedError
+
+    @staticmethod
+    def nested(function: Function, *calls: tuple[Any, ...]) -> list[Any]:
+        """Inside a call, make further calls with these arguments, and wait for their results."""
+        raise NotImplementedError
+
+    def run_graphs(self) -> None:
+        """Become Dask's default scheduler."""
+        raise NotImplementedError
+
+
+class TaskSprint(System):
+    def __init__(self, **options: Any) -> None:
+        from tasksprint import Executor
+
+        self._executor = Executor(WORKERS, **options)
+
+    def submit(self, function: Function, *arguments: Any) -> Any:
+        return self._executor.submit(function, *arguments)
+
+    def map(self, function: Function, items: Iterable[Any]) -> list[Any]:
+        return list(self._executor.map(function, items))
+
+    def put(self, value: Any) -> Any:
+        return self._executor.put(value)
+
+    def actor(self, cls: type, *arguments: Any) -> Function:
+        actor = self._executor.options(cores=0).actor(cls, *arguments)
+        return lambda method, *inputs: getattr(actor, method)(*inputs)
+
+    def stream(self, generate: Function, *arguments: Any) -> Iterator[Any]:
+        return self._executor.stream(generate, *arguments)
+
+    @staticmethod
+    def nested(function: Function, *calls: tuple[Any, ...]) -> list[Any]:
+        from tasksprint import Executor
+
+        with Executor() as executor:
+            return [future.result() for future in [executor.submit(function, *each) for each in calls]]
+
+    def run_graphs(self) -> None:
+        import dask
+
+        dask.config.set(scheduler=self._executor)
+
+
+class Ray(System):
+    def __init__(self) -> None:
+        os.environ["RAY_USAGE_STATS_ENABLED"] = "0"
+        import ray
+
+        quiet = {"include_dashboard": False, "log_to_driver": False, "logging_level": "ERROR"}
+        ray.init("local", num_cpus=WORKERS, object_store_memory=2 << 30, _node_ip_address="127.0.0.1", **quiet)
+        self._ray = ray
+
+    def submit(self, function: Function, *arguments: Any) -> Any:
+        return _on_ray(function).remote(*arguments)
+
+    def get(self, handles: list[Any]) -> list[Any]:
+        return self._ray.get(handles)
+
+    def put(self, value: Any) -> Any:
+        return self._ray.put(value)
+
+    def actor(self, cls: type, *arguments: Any) -> Function:
+        actor = self._ray.remote(num_cpus=0, max_restarts=-1, max_task_retries=-1)(cls).remote(*arguments)
+        return lambda method, *inputs: getattr(actor, method).remote(*inputs)
+
+    def stream(self, generate: Function, *arguments: Any) -> Iterator[Any]:
+        return map(self._ray.get, self.submit(generate, *arguments))
+
+    @staticmethod
+    def nested(function: Function, *calls: tuple[Any, ...]) -> list[Any]:
+        import ray
+
+        return ray.get([_on_ray(function).remote(*each) for each in calls])
+
+
+@cache
+def _on_ray(function: Function) -> Any:
+    import ray
+
+    return ray.remote(function)
+
+
+class Dask(System):
+    def __init__(self, memory_limit: int | None = None) -> None:
+        from distributed import Client
+
+        local = {"host": "127.0.0.1", "dashboard_address": None, "silence_logs": 50}
+        self._client = Client(n_workers=WORKERS, threads_per_worker=1, memory_limit=memory_limit, **local)
+
+    def submit(self, function: Function, *arguments: Any) -> Any:
+        return self._client.submit(function, *arguments, pure=False)
+
+    def get(self, handles: list[Any]) -> list[Any]:
+        return self._client.gather(handles)
+
+    def map(self, function: Function, items: Iterable[Any]) -> list[Any]:
+        return self.get(self._client.map(function, list(items), pure=False))
+
+    def put(self, value: Any) -> Any:
+        return self._client.scatter(value, broadcast=True, hash=False)
+
+    @staticmethod
+    def nested(function: Function, *calls: tuple[Any, ...]) -> list[Any]:
+        from distributed import worker_client
+
+        with worker_client() as client:
+            return client.gather([client.submit(function, *each, pure=False) for each in calls])
+
+    def run_graphs(self) -> None:
+        """Do nothing, because a new client is the default scheduler."""
+
+
+class Pool(System):
+    """A `ProcessPoolExecutor`. It knows no dependencies, so `submit` waits for the handles among the arguments."""
+
+    def __init__(self) -> None:
+        self._pool = ProcessPoolExecutor(WORKERS)
+
+    def submit(self, function: Function, *arguments: Any) -> Any:
+        return self._pool.submit(function, *(each.result() if isinstance(each, Future) else each for each in arguments))
+
+
+class Threads(System):
+    """Dask's threaded scheduler, which copies nothing."""
+
+    def submit(self, function: Function, *arguments: Any) -> Any:
+        future: Future[Any] = Future()
+        future.set_result(function(*arguments))
+        return future
+
+    def run_graphs(self) -> None:
+        import dask
+
+        dask.config.set(scheduler="threads", num_workers=WORKERS)
+
+
+SYSTEMS: dict[str, Callable[[], System]] = {
+    "executor": TaskSprint,
+    "durable": lambda: TaskSprint(coordinators=3, folder=tempfile.mkdtemp()),
+    "ray": Ray,
+    "dask": Dask,
+    "dask-limited": lambda: Dask(DASK_WORKER_BYTES),
+    "pool": Pool,
+    "threads": Threads,
+}
