@@ -200,9 +200,10 @@ def test_generated_graphs_give_dasks_results(executor, bundles, monkeypatch, sha
 
 
 @pytest.mark.parametrize(
-    "options", [{"retries": 1}, {"timeout_s": 600}, {"replicas": 2, "quorum": 2}, {"side_effects": True}], ids=str
+    "options", [{"retries": 1}, {"timeout_s": 600}, {"replicas": 2, "quorum": 2}, {"memory": "2G"}], ids=str
 )
-def test_options_that_apply_to_a_whole_call_keep_tasks_apart(executor, bundles, options):
+def test_options_that_apply_to_a_whole_call_keep_tasks_apart(executor, bundles, monkeypatch, options):
+    stop_early(monkeypatch, 100)
     graph, keys = generate(0, "tangle", 25)
     assert executor.options(**options)(graph, keys) == dask.get(graph, keys)
     assert not any(bundle.stops for bundle, _ in bundles)

@@ -77,7 +77,8 @@ class Plan:
     result_bytes: float = 0  # The size of the values that no task of the bundle has used up.
     unmeasured: list[Key] = field(default_factory=list)  # The tasks that it left out only for lack of a measurement.
     sources: set[Plan] = field(default_factory=set)  # The unfinished plans whose values this one needs.
-    followers: set[Plan] = field(default_factory=set)  # The plans that have this one among their sources.
+    # The plans that have this one among their sources, in the order in which they were sent.
+    followers: dict[Plan, None] = field(default_factory=dict)
 
 
 class _End(NamedTuple):

@@ -85,7 +85,7 @@ class GraphCalls:
         """Submit a call whose result is the task's value."""
         return self._submit(name, requirements, task, is_fetched=is_fetched, has_pieces=False)
 
-    def kill(self, future: Call[Any]) -> None:
+    def kill(self, future: Any) -> None:
         self._session.kill(future)
 
     def close(self) -> None:

@@ -201,7 +201,7 @@ class Computation:
             else:
                 raise
         for void in self._planner.end(plan, count):
-            self._calls.kill(self._flights.pop(void).future)  # type: ignore[arg-type]
+            self._calls.kill(self._flights.pop(void).future)
             for key in void.keys:
                 self._results.forget(key)
         for position, key in enumerate(plan.keys):

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from functools import cache
+from types import FunctionType
 from typing import NamedTuple
 
 from dask._task_spec import Alias
@@ -71,7 +72,8 @@ class Costs:
             elif isinstance(key, tuple) and key:
                 self._kinds[key] = of_layer(key[0])
             else:
-                self._kinds[key] = key_split(key), getattr(getattr(task, "func", None), "__code__", None)
+                function = getattr(task, "func", None)
+                self._kinds[key] = key_split(key), id(function.__code__) if isinstance(function, FunctionType) else None
         self._task_counts = Counter(name for name, _ in self._kinds.values())
         self._kind_counts: Counter[str] = Counter()  # The number of measured kinds, by name.
         self._sums: dict[Kind, _Sum] = {}

@@ -162,7 +162,7 @@ class Planner:
             inputs = (each for key in plan.keys for each in layout.tasks[key].dependencies)
             plan.sources = {self._plans[each] for each in inputs if each in self._plans}
         for source in plan.sources:
-            source.followers.add(plan)
+            source.followers[plan] = None
         self._lane(plan).in_flight.add(plan, 1)
         if not plan.sources:
             self._lane(plan).runnable.add(plan, 1)
@@ -177,7 +177,7 @@ class Planner:
         if not plan.sources:
             self._lane(plan).runnable.add(plan, -1)
         for source in plan.sources:
-            source.followers.remove(plan)
+            del source.followers[plan]
         for follower in plan.followers:
             follower.sources.remove(plan)
             if not follower.sources:

@@ -25,7 +25,7 @@ def sharing_under(options: Options) -> Sharing:
     """Return which tasks may share a call with these options, which the cluster applies to a call as a whole."""
     if options["retries"] or options["timeout_s"] or options["cache"]:
         return Sharing.NONE
-    is_special = options["replicas"] > 1 or options["quorum"] > 1 or options["side_effects"] or options["limit"]
+    is_special = options["replicas"] > 1 or any(options[name] for name in ("memory", "side_effects", "limit"))
     return Sharing.CHAIN if is_special else Sharing.ANY
 
 
@@ -49,7 +49,11 @@ class TaskRules:
             self._findings[key] = self._caller.search(node, inputs)
         if self._caller.needs_caller(node, inputs, self._findings.get(key, _NOTHING)):
             return Sharing.IN_CALLER
-        return Sharing.NONE if self.annotations(key)[1].retries else self._most
+        _, requirements = self.annotations(key)
+        if requirements.retries:
+            return Sharing.NONE
+        # The values that a bundle holds for its other tasks would count against a task's memory limit.
+        return Sharing.CHAIN if requirements.memory and self._most is Sharing.ANY else self._most
 
     def directories(self, keys: Iterable[Key]) -> dict[str, int]:
         """Return the inode number of each local directory that these planned tasks use."""
