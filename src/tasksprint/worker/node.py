@@ -173,7 +173,7 @@ class Calls(Node):
                 given.current_calls.complete()
             if os.getpid() != self._process:
                 os._exit(0)  # The function forked and this is the child. Only the parent may reply.
-            result = {"value": self._piece(blobs.VALUE, *self._pickled_result(value, called, durable))}
+            result = {"value": result_files.of_value(self._sprint, *self._pickled_result(value, called, durable))}
             result |= pieces.by_key | _reported(call, voted) | _no_handover(may_spread)
             took_s = monotonic() - began_s
             # Omit the duration of a restarted call. It is too low, because its nested calls have run in other tasks.
