@@ -92,14 +92,11 @@ def job_sizes(run: Run) -> Rows:
 
 
 def large_clusters(run: Run) -> Rows:
-    found = [
-        _script(run, "large_cluster.py", "--clients", run.size(10_000, 20), "--no-tls"),
-        _script(run, "large_cluster.py", "--clients", run.size(157, 10), "--slots", run.size(64, 2)),
-    ]
+    found = _script(run, "large_cluster.py", "--clients", run.size(10_000, 20), "--no-tls")
     return [
-        ["Measure", "10,000 clients with one slot", "157 clients with 64 slots"],
-        ["Leader's cores while idle", *(number(each["idle"]["leader_cores"]) for each in found)],
-        ["Leader's cores while busy", *(number(each["busy"]["leader_cores"]) for each in found)],
-        ["Slots that have a task", *(f"{each['busy']['busy_share']:.0%}" for each in found)],
-        ["Time to notice that a tenth of the clients died", *(duration(each["deaths"]["seconds"]) for each in found)],
+        ["Measure", "10,000 clients"],
+        ["Leader's cores while idle", number(found["idle"]["leader_cores"])],
+        ["Leader's cores while busy", number(found["busy"]["leader_cores"])],
+        ["Slots that have a task", f"{found['busy']['busy_share']:.0%}"],
+        ["Time to notice that a tenth of the clients died", duration(found["deaths"]["seconds"])],
     ]

@@ -26,7 +26,7 @@ from workloads.registry import WORKLOADS, Scale, load
 from workloads.systems import SYSTEMS, WORKERS, System, process_id
 
 RUNS_MAX = 5
-RUNS_S = 3.0  # No further run of a workload starts once its runs have taken this long.
+RUNS_S = 2.0  # No further run of a workload starts once its runs have taken this long.
 WARM_UP_ROUNDS = 30
 SAMPLE_S = 0.25
 
