@@ -243,9 +243,10 @@ def unplaceable_row(state: ClusterState, job: JobState, task: Task) -> dict[str,
     """Describe why a task cannot be placed, with a code for programs and a phrase for people."""
     if task.attempts:
         reason = f"cannot reach its quorum: {vote_status.text(state, task)}"
-        return {"task": task.number, "code": Obstacle.NO_QUORUM.value, "reason": reason}
+        return {"task": task.number, "name": task.spec.name, "code": Obstacle.NO_QUORUM.value, "reason": reason}
     code, text = obstacle(state, job, task)
-    return {"task": task.number, "code": code.value, "reason": waiting_text(state, job, task, text)}
+    reason = waiting_text(state, job, task, text)
+    return {"task": task.number, "name": task.spec.name, "code": code.value, "reason": reason}
 
 
 def unmet_queues(state: ClusterState, job: JobState) -> Iterator[QueueKey]:

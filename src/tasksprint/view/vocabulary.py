@@ -8,6 +8,8 @@ from tasksprint.limits import CLIENTS_PER_STRETCH
 
 # The error of a job whose caller has not come back. It is part of the replicated state, so it never changes.
 CALLER_GONE = "its caller has gone"
+# The name of the tasks that carry the calls which running calls make to actors. Placement depends on it.
+MAIL = "actor mail"
 
 
 class ActorState(StrEnum):

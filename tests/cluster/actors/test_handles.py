@@ -75,6 +75,24 @@ def test_a_call_whose_machine_dies_changes_the_actor_once(ex, cluster, journal, 
     assert (future.result(), counter.get().result()) == ((1, 11), 11)
 
 
+@pytest.mark.slow
+def test_an_actor_recovers_while_its_callers_occupy_all_slots(ex, cluster, journal, gate):
+    def add_later(counter):
+        note(journal, machine())
+        wait_for(gate)
+        return counter.add(1).result()
+
+    cluster.kill("client-2")
+    counter = ex.actor(Counter)  # Its code is on the first client, which then loses it.
+    counter.add(0).result()
+    cluster.heal()
+    futures = [ex.options(labels=["client-2"]).submit(add_later, counter) for _ in range(2)]
+    wait_until(lambda: len(notes(journal)) == 2, "the calls did not start")
+    cluster.kill("client-1", with_disk=True)
+    gate.touch()
+    assert sorted(future.result(TIMEOUT_S) for future in futures) == [1, 2]
+
+
 def test_a_tree_of_actors_is_replayed_without_repeating_its_calls(ex, cluster):
     free = ex.options(cores=0)
     leaves = [free.actor(Counter), free.actor(Locked)]

@@ -221,12 +221,12 @@ class ActorChain(Resident):
             self.fail(reason)
             return False
         self._constructor = None
-        self.tasks.setups.add(request)
+        inputs = Inputs()
+        inputs.add(request.inputs, self.residents.task_without_slot)
+        self.tasks.setups.add(request, self.residents.task_without_slot)
         self.tasks.setups.torch_seeds[0] = seed
         self.tasks.setups.may_have_handles = self.residents.has_handles
         self._describe()
-        inputs = Inputs()
-        inputs.add(request.inputs)
         step = steps.Step(op=steps.CREATE, calls=[[request.function.blob, seed, request.arguments.blob]])
         if may_differ(request):
             step["may_differ"] = True
@@ -268,8 +268,8 @@ class ActorChain(Resident):
             row = [call.method, self.residents.seed_of(call.number), request.arguments.blob]
             if request.table.blob or not request.modules <= self.definition.modules:
                 row += [request.context.blob, request.table.blob]
-                inputs.add(request.inputs)
-                if self.tasks.setups.add(request) and self.is_persistent:
+                inputs.add(request.inputs, self.residents.task_without_slot)
+                if self.tasks.setups.add(request, self.residents.task_without_slot) and self.is_persistent:
                     self._describe()
             elif request.arguments.given:
                 inputs.add(request.arguments.given)
@@ -346,12 +346,12 @@ class ActorChain(Resident):
         else:
             setups, request = self.tasks.setups, call.request
             call.undo = partial(self._use_code, self.definition, setups)
-            self._use_code(call.definition, setups.successor(request))
+            self._use_code(call.definition, setups.successor(request, self.residents.task_without_slot))
             self._store_code(self._tail)
             step, inputs = steps.Step(op=steps.CHANGE, calls=[]), Inputs()
             if request is not None:
                 step["new_class"] = request.function.blob
-                inputs.add(request.inputs)
+                inputs.add(request.inputs, self.residents.task_without_slot)
             sent = SentStep(self.calls.next_task, steps.CHANGE, [], [request] if request else [])
             self._start(sent, "(restart)", step, inputs, self._tail, False)
 

@@ -21,10 +21,11 @@ from tasksprint.executor.actors.held_outcome import decoded, encoded_piece
 from tasksprint.executor.actors.letters import Address, Letters
 from tasksprint.executor.actors.remote import Letter
 from tasksprint.executor.actors.resident import Services
-from tasksprint.executor.runtime.task_builder import INPUT, STEP_PREFIX
+from tasksprint.executor.runtime.task_builder import INPUT
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.operations import StartTask
+from tasksprint.view.vocabulary import MAIL
 from tasksprint.worker.actors import mailbox, steps
 from tasksprint.worker.pickling import blobs
 from tasksprint.worker.pickling.file_memory import MAP_BYTES
@@ -132,9 +133,7 @@ class PostOffice:
                 step["files"], arguments["given_by"] = INPUT - tasks[0], [INPUT - tasks[0]]
             inputs, encoded = [(task, "value") for task in tasks], msgspec.json.encode({"step": step, **arguments})
             tasks.append(calls.next_task)
-            start = StartTask(
-                tasks[-1], STEP_PREFIX + "mail", encoded, inputs, ["value"], retries=0, cores=0, labels=[client]
-            )
+            start = StartTask(tasks[-1], MAIL, encoded, inputs, ["value"], retries=0, cores=0, labels=[client])
             self._job.start(start, ends.put_nowait)
             if (end := await ends.get()).state == "done":
                 return await self._letters_of(end)

@@ -157,6 +157,9 @@ class Residents:
         self._watcher.watch()
         self._flush_releases()
 
+    def task_without_slot(self, task: int) -> int:
+        return self._data.task_without_slot(task)
+
     def release(self, task: int) -> None:
         self._releases.append(task)
         if not self._is_release_scheduled:

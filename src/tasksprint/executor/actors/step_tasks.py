@@ -42,13 +42,16 @@ class Inputs:
     tasks: dict[int, int] = field(default_factory=dict)  # The task that has each input, by input number.
     inline: dict[str, str] = field(default_factory=dict)
 
-    def add(self, given: Mapping[int, Any]) -> None:
-        """Add futures and uploaded data. An outcome that is not on the cluster is sent inline."""
+    def add(self, given: Mapping[int, Any], task_for: Callable[[int], int] = int) -> None:
+        """Add futures and uploaded data. An outcome that is not on the cluster is sent inline.
+
+        `task_for` may replace a task by another one with the same result.
+        """
         for number, each in given.items():
             if isinstance(each, HeldOutcome) and not each.task:
                 self.inline[str(number)] = each.as_text()
             else:
-                self.tasks[number] = each.task
+                self.tasks[number] = task_for(each.task)
 
 
 class Setups:
@@ -67,7 +70,7 @@ class Setups:
         # The seed of torch if the Executor has a seed of the user's, and otherwise. A replay needs the same one.
         self.torch_seeds = [0, secrets.randbits(52)]
 
-    def add(self, request: CallRequest) -> bool:
+    def add(self, request: CallRequest, task_for: Callable[[int], int] = int) -> bool:
         """Add the code of a call. Return whether it was new."""
         key = (request.context.blob, request.table.digest)
         if key in self.pairs:
@@ -75,7 +78,7 @@ class Setups:
         self.pairs[key] = request.context.blob, request.table.blob
         given = request.context.given | (request.table.pickled.given if request.table.pickled is not None else {})
         self._kept |= given
-        self.inputs.add(given)
+        self.inputs.add(given, task_for)
         return True
 
     def store(self, start: Callable[[str], int]) -> bool:
@@ -92,13 +95,13 @@ class Setups:
         self.pairs = {key: (short(context), short(table)) for key, (context, table) in self.pairs.items()}
         return len(self.stored) > count
 
-    def successor(self, request: CallRequest | None) -> Setups:
+    def successor(self, request: CallRequest | None, task_for: Callable[[int], int]) -> Setups:
         """Return the setups of a restart, with the code of the request if there is one."""
         setups = copy.copy(self) if request is None else Setups()
         setups.code, setups.torch_seeds = self.code + 1, self.torch_seeds
         setups.may_have_handles = self.may_have_handles
         if request is not None:
-            setups.add(request)
+            setups.add(request, task_for)
         return setups
 
     def to_json(self) -> dict[str, Any]:

@@ -9,10 +9,9 @@ from collections.abc import Callable
 from typing import Any
 
 from tasksprint.executor.futures import Call
-from tasksprint.executor.runtime.task_builder import STEP_PREFIX
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.view.vocabulary import Obstacle
+from tasksprint.view.vocabulary import MAIL, Obstacle
 from tasksprint.wire import queries
 
 # The time without progress after which the cluster is asked for the reason. The delay doubles after each query, from
@@ -54,7 +53,7 @@ async def report_stalls(
             for row, sentence in zip(report.get("unplaceable_tasks", ()), report.get("unplaceable", ()), strict=False):
                 call, reason = calls.get(row["task"]), row["reason"]
                 # A task that collects the calls of actors is for one client, and is killed once that has left.
-                if (row["task"], reason) in reported or row.get("name", "").startswith(STEP_PREFIX):
+                if (row["task"], reason) in reported or row.get("name") == MAIL:
                     continue
                 reported.add((row["task"], reason))
                 if call is not None and fail is not None and row["code"] == Obstacle.NO_SUITABLE_CLIENT:

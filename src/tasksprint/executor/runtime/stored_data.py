@@ -8,6 +8,8 @@ from collections import deque
 from collections.abc import Iterable
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from tasksprint import limits
 from tasksprint.executor.pickling.pickles import Pickled, Shared
 from tasksprint.executor.pickling.spool import Spool
@@ -39,6 +41,8 @@ class StoredData:
         self._is_release_posted = False
         # The session's thread:
         self._spare_uploads = SpareUploads()
+        # For the task of each logged datum: its text, or else the task of the copy that `task_without_slot` has made.
+        self._logged: dict[int, str | int] = {}
 
     # --- Any thread ---
 
@@ -97,8 +101,20 @@ class StoredData:
         """Record that no later Executor can need these uploads or results."""
         self._private.update(tasks)
 
+    def task_without_slot(self, task: int) -> int:
+        """Return a task with the same result that needs no slot, if `task` holds logged data, or else `task` itself.
+
+        An actor needs such data to recover, while calls that wait for the actor may occupy all slots.
+        """
+        found, calls = self._logged.get(task, task), self._job.calls
+        if isinstance(found, str):
+            calls.start(copy := replace(task_builder.data_task(calls.next_task, found), cores=0))
+            found = self._logged[task] = copy.task
+        return found
+
     def _log(self, shared: Shared, blob: str) -> None:
         shared.task = self._job.calls.next_task
+        self._logged[shared.task] = blob
         self._job.calls.start(task_builder.data_task(shared.task, blob))
 
     def _start_upload(self, shared: Shared) -> None:
@@ -111,6 +127,8 @@ class StoredData:
         thread.in_background(put()).add_done_callback(lambda _: thread.resume())
 
     def _release_upload(self, task: int, size: int) -> None:
+        if isinstance(copy := self._logged.pop(task, None), int):
+            self._release_upload(copy, size)
         if task in self._private:
             self._private.remove(task)
             self._job.calls.release([task])

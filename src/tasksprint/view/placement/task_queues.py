@@ -12,6 +12,7 @@ from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import AGAIN, ASIDE, OPEN, READY, WAITING, Actor, JobState, Need, QueueKey, Task
 from tasksprint.view.tasks import vote_tally
+from tasksprint.view.vocabulary import MAIL
 
 ONE_SLOT = Need(1, (), 0)  # The requirements of an ordinary task, which takes one slot.
 NO_SLOT = Need(0, (), 0)  # The requirements of a task with cores=0, which takes no slot.
@@ -84,7 +85,9 @@ def enqueue(state: ClusterState, job: JobState, task: Task) -> None:
         queue_step(state, job, task)
         return
     is_rerun = task.state is AGAIN
-    if task.shunned or is_urgent(state, job, task) or (is_rerun and not state.rules.shares_fairly):
+    # The attempts that fill a client's queues may all be waiting for its mail.
+    is_mail = task.spec.name == MAIL and state.rules.resumes_actors
+    if is_mail or task.shunned or is_urgent(state, job, task) or (is_rerun and not state.rules.shares_fairly):
         make_urgent(state, job, task)
         return
     kind = attempt_kind(task, job.counting(task))
