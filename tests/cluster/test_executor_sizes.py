@@ -106,7 +106,7 @@ def test_a_local_result_does_not_change_when_its_file_is_damaged(local):
     assert local.submit(lambda array: bool((array == 1).all()), future).result()
 
 
-@pytest.mark.parametrize("count", [10_000, 1_000_000])
+@pytest.mark.parametrize("count", [1_000_000, 10_000])
 def test_a_local_result_that_was_damaged_without_a_trace_is_recomputed(local, count):
     future = local.options(fetch=False).submit(numpy.ones, count)
     assert future.exception() is None
