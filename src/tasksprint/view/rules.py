@@ -88,6 +88,7 @@ class Rules:
     # A disk's fault does not use up the try of a task with side effects.
     moves_side_effects_off_bad_disks: bool = _since(7)
     actors_wait_for_hosts: bool = _since(7)  # An actor waits for its saved state as long as no client could host it.
+    hurries_mail: bool = _since(7)  # The tasks that carry calls to actors bypass the clients' limits.
     resumes_actors: bool = _since(7)  # A failed actor keeps its saved states, and can continue from one.
     recalls_calls: bool = _since(7)  # A call can be withdrawn while it waits on a client.
     finds_former_cache_keys: bool = _since(7)  # A cached call is also looked up under its key of release 0.2.

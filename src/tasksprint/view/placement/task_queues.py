@@ -86,7 +86,7 @@ def enqueue(state: ClusterState, job: JobState, task: Task) -> None:
         return
     is_rerun = task.state is AGAIN
     # The attempts that fill a client's queues may all be waiting for its mail.
-    is_mail = task.spec.name == MAIL and state.rules.resumes_actors
+    is_mail = task.spec.name == MAIL and state.rules.hurries_mail
     if is_mail or task.shunned or is_urgent(state, job, task) or (is_rerun and not state.rules.shares_fairly):
         make_urgent(state, job, task)
         return
