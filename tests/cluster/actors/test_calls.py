@@ -67,7 +67,7 @@ def test_bad_calls_fail_alone(ex):
         ex.options(replicas=2).actor(Counter)
     with pytest.raises(ValueError, match="needs an actor of this Executor"):
         ex.save(Counter())
-    with pytest.raises(RuntimeError, match="only the script can create and call actors"):
+    with pytest.raises(RuntimeError, match="only the script can create"):
         counter.run(lambda: Executor().actor(list)).result()
     assert counter.add(1).result() == 1
 

@@ -39,6 +39,7 @@ def test_an_actor_is_saved_exactly_or_says_why_not(local, kind, caplog):
     local.kill(actor)
     assert found == expected.result()
     assert "may differ" not in caplog.text
+    assert caplog.text.count("cannot be saved") == bool(kind.cause)
 
 
 def test_what_cannot_be_compared_causes_one_warning(local, caplog):

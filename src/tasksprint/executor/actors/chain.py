@@ -277,21 +277,16 @@ class ActorChain(Resident):
             if _has_inputs(request):
                 requests.append(request)
         self._store_code(after)
-        sent, step = (
-            SentStep(self.calls.next_task, op, calls, requests, overlaps=overlaps),
-            steps.Step(op=op, calls=rows),
-        )
+        sent = SentStep(self.calls.next_task, op, calls, requests, overlaps=overlaps)
+        step = steps.Step(op=op, calls=rows)
         if any(map(may_differ, requests)):
             step["may_differ"] = True
         if overlaps:
             step["overlap_s"] = min(POLL_S * 2 ** min(10, *(call.polls for call in calls)), POLL_MAX_S)
         self._start(sent, calls[0].method if calls else "", step, inputs, after, is_oldest)
         if op == steps.CHANGE:
-            self._tail, sent.is_held, self._schedule.was_called = (
-                Link(sent.task, False),
-                self._schedule.holds_answers,
-                True,
-            )
+            self._tail, sent.is_held = Link(sent.task, False), self._schedule.holds_answers
+            self._schedule.was_called = True
             self._schedule.changed(self.now_s, self.batcher.seconds(calls))
 
     def _send_save(self, calls: list[MethodCall], *, is_automatic: bool = False) -> None:
@@ -346,7 +341,9 @@ class ActorChain(Resident):
         else:
             setups, request = self.tasks.setups, call.request
             call.undo = partial(self._use_code, self.definition, setups)
-            self._use_code(call.definition, setups.successor(request, self.residents.task_without_slot))
+            self._use_code(
+                call.definition, setups.successor(self.calls.next_task, request, self.residents.task_without_slot)
+            )
             self._store_code(self._tail)
             step, inputs = steps.Step(op=steps.CHANGE, calls=[]), Inputs()
             if request is not None:
@@ -461,6 +458,8 @@ class ActorChain(Resident):
         calls = step.calls
         if step.op == steps.CHANGE and calls:
             self._states.answered = step.task
+            if self._states.problem:
+                self._warn("unsaved", f"{self} cannot be saved: {self._states.problem}. {UNSAVED_ADVICE}")
         if len(calls) == 1:
             if calls[0] not in unfinished:
                 self._resolve(step, calls[0], step.value)
@@ -492,7 +491,7 @@ class ActorChain(Resident):
 
     def _saved(self, step: SentStep, end: End) -> None:
         times, held_answers = json.loads(end.values["took_s"]), self._schedule.holds_answers
-        took_s = times[""]
+        took_s, self._states.problem = times[""], json.loads(end.values.get("unsaved", b'""'))
         if "saved" in end.values:
             is_logged = json.loads(end.values["saved"]) == "logged"
             self._schedule.saved(took_s, end.size, is_logged=is_logged, cpu_s=times.get("cpu", 0.0))
@@ -506,7 +505,7 @@ class ActorChain(Resident):
             self._schedule.outgrown(self.now_s)
         else:
             self._schedule.failed(took_s)
-            problem = f"{self} cannot be saved: {json.loads(end.values['unsaved'])}"
+            problem = f"{self} cannot be saved: {self._states.problem}"
             for call in step.calls:
                 self.residents.reject(call, PicklingError(problem))
             if not step.calls:

@@ -86,6 +86,7 @@ class SavedStates:
         self.history: deque[tuple[int, list[CallRequest]]] = deque()  # The steps that a replay may need.
         self.confirmed_s = 0.0  # When the latest step succeeded.
         self.held: deque[SentStep] = deque()  # The steps that have ended, and whose answers wait for a save.
+        self.problem = ""  # Why the latest attempt to save has failed, unless it was only for the size.
         self.answered = 0  # The latest step that has changed the object, and whose answers the user may have seen.
 
     @property

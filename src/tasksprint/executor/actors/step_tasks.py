@@ -66,7 +66,7 @@ class Setups:
         self._kept: dict[int, Any] = {}  # Keeps the uploaded data of the pairs alive.
         self.stored: list[int] = []  # The tasks that `store` has started.
         self.may_have_handles = False  # Whether a script has pickled the handle of any actor.
-        self.code = 0  # How often the actor has been restarted. A process that has loaded other code must be replaced.
+        self.code = 0  # A number that each restart changes. A process that has loaded other code must be replaced.
         # The seed of torch if the Executor has a seed of the user's, and otherwise. A replay needs the same one.
         self.torch_seeds = [0, secrets.randbits(52)]
 
@@ -95,10 +95,10 @@ class Setups:
         self.pairs = {key: (short(context), short(table)) for key, (context, table) in self.pairs.items()}
         return len(self.stored) > count
 
-    def successor(self, request: CallRequest | None, task_for: Callable[[int], int]) -> Setups:
+    def successor(self, code: int, request: CallRequest | None, task_for: Callable[[int], int]) -> Setups:
         """Return the setups of a restart, with the code of the request if there is one."""
         setups = copy.copy(self) if request is None else Setups()
-        setups.code, setups.torch_seeds = self.code + 1, self.torch_seeds
+        setups.code, setups.torch_seeds = code, self.torch_seeds
         setups.may_have_handles = self.may_have_handles
         if request is not None:
             setups.add(request, task_for)

@@ -304,7 +304,8 @@ class ActorNode:
                 raise actor_state.NotSaveable(f"it has started {work}")
             pickled, buffers, doubt = self._saver.save(self._object, only_if_small=only_if_small)
         except Exception as error:
-            text = str(error) if isinstance(error, actor_state.NotSaveable) else describe_error(error)[0]
+            is_ours = isinstance(error, actor_state.NotSaveable | actor_state.TooLarge)
+            text = str(error) if is_ours else describe_error(error)[0]
             return result | {"state": "", "unsaved": _brief(text), "took_s": {"": monotonic() - began_s}}
         state = self._node.piece(blobs.VALUE, pickled, buffers, "state")
         restores = {"step": {"op": steps.RESTORE, "version": steps.VERSION, "token": self._token, "state": state}}

@@ -40,7 +40,7 @@ class Step(TypedDict, total=False):
     calls: list[list[Any]]
     inline: dict[str, str]  # The small results of other actors' calls, by input number.
     torch_seeds: list[int]  # With `setups`: torch's seed if the Executor was given a seed, and otherwise.
-    code: int  # With `setups`: how often the actor has been given new code.
+    code: int  # With `setups`: a number that changes when the actor is restarted.
     new_class: Blob  # For the first step with new code, the pickled class.
     may_differ: bool  # Whether an argument is a result that may have been recomputed when the step is replayed.
     overlap_s: float  # For READ, if its calls are `async` and overlap: how long to wait for one of them.
