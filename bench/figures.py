@@ -45,8 +45,6 @@ TABLES = {
     "graph-sizes": Table(comparisons.graph_sizes, 90, ("Dask",)),
     "large-data": Table(comparisons.large_data, 180, ("Dask", "distributed", "NumPy")),
     "mapreduce": Table(commands.mapreduce, 120, ("DuckDB",)),
-    "shell-commands": Table(commands.shell_commands, 40),
-    "transfers": Table(commands.transfers, 90),
     "job-sizes": Table(commands.job_sizes, 90),
     "large-clusters": Table(commands.large_clusters, 180),
 }

@@ -9,7 +9,6 @@ time of all processes, which is more reliable on a busy machine.
 from __future__ import annotations
 
 import argparse
-import json
 import os
 import statistics
 import subprocess
@@ -39,7 +38,6 @@ def main() -> None:
     parser.add_argument(
         "--parallel", action="store_true", help="also measure GNU parallel, which takes ten times as long"
     )
-    parser.add_argument("--json", action="store_true", help="print the seconds of each tool as a line of JSON")
     options = parser.parse_args()
     numbers = "".join(f"{number}\n" for number in range(options.count)).encode()
     tools = {name: command for name, command in TOOLS.items() if name != "parallel" or options.parallel}
@@ -48,9 +46,6 @@ def main() -> None:
         for name, command in tools.items():
             found[name].append(measure(command, numbers))
     medians = {name: [statistics.median(column) for column in zip(*rows, strict=True)] for name, rows in found.items()}
-    if options.json:
-        print(json.dumps({name: seconds for name, (seconds, _) in medians.items()}))
-        return
     print(f"{'':10} {'seconds':>8} {'CPU':>10} {'commands/s':>11} {'of xargs':>9}")
     for name, (seconds, used) in medians.items():
         share = medians["xargs"][0] / seconds

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 from typing import Any
 
@@ -23,7 +22,6 @@ FAULTS = {
     "client-killed": "Client killed",
 }
 MAPREDUCE = {"count": "Word count in Python", "sort": "Sorting lines", "join": "Joining two tables"}
-TRANSFERS = {(256 << 20, 1): "1 × 256 MiB", (4 << 20, 64): "64 × 4 MiB", (1 << 10, 10_000): "10,000 × 1 KiB"}
 
 
 def _bench(run: Run, *words: str) -> dict[str, Any]:
@@ -58,32 +56,16 @@ def mapreduce(run: Run) -> Rows:
     rows = [["Workload", "TaskSprint", "Baseline", "Baseline's time"]]
     duckdb = ["--duckdb", sys.executable] if installed("duckdb") else []
     for work, label in MAPREDUCE.items():
-        found = _script(run, "mapreduce.py", work, "--mib", run.size(200, 2), "--rounds", "1", *duckdb)
+        found = _script(run, "mapreduce.py", work, "--mib", run.size(100, 2), "--rounds", "1", *duckdb)
         baselines = [[name, duration(seconds)] for name, seconds in found["baselines"].items()]
         rows += [[label, duration(found["seconds"]), *each] for each in baselines or [["not installed", "–"]]]
     return rows
 
 
-def shell_commands(run: Run) -> Rows:
-    parallel = ["--parallel"] if shutil.which("parallel") else []
-    found = _script(run, "map.py", "--count", run.size(2_000, 10), "--rounds", "1", *parallel)
-    times = [duration(found["map"]), duration(found["xargs"]), duration(found["parallel"]) if parallel else "–"]
-    return [["Workload", "`tasksprint map`", "xargs", "GNU parallel"], ["2,000 commands", *times]]
-
-
-def transfers(run: Run) -> Rows:
-    rows = [["Files", "TaskSprint", "Baseline"]]
-    for row in _bench(run, "links", "--mib", run.size(256, 10), "--rounds", run.size(3, 1))["rows"]:
-        if label := TRANSFERS.get((row["size"], row["count"])):
-            rates = (row["size"] * row["count"] / 1e6 / row["seconds"][it] for it in ("two machines", "blocking TLS"))
-            rows.append([label, *(f"{number(rate)} MB/s" for rate in rates)])
-    return rows
-
-
 def job_sizes(run: Run) -> Rows:
-    sizes = ["--small", run.size(10_000, 100), "--large", run.size(200_000, 200)]
+    sizes = ["--small", run.size(10_000, 100), "--large", run.size(100_000, 200)]
     found = _script(run, "growth.py", "independent", *sizes)
-    rows = [["Measure", "10,000 tasks", "200,000 tasks"]]
+    rows = [["Measure", "10,000 tasks", "100,000 tasks"]]
     rows.append(["CPU time per task", *(f"{number(found[each])} µs" for each in ("small_us", "large_us"))])
     for role in ("coordinator", "client"):
         peaks = [mib for name, mib in found["memory_mib"].items() if name.startswith(role)]

@@ -9,6 +9,8 @@ from concurrent.futures import Future, ProcessPoolExecutor
 from functools import cache
 from typing import Any
 
+import psutil
+
 WORKERS = 2
 DASK_WORKER_BYTES = 400_000_000  # The memory limit of Dask's workers for data that is larger than memory.
 
@@ -92,7 +94,10 @@ class TaskSprint(System):
 
 class Ray(System):
     def __init__(self) -> None:
-        os.environ["RAY_USAGE_STATS_ENABLED"] = "0"
+        if [name for name, interface in psutil.net_if_stats().items() if interface.isup] != ["lo"]:
+            raise SystemExit("Ray may listen on any interface, so run it through bench/figures.py, which isolates it")
+        # The second variable keeps Ray from looking for this machine's external address.
+        os.environ.update(RAY_USAGE_STATS_ENABLED="0", RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER="0")
         import ray
 
         quiet = {"include_dashboard": False, "log_to_driver": False, "logging_level": "ERROR"}
