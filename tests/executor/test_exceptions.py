@@ -1,6 +1,7 @@
 """A remote exception reaches the caller with its class, message, attributes, cause and group members."""
 
 import builtins
+import copyreg
 import json
 import pickle
 import subprocess
@@ -117,3 +118,12 @@ def test_an_exception_of_an_unknown_class_becomes_call_failed():
     pickled = pickle.dumps(Refused).replace(b"Refused", b"Unknown")
     error = outcomes.exception((pickled, "Unknown: why", ""))
     assert isinstance(error, outcomes.CallFailed) and "Unknown: why" in str(error)
+
+
+def test_a_reducer_of_tblib_does_not_cost_an_exception_its_attributes(monkeypatch):
+    def reducer(error):
+        return StopIteration, ()
+
+    reducer.__module__ = "tblib.pickling_support"
+    monkeypatch.setitem(copyreg.dispatch_table, StopIteration, reducer)
+    assert sent(StopIteration(5)).value == 5

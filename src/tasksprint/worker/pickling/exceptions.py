@@ -63,6 +63,10 @@ def _own_reduction(error: BaseException, base: Any, survives: Check | None) -> t
     """
     kind = type(error)
     registered = copyreg.dispatch_table.get(kind)
+    if getattr(registered, "__module__", "").startswith(
+        "tblib"
+    ):  # Importing `distributed` registers it for all classes.
+        registered = None
     if registered is None and (kind.__reduce__, kind.__reduce_ex__) == (base.__reduce__, base.__reduce_ex__):
         return None
     try:
