@@ -179,3 +179,57 @@ def test_requirements_are_installed_once_and_read_only(cluster, tmp_path):
             stat = ex.options(labels=["client-1"]).submit(lambda: os.stat(__import__("tiny").__file__)).result()
             found.add((stat.st_ino, stat.st_mtime_ns, stat.st_mode & 0o222))
     assert [writable for _, _, writable in found] == [0]
+
+
+def test_pools_draw_new_numbers_and_executors_warn_when_they_repeat_them(tmp_path):
+    text = """
+        import random, sys
+        from tasksprint import Executor, Pool
+        def draw(**options):
+            with Executor(1, **options) as ex:
+                return ex.submit(random.random).result(), ex.seed
+        def draw_in_pool():
+            with Pool(1) as pool:
+                return pool.apply(random.random)
+        fresh, seed = draw(seed=None)
+        assert draw(seed=seed) == (fresh, seed) and seed
+        first, second = draw_in_pool(), draw_in_pool()
+        assert first != second
+        print("no warning so far", file=sys.stderr)
+        assert draw() == (first, 0)
+    """
+    before, after = script(tmp_path, text).stderr.split("no warning so far")
+    assert before == "" and after.count("draw the same random numbers") == 1
+
+
+def test_an_editable_package_has_its_metadata_on_a_cluster(cluster, tmp_path):
+    files = {
+        "src/survey/__init__.py": "from importlib.metadata import version\nVERSION = version('survey')",
+        "site-packages/survey.pth": f"{tmp_path}/src",
+        "site-packages/survey-1.5.dist-info/METADATA": "Metadata-Version: 2.1\nName: survey\nVersion: 1.5\n",
+        "site-packages/survey-1.5.dist-info/direct_url.json": json.dumps(
+            {"url": tmp_path.as_uri(), "dir_info": {"editable": True}}
+        ),
+    }
+    for name, content in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(content)
+    text = """
+        import concurrent.futures, site, sys
+        site.addsitedir("site-packages")
+        import survey, tasksprint
+        with tasksprint.Executor(sys.argv[1]) as ex:
+            print(ex.submit(lambda: survey.VERSION).result(), isinstance(ex, concurrent.futures.ProcessPoolExecutor))
+    """
+    assert script(tmp_path, text, cluster.address, **cluster.variables).stdout == "1.5 True\n"
+
+
+def test_coverage_measures_the_code_of_calls(tmp_path):
+    pytest.importorskip("coverage")
+    (tmp_path / ".coveragerc").write_text("[run]\nconcurrency = multiprocessing\ninclude = calc.py\n")
+    (tmp_path / "calc.py").write_text("def work(x):\n    return 2 * x\n")
+    text = "import calc, tasksprint\nwith tasksprint.Executor(1) as ex:\n    ex.submit(calc.work, 1).result()\n"
+    (tmp_path / "script.py").write_text(text)
+    for words in (["run", "script.py"], ["combine"], ["report", "--format=total"]):
+        done = python(tmp_path, "-m", "coverage", *words)
+    assert done.stdout == "100\n"

@@ -33,7 +33,7 @@ def test_invalid_call_options_are_rejected_immediately(options: dict[str, object
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"seed": None}, "seed=None must be a whole number"),
+        ({"seed": None, "name": "scan"}, "seed=None cannot be used with a name"),
         ({"seed": -1}, "seed=-1 must be between 0 and"),
         ({"name": 5}, "name=5 must be a string"),
         ({"requirements": "numpy"}, r"requirements=\['numpy'\]"),

@@ -8,8 +8,17 @@ import tasksprint.executor
 
 PACKAGE = Path(tasksprint.executor.__file__).parent
 ATTRIBUTES_MAX = 20
-# The private members of other libraries: namedtuple, the standard executors, cloudpickle and joblib.
-FOREIGN = {"_replace", "_broken", "_make_function", "_aborting", "_running"}
+# The private members of other libraries: sys, namedtuple, the standard executors, cloudpickle and joblib.
+FOREIGN = {
+    "_replace",
+    "_broken",
+    "_make_function",
+    "_aborting",
+    "_running",
+    "_make_empty_cell",
+    "_current_frames",
+    "_getframe",
+}
 
 
 @cache

@@ -8,6 +8,8 @@ import copy
 import functools
 import math
 import os
+import secrets
+import sys
 import time
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
@@ -30,7 +32,7 @@ from tasksprint.executor.pickling.pickles import LARGE_ARRAY_BYTES, Arrays
 from tasksprint.executor.requests import Requests, name_of
 from tasksprint.executor.runtime.backends import Backend, LocalBackend, RemoteBackend
 from tasksprint.executor.session import Session
-from tasksprint.executor.settings import ExecutorSettings
+from tasksprint.executor.settings import DefaultSeed, ExecutorSettings
 from tasksprint.executor.submission import NestedSubmission, Submission
 from tasksprint.programs.cores import available_cores
 from tasksprint.submitter.caller_job import GRACE_S
@@ -40,15 +42,18 @@ from tasksprint.worker.pickling import given
 if TYPE_CHECKING:
     from tasksprint.executor.collection import Collection
 
-NO_NESTED_ACTORS = "only the script can create and call actors, not a call or another actor"
+NO_NESTED_ACTORS = "only the script can create, find and save actors: pass the handle of an actor as an argument"
+_DEFAULT_SEED = DefaultSeed(0)
 EXIT_S = 2.0  # How long the script waits at exit for each Executor to shut down.
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
 
-class Executor(futures.Executor):
+class Executor(futures.ProcessPoolExecutor):
     """A `concurrent.futures.Executor` that runs Python functions on a cluster.
+
+    It is a `ProcessPoolExecutor` for libraries that accept only those, but shares no code with it.
 
     Parameters:
         address: The coordinators of a running cluster as `"host:port,host:port"`, or `"login"` for the cluster of
@@ -56,7 +61,8 @@ class Executor(futures.Executor):
             integer is taken as `max_workers`.
         name: Makes the calls outlive this process. A later Executor with the same name gets their results.
         max_workers: How many calls run at a time. The default is the number of cores, or of the cluster's slots.
-        seed: The seed from which the random seeds of all calls are derived.
+        seed: The seed from which the random seeds of all calls are derived. None chooses a new one, which the
+            attribute `seed` tells.
         initializer: A function that each worker process calls before its first call.
         initargs: The arguments for `initializer`.
         max_tasks_per_child: The number of calls after which a worker process is replaced.
@@ -85,7 +91,7 @@ class Executor(futures.Executor):
         *,
         name: str = "",
         max_workers: int | None = None,
-        seed: int = 0,
+        seed: int | None = _DEFAULT_SEED,
         initializer: Callable[..., object] | None = None,
         initargs: tuple[Any, ...] = (),
         max_tasks_per_child: int | None = None,
@@ -106,6 +112,11 @@ class Executor(futures.Executor):
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be a callable")
         preparation = Preparation(environment, requirements, files, max_tasks_per_child)
+        preparation.reports_draws = type(seed) is DefaultSeed and not name
+        preparation.seeds_torch = type(seed) is not DefaultSeed
+        if seed is None and name:
+            raise ValueError("seed=None cannot be used with a name, because a later script must use the same seed")
+        seed = secrets.randbits(63) if seed is None else int(seed) if type(seed) is DefaultSeed else seed
         self._max_workers = max_workers or available_cores()
         self._unread = map_iterator.UnreadMaps()
         if address is None:
@@ -377,6 +388,8 @@ class Executor(futures.Executor):
                 write to this process's standard output and error.
             fetch: Whether a result is sent to this process when its call ends. If false, it stays on the cluster until
                 `result()` is called, which must happen before shutdown. `cache` and `quorum` override this option.
+            saves: When an actor is saved. With `"auto"`, each answer waits for a save while the state is small and
+                quick to pickle. With `"always"`, it does at any size. With `"periodic"`, it never does.
             cache: A version string that enables caching. A call with the same function name, arguments and version
                 reuses the stored result.
             side_effects: Whether the call must never run on two machines at the same time.
@@ -542,7 +555,7 @@ class Executor(futures.Executor):
 
         Parameters:
             name: The actor's name.
-            cls: The class. An existing actor keeps the code, arguments and options that it was created with.
+            cls: The class. An existing actor keeps its arguments and options, and its code until `restart`.
             *args: The constructor's positional arguments.
             **kwargs: Its keyword arguments.
 
@@ -574,7 +587,7 @@ class Executor(futures.Executor):
     def save(self, actor: Actor) -> Call[None]:
         """Save an actor after the calls that have been submitted so far, so that they are never replayed.
 
-        Actors are also saved automatically, about a second after a change.
+        Actors are also saved automatically, as the option `saves` says.
 
         Parameters:
             actor: An actor of this Executor.
@@ -588,6 +601,24 @@ class Executor(futures.Executor):
             RuntimeError: The Executor has been shut down.
         """
         return self._actors.save(actor)
+
+    def restart(self, actor: Actor, cls: type | None = None) -> None:
+        """Load a named actor from its last saved state in a new process, and wait until that is done.
+
+        A working actor is saved first, so it loses nothing. A failed one loses the calls since its last save, and then
+        works again.
+
+        Parameters:
+            actor: A named actor of this Executor.
+            cls: A new version of its class, whose code the actor has from now on. The constructor does not run.
+
+        Raises:
+            ValueError: The actor has no name, or `cls` is another class.
+            PicklingError: The object or the class cannot be pickled.
+            CallFailed: The new code cannot load the state. The actor keeps its old code.
+            ActorFailed: The actor has been killed, or has failed without a saved state.
+        """
+        self._actors.restart(actor, cls)
 
     def stream(self, generate: Callable[..., Iterable[_T]], /, *args: Any, **kwargs: Any) -> Stream[_T]:
         """Run the generator `generate(*args, **kwargs)` on the cluster, and iterate over its items as they are made.
@@ -628,7 +659,12 @@ class Executor(futures.Executor):
         return self._submission.slots
 
     @property
-    def _broken(self) -> str:
+    def seed(self) -> int:
+        """The seed from which the random seeds of all calls are derived. Pass it to a later Executor to repeat them."""
+        return self._session.job.settings.seed
+
+    @property
+    def _broken(self) -> str:  # type: ignore[override]
         """The reason why the Executor cannot run calls, or "". The standard executors have the same attribute."""
         return self._submission.broken
 
@@ -676,6 +712,15 @@ class Executor(futures.Executor):
             self._unread.clear()
             self._session.close(wait=wait, cancel=cancel_futures)
 
+    if sys.version_info >= (3, 14):
+
+        def terminate_workers(self) -> None:
+            """Stop all calls and shut down."""
+            self._unread.clear()
+            self._session.close(wait=False, at_once=True)
+
+        kill_workers = terminate_workers
+
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: Any) -> None:
         """Wait for the calls and shut down. After Ctrl-C or `sys.exit`, abandon the calls instead."""
         if kind is not None:
@@ -713,6 +758,10 @@ class NestedExecutor(Executor):
     @property
     def slots(self) -> int:
         return max(given.spreads, 1)
+
+    @property
+    def seed(self) -> int:
+        return int(given.work.seed)
 
     def futures(self) -> Sequence[Any]:
         return []

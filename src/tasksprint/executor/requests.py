@@ -27,7 +27,7 @@ from tasksprint.executor.pickling.pickles import (
     unchanging,
 )
 from tasksprint.executor.pickling.spool import Spool
-from tasksprint.worker.caller_code.script import name_in
+from tasksprint.worker.caller_code.script import CHANGES, name_in
 
 
 @dataclass(slots=True)
@@ -58,14 +58,15 @@ class Requests:
         self._spool = spool
         self.contexts = Contexts(owner, preparation)
         self._owner = owner
-        self._script = ScriptGlobals(owner)
+        self._snapshots = self.contexts.snapshots
+        self._script = ScriptGlobals(owner, self._snapshots, self.contexts.lock)
         self._pickles: weakref.WeakKeyDictionary[Any, tuple[tuple[Any, ...], Pickled]] = weakref.WeakKeyDictionary()
         self._preparation_key: str | None = None
 
     def initialize_with(self, initializer: Callable[..., object], arguments: tuple[Any, ...]) -> None:
         """Register the worker initializer. Raise PicklingError if it or its arguments cannot be pickled."""
         made = pickled((initializer, arguments), self._owner, lambda: f"the initializer {name_of(initializer)}")
-        table = self._script.table([made], initializes=True)
+        table = self._script.table([made], {}, initializes=True)
         self.contexts.initialize_with(travelling(made, self._owner), table)
 
     def function(self, function: Callable[..., Any], options: Options) -> Function:
@@ -73,10 +74,36 @@ class Requests:
         name = name_of(function)
         made = self._pickled(function, name, is_cached=bool(options["cache"]))
         checked: Checked = {}
-        table = self._script.table([made], checked)
-        key = cache_key.of_function(function, made, table) if options["cache"] else ""
+        with self.contexts.lock:
+            self._snapshots.look_for_changes()
+            table, modules, context = self._needs([made], checked)
+        key = cache_key.of_function(function, made, self._keyed(made, checked)) if options["cache"] else ""
         key_0_2 = key and cache_key_0_2.of_function(function, key)
-        return Function(name, travelling(made, self._owner), table, checked, _modules(made, table), key, key_0_2)
+        return Function(name, travelling(made, self._owner), table, checked, modules, key, key_0_2, context, modules)
+
+    def _needs(self, pickles: list[Pickled], checked: Checked) -> tuple[GlobalsTable, set[str], SentContext]:
+        """Return the globals, the user modules and the context that a call with these pickles needs.
+
+        The caller must hold the lock.
+        """
+        snapshots = self._snapshots
+        while True:  # The state of a module may hold a function of the script, which may need another module.
+            table = self._script.table(pickles, checked)
+            changes, generation = snapshots.changes, snapshots.generation
+            modules = pickles[0].modules if len(pickles) == 1 else pickles[0].modules | pickles[1].modules
+            if table.pickled is not None:
+                modules = modules | table.pickled.modules
+            context = self.contexts.current(modules)
+            if changes is snapshots.changes:
+                return table, modules, context
+            checked.pop(CHANGES, None)
+            if generation != snapshots.generation:
+                for name in [name for name, each in checked.items() if each.generation]:
+                    del checked[name]
+
+    def _keyed(self, made: Pickled, checked: Checked) -> GlobalsTable:
+        """Return the globals that are part of a cache key."""
+        return self._script.table([made], checked, has_modules=False)
 
     def _pickled(self, function: Callable[..., Any], name: str, *, is_cached: bool) -> Pickled:
         main = sys.modules["__main__"]
@@ -114,16 +141,15 @@ class Requests:
         arguments = pickled_arguments(
             args, kwargs, self._owner, function.name, arrays, is_cached=is_cached, pickler=pickler
         )
-        table, modules = function.table, function.modules
-        if arguments.names:
-            table = self._script.table([function.pickled, arguments], function.checked)
-        if arguments.names or not arguments.modules <= modules:
-            modules = modules | _modules(arguments, table)
-        if function.context is None or not modules <= function.context_modules:
-            function.context = self.contexts.current(modules)
-            function.context_modules |= modules
+        table, modules, context = function.table, function.modules | arguments.modules, function.context
+        if arguments.names or context is None or not modules <= function.context_modules:
+            with self.contexts.lock:
+                table, modules, context = self._needs([function.pickled, arguments], function.checked)
+            function.context, function.context_modules = context, function.context_modules | modules
+            if not arguments.names:
+                function.table = table
         keys = self._keys(function, (args, kwargs), arguments, options, arrays) if is_cached else ("", "")
-        request = CallRequest(function.pickled, self.sendable(arguments), table, function.context, modules, options)
+        request = CallRequest(function.pickled, self.sendable(arguments), table, context, modules, options)
         request.identity, request.identity_0_2 = keys
         return request
 
@@ -138,17 +164,13 @@ class Requests:
         if self._preparation_key is None:
             self._preparation_key = self.contexts.identity(cache_key.digest)
         version, quorum = options["cache"], options["quorum"]
-        of_arguments = cache_key.digest(arguments, self._script.table([arguments], function.checked))
+        of_arguments = cache_key.digest(arguments, self._keyed(arguments, function.checked))
         key = cache_key.of_call(function.identity, version, of_arguments, self._preparation_key, quorum)
         # An entry of release 0.2 does not say with which worker setup it was computed, so it might be wrong for ours.
         if not (key and function.identity_0_2) or self._preparation_key or quorum > 1:
             return key, ""
         of_arguments = cache_key_0_2.of_arguments(values, arrays, arguments, of_arguments)
         return key, cache_key.of_call(function.identity_0_2, version, of_arguments)
-
-
-def _modules(made: Pickled, table: GlobalsTable) -> set[str]:
-    return made.modules | table.pickled.modules if table.pickled is not None else made.modules
 
 
 def name_of(function: object) -> str:

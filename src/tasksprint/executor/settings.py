@@ -8,6 +8,10 @@ from tasksprint.sdk.task_options import whole_number
 from tasksprint.submitter.caller_job import GRACE_MIN_S, GRACE_S
 
 
+class DefaultSeed(int):
+    """A seed that the user has not chosen."""
+
+
 @dataclass(frozen=True, slots=True)
 class ExecutorSettings:
     name: str = ""

@@ -63,6 +63,7 @@ class TorchSeeds:
 
 
 torch_seeds = TorchSeeds()
+_BLOCK_WORDS = 624
 
 
 def watch(current: Callable[[], int]) -> list[Callable[[int], None]]:
@@ -73,6 +74,16 @@ def watch(current: Callable[[], int]) -> list[Callable[[int], None]]:
     seeders = [_seeder(name, sys.modules[name]) for name in _WATCHED if name in sys.modules]
     sys.meta_path.insert(0, _Watcher(seeders, current))
     return seeders
+
+
+def has_drawn() -> bool:
+    """Return whether a global generator has been used since it was seeded."""
+    random, numpy = sys.modules.get("random"), sys.modules.get("numpy.random")
+    # Seeding puts a Mersenne Twister at the end of its block of numbers.
+    if random is not None and random.getstate()[1][-1] != _BLOCK_WORDS:
+        return True
+    made = getattr(getattr(numpy, "default_rng", None), "made", None)
+    return made is not None and numpy is not None and bool(made[1] or numpy.get_state()[2] != _BLOCK_WORDS)
 
 
 def save_states() -> Callable[[], None]:

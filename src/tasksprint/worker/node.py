@@ -19,7 +19,7 @@ from tasksprint.worker.actors import steps
 from tasksprint.worker.caller_code.context import Blob
 from tasksprint.worker.caller_code.script import ResultPickler, dumps_error
 from tasksprint.worker.map import range_journal, ranges
-from tasksprint.worker.pickling import blobs, by_value, file_memory, given, legacy, result_files
+from tasksprint.worker.pickling import blobs, by_value, file_memory, given, legacy, notices, result_files
 from tasksprint.worker.process import InitializerFailed, Worker
 
 if TYPE_CHECKING:
@@ -71,6 +71,7 @@ class Calls(Node):
         self._process = os.getpid()
         self._worker = Worker(self._sprint)
         self._is_legacy = False  # True if the current call is in the format of release 0.2.
+        self._is_first_item = False
         self._invoke: Callable[..., Any] | None = None
 
     @task
@@ -168,11 +169,16 @@ class Calls(Node):
             given.begin(self._sprint, spreads, inner.complete_rounds(rounds))
             dumps = partial(self._pickled_value, called=called, durable=durable)
             pieces = result_pieces.current = result_pieces.Pieces(dumps, self._file)
+            notices.begin_call()
             value = called(*positional, **named)
             if given.current_calls is not None:
                 given.current_calls.complete()
             if os.getpid() != self._process:
                 os._exit(0)  # The function forked and this is the child. Only the parent may reply.
+            if voted:  # The replicas must agree on the result.
+                notices.issue_here()
+            else:
+                value = notices.attach(value, None if durable else worker.drawn(self._sprint.seed))
             result = {"value": result_files.of_value(self._sprint, *self._pickled_result(value, called, durable))}
             result |= pieces.by_key | _reported(call, voted) | _no_handover(may_spread)
             took_s = monotonic() - began_s
@@ -217,6 +223,7 @@ class Calls(Node):
             self.mark_unfit(str(error))
             raise TaskFailed(str(error)) from None
         finally:
+            notices.issue_here()  # A replayed step must have the same results.
             running.end()
             if local is not None:
                 local.flush()
@@ -268,7 +275,7 @@ class Calls(Node):
             return legacy.dumps(value) if self._is_legacy else by_value.dumps(value, pickler)
         except Exception as error:
             name = getattr(called, "__qualname__", None) or type(called).__name__
-            raise by_value.pickling_error(f"the result of {name}, of type {type(value).__name__},", error) from None
+            raise by_value.pickling_error(f"the result of {name}, of type {notices.type_name(value)},", error) from None
 
     def _raised(self, error: BaseException, retries: int, durable: bool) -> dict[str, Any]:
         self.mark_uncacheable()
@@ -295,6 +302,7 @@ class Calls(Node):
         elif self._is_legacy:
             raised = (legacy.dumps_error(error), *describe_error(error))
         else:
+            notices.attach_to_error(error)
             raised = (dumps_error(error, outlives_caller=durable), *describe_error(error))
         # The task log shows the call's exception. For a task that runs many calls, it shows the first exception.
         self._sprint.raised = self._sprint.raised or "\n".join(raised[1:])
@@ -303,7 +311,7 @@ class Calls(Node):
     def _run_range(self, function: Blob, arguments: Blob, spreads: int, name: str, limit_s: float) -> dict[str, Any]:
         items = zip(*self._worker.load(arguments), strict=True)
         copies = ranges.FunctionCopies(partial(self._worker.load, function))
-        began_s = monotonic()
+        began_s, self._is_first_item = monotonic(), True
         with closing(range_journal.Journal(self._journal_path(name), limit_s)) as journal:
             outcomes = ranges.run(items, partial(self._run_item, copies, spreads), journal)
             result = {"took_s": monotonic() - began_s, "value": self._piece(blobs.VALUE, *blobs.dumps_simple(outcomes))}
@@ -332,6 +340,9 @@ class Calls(Node):
             if call.uses_checkpoints:  # The function has caught `NeedsOwnTask`, so its value cannot be trusted.
                 raise running.NeedsOwnTask
             blobs.verify_mapped()
+            # Looking for drawn numbers takes as long as a short call, so only the first item of a range does it.
+            value = notices.attach(value, self._worker.drawn(seed) if self._is_first_item else None)
+            self._is_first_item = False
             return value if type(value) in blobs.SIMPLE else (blobs.VALUE, *self._pickled_result(value, called, False))
         except BaseException as error:
             if os.getpid() != self._process:

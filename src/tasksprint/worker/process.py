@@ -9,19 +9,21 @@ import sys
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from tasksprint.sdk import inheritance
+from tasksprint.sdk import inheritance, seeding
 from tasksprint.worker import lifecycle
 from tasksprint.worker.caller_code import context, script
 from tasksprint.worker.caller_code.context import Blob, Context, Setup
+from tasksprint.worker.caller_code.imported_modules import ImportedModules
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.local_caller import LocalCaller
-from tasksprint.worker.pickling import blobs, exceptions, given, legacy
+from tasksprint.worker.pickling import blobs, exceptions, given, legacy, notices
 
 if TYPE_CHECKING:
     from tasksprint.sdk.task_context import TaskContext
@@ -58,8 +60,10 @@ class Worker:
         # The id of the Executor whose calls this process runs. It is None before the first call, and "" if the caller
         # uses release 0.2.
         self._caller: str | None = None
-        self._script = script.Script(given.raw)
         self._code = UserCode(self._folder)
+        self._imported = ImportedModules(self._code, self._own_variables)
+        self._script = script.Script(given.raw, self._imported.value)
+        self._changes = b""  # The digest of the script's changes to modules that are in effect.
         self._context: Blob | None = None
         self._table: Blob = ""
         self._packages: list[str] = []  # The directory of the installed requirements, if there are any.
@@ -82,10 +86,11 @@ class Worker:
                 was_damaged = self._code.repair(_archive_part)
             if was_damaged and self._may_restart:  # This process may have loaded a damaged file.
                 self._restart(self._environment)
-        if blob == self._context and table in ("", self._table) and self._failure is None:
+        is_loaded = table == self._table or not (table or self._changes)
+        if blob == self._context and is_loaded and self._failure is None:
             return
         if blob != self._context:
-            self._apply(self.load(blob))
+            self._apply(self.load(blob, is_plain=True), table)
             self._context = blob
         if self._failure is not None:
             raise self._failure.with_traceback(None)
@@ -100,8 +105,6 @@ class Worker:
         """
         self._calls_limit = math.inf
         self.prepare(blob, table)
-        if self._may_restart:
-            self._script.initialized = dict(vars(self._script.module))
         self._may_restart, self._script.is_frozen = False, True
 
     def start_over(self) -> None:
@@ -131,9 +134,9 @@ class Worker:
         if self._failure is not None:
             raise self._failure.with_traceback(None)
 
-    def load(self, blob: Blob) -> Any:
-        """Return the value of a pickle that the caller has sent."""
-        with self._loading():
+    def load(self, blob: Blob, *, is_plain: bool = False) -> Any:
+        """Return the value of a pickle that the caller has sent. A plain one refers to none of the script's modules."""
+        with self._loading(catches_up=not is_plain):
             if isinstance(blob, int):
                 return given.result(blob)
             if blob.startswith(blobs.LOCATION):
@@ -142,22 +145,42 @@ class Worker:
                 return blobs.read_file(blob[1:], own=True)[1]
             return blobs.read_text(blob)[1]
 
-    def _load_table(self, table: Blob) -> None:
-        if table and table != self._table:
-            self._table = ""
-            definitions = self.load(table)
-            with self._loading():
-                self._script.update(definitions)
-            self._table = table
+    def drawn(self, seed: int) -> int | None:
+        """Return the seed of the running call, if the script must learn that the call has drawn random numbers."""
+        return seed if self._imported.imports.reports_draws and seeding.has_drawn() else None
+
+    def _own_variables(self) -> list[str] | None:
+        """Return the environment variables that differ from the script's, or None if this is another machine."""
+        return list(self._environment) if self.local is not None else None
+
+    def _load_table(self, table: Blob, later: Blob = "") -> None:
+        """Load the globals in a table. Those in the table `later` are loaded only if a module's state needs them."""
+        if table == self._table and not later:
+            return
+        self._table = ""
+        definitions = self.load(table, is_plain=True) if table else {}
+        if table or later:
+            self._script.offer({**(self.load(later, is_plain=True) if later else {}), **definitions})
+        changes = definitions.get(script.CHANGES)
+        with self._loading():
+            if (digest := changes.digest if changes else b"") != self._changes:
+                records = self._script.open(changes).load() if changes else {}
+                self._imported.change(records, is_frozen=self._script.is_frozen)
+                self._changes = digest
+            self._imported.catch_up()
+            self._script.update(definitions)
+        self._table = "" if later else table
 
     @contextmanager
-    def _loading(self) -> Iterator[None]:
+    def _loading(self, *, catches_up: bool = True) -> Iterator[None]:
         """Explain unpickling errors in the block, and hide import warnings, which the caller has already seen."""
         filters = warnings.filters
         if self._filters_warnings:
             warnings.filters = [_IGNORE_ALL]
         try:
             yield
+            if catches_up:
+                self._imported.catch_up()
         except ModuleNotFoundError as error:
             raise MissingModule(
                 f"the node on {os.uname().nodename} has no module {error.name!r}, which the call needs: "
@@ -180,7 +203,7 @@ class Worker:
 
     # --- Applying a new context ---
 
-    def _apply(self, new: Context) -> None:
+    def _apply(self, new: Context, table: Blob) -> None:
         setup = new.setup
         # The client has assigned GPUs to this process, so ignore the caller's CUDA_VISIBLE_DEVICES.
         if inheritance.ASSIGNED_GPUS in self._base_environment:
@@ -191,7 +214,8 @@ class Worker:
             wanted = setup.environment
             needs_restart = wanted != self._environment and any(os.getenv(name) != wanted[name] for name in wanted)
         else:
-            needs_restart = setup.caller != self._caller or self._code.is_outdated(new.modules)
+            is_reloaded = new.imports is not None and new.imports.generation != self._imported.imports.generation
+            needs_restart = setup.caller != self._caller or is_reloaded or self._code.is_outdated(new.modules)
         if needs_restart and self._may_restart:
             self._restart(setup.environment)
         with self._work.using_disk("unpack the script's modules and files"):
@@ -204,8 +228,10 @@ class Worker:
         wanted_path = [*filter(None, [tree]), *self._packages, *new.path]
         rest = [entry for entry in sys.path if entry not in wanted_path]
         sys.path[:] = [*wanted_path, *rest, *(folder for folder in folders if folder not in rest)]
+        if new.imports is not None:
+            self._imported.apply(new.imports, _archive_part)
         if is_first and setup.initializer is not None and self._failure is None:
-            self._initialize(lambda: self._call_initializer(*setup.initializer))  # type: ignore[misc]
+            self._initialize(partial(self._call_initializer, *setup.initializer, table))
 
     def _restart(self, wanted: Mapping[str, str | None]) -> None:
         environment = _changed(self._base_environment, wanted)
@@ -227,6 +253,7 @@ class Worker:
 
     def _set_up(self, setup: Setup) -> None:
         self._caller, self._environment = setup.caller, setup.environment
+        notices.caller = setup.caller
         self._calls_limit = setup.calls_per_process or math.inf
         for name, value in setup.environment.items():
             if value is not None:
@@ -257,8 +284,8 @@ class Worker:
             except NotInstalled as error:
                 self._failure = error
 
-    def _call_initializer(self, blob: Blob, table: Blob) -> None:
-        self._load_table(table)
+    def _call_initializer(self, blob: Blob, table: Blob, of_call: Blob) -> None:
+        self._load_table(table, of_call)
         initializer, arguments = self.load(blob)
         initializer(*arguments)
 

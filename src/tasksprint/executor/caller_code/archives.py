@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import io
+import json
 import logging
 import os
+import sys
 import zipfile
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
+from urllib.parse import unquote, urlsplit
 
 from tasksprint.limits import MIB
 
@@ -37,6 +41,29 @@ def of_package(name: str, paths: Sequence[str], limit_bytes: int = PACKAGE_BYTES
         )
         entries = code
     return _zipped(entries, skips_unreadable=True)
+
+
+@lru_cache(16)
+def of_metadata(paths: tuple[str, ...]) -> dict[str, bytes]:
+    """Return, by name, an archive of the metadata directory of each editable project that has one of these paths."""
+    found = {}
+    for entry in sys.path:
+        for folder in [*Path(entry).glob("*.dist-info"), *Path(entry).glob("*.egg-info")]:
+            project = _editable_project(folder)
+            if project and any(Path(path).resolve().is_relative_to(project) for path in paths):
+                found[folder.name] = _zipped(dict(_walk(str(folder), folder.name)), skips_unreadable=True)
+    return found
+
+
+def _editable_project(metadata: Path) -> Path | None:
+    """Return the directory of the project that a metadata directory describes, if it is not a copy (see PEP 610)."""
+    if metadata.suffix == ".egg-info":  # `setup.py develop` leaves it beside the packages.
+        return metadata.parent.resolve()
+    with suppress(OSError, ValueError, LookupError, TypeError):
+        origin = json.loads((metadata / "direct_url.json").read_bytes())
+        if origin["dir_info"]["editable"]:
+            return Path(unquote(urlsplit(origin["url"]).path)).resolve()
+    return None
 
 
 def checked_paths(files: Iterable[str | os.PathLike[str]]) -> list[Path]:

@@ -19,13 +19,16 @@ from typing import Any, Protocol
 
 from tasksprint import limits
 from tasksprint.executor.caller_code import archives, process_settings
+from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
+from tasksprint.executor.caller_code.script_imports import ScriptImports
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling import pickles
 from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
 from tasksprint.sdk.task_options import whole_number
-from tasksprint.worker.caller_code import user_code
+from tasksprint.worker import coverage_measurement
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
+from tasksprint.worker.caller_code.imported_modules import install
 from tasksprint.worker.caller_code.user_code import Archive
 
 # If the pickled context (the modules, files and settings for the workers) is at most this large, it is embedded in
@@ -76,6 +79,8 @@ class Preparation:
                 raise ValueError(f"environment: {name!r} is not a valid name, or its value has a null byte")
         self.requirements = list(map(os.fspath, requirements))
         self.files = archives.checked_paths(files)
+        self.seeds_torch = False
+        self.reports_draws = False  # Whether the workers report the calls that draw random numbers.
 
 
 @dataclass(slots=True)
@@ -100,9 +105,11 @@ class Contexts:
         # `multiprocessing` pool would. This is False for joblib and Dask.
         self.inherits_process_state = True
         self._owner, self._preparation = owner, preparation
-        self._lock = threading.RLock()
+        self.lock = threading.RLock()
+        self.snapshots = ModuleSnapshots(owner)
         self._first_environment = dict(os.environ)  # The environment that a local cluster was started with.
         self._modules = UserModules()
+        self._imports = ScriptImports(self._modules, self.snapshots)
         self._initializer: tuple[Pickled, GlobalsTable] | None = None
         self._setup: Setup | None = None
         self._path: list[str] = []
@@ -120,16 +127,21 @@ class Contexts:
         if preparation.files and not owner.is_local:
             self._files = [self._archive(archives.of_files(preparation.files), {})]
 
+    def serve_library(self) -> None:
+        """Prepare the workers as joblib and Dask do, which also seed their tasks themselves."""
+        self.inherits_process_state = self._preparation.reports_draws = False
+
     def initialize_with(self, initializer: Pickled, table: GlobalsTable) -> None:
         self._initializer = (initializer, table)
 
     def current(self, modules: set[str]) -> SentContext:
         """Return the context (modules, files and settings) for a call that needs these modules."""
-        with self._lock:
+        with self.lock:
             if self._setup is None:
                 modules = modules.union(*(each.modules for each in self._of_initializer()))
                 self._setup = self._first_setup()
-            self._is_outdated |= self._modules.update(modules)
+                self._imports.read_settings(self.inherits_process_state)
+            self._is_outdated |= self._imports.update(modules)
             if self._owner.is_local and (sys.path != self._path or _authkey() != self._authkey):
                 self._path, self._authkey, self._is_outdated = list(sys.path), _authkey(), True
             if self._is_outdated:
@@ -147,6 +159,9 @@ class Contexts:
         """
         main = vars(sys.modules["__main__"])
         attributes = {name: main[name] for name in ("__file__", "__package__") if isinstance(main.get(name), str)}
+        settings = process_settings.changed() if self.inherits_process_state else []
+        if self._preparation.seeds_torch:
+            settings.append(("tasksprint.worker.actors.torch_seeding", "seed_each_call", (), {}))
         setup = Setup(
             caller=secrets.token_hex(8),
             environment=self._preparation.environment,
@@ -156,13 +171,16 @@ class Contexts:
             argv=list(sys.argv),
             calls_per_process=self._preparation.calls_per_process,
             warning_filters=describe_filters() if self.inherits_process_state else None,
-            process_settings=process_settings.changed() if self.inherits_process_state else (),
+            process_settings=settings,
         )
         if not self._owner.is_local:
             return setup
         first, now = self._first_environment, dict(os.environ)
         changes = {name: now.get(name) for name in first.keys() | now.keys() if first.get(name) != now.get(name)}
+        measured = coverage_measurement.settings()
+        measuring = [(coverage_measurement.__name__, "start", (measured,), dict[str, Any]())] if measured else []
         return setup._replace(
+            process_settings=[*setup.process_settings, *measuring],
             environment={**changes, **setup.environment},
             folder=os.getcwd(),
             loggers=_loggers(),
@@ -172,9 +190,13 @@ class Contexts:
     def _send(self, setup: Setup) -> SentContext:
         packages = [] if self._owner.is_local else [self._package(name) for name in sorted(self._modules.packages)]
         path = [os.path.abspath(entry) for entry in self._path if isinstance(entry, str)]
-        context = Context(setup, path, self._modules.pinned, [*packages, *self._files], self._authkey)
-        numbers = (part for archive in context.archives for part in archive.parts if isinstance(part, int))
-        given: dict[int, Any] = {number: self._parts[number] for number in numbers}
+        packages += _metadata(self._modules.packages if packages else {})
+        snapshot, uploads = self.snapshots.snapshot()
+        chunks = () if not snapshot else (snapshot,) if self._owner.is_temporary else self._archive(snapshot, {}).parts
+        imports = self._imports.described(chunks, reports_draws=self._preparation.reports_draws)
+        context = Context(setup, path, self._modules.pinned, [*packages, *self._files], self._authkey, imports)
+        parts = [*chunks, *(part for archive in context.archives for part in archive.parts)]
+        given: dict[int, Any] = {number: self._parts[number] for number in parts if isinstance(number, int)} | uploads
         for each in self._of_initializer():
             given |= each.given
         made = plain(context)
@@ -224,18 +246,28 @@ class Contexts:
 def standalone_source(modules: set[str]) -> str:
     """Return Python source that makes the given user modules importable in the programs of another job."""
     user_modules = UserModules()
-    user_modules.update(modules)
+    imports = ScriptImports(user_modules, snapshots := ModuleSnapshots(None))
+    imports.update(modules)
     packed = {
         name: archives.of_package(name, paths, STANDALONE_PACKAGE_BYTES)
         for name, paths in user_modules.packages.items()
     }
     packages = [Archive(_digest(data), _origins(user_modules.packages[name]), (data,)) for name, data in packed.items()]
-    text = base64.b64encode(pickle.dumps((user_modules.pinned, packages)))
+    packages += _metadata(user_modules.packages)
+    described = imports.described([data] if (data := snapshots.snapshot()[0]) else [], reports_draws=False)
+    text = base64.b64encode(pickle.dumps((user_modules.pinned, packages, described)))
     return (
         "import base64, pickle\n"
-        f"import {user_code.install.__module__} as user_code\n"  # This is the module's stored name.
-        f"user_code.install(*pickle.loads(base64.b64decode({text!r})))\n"
+        f"import {install.__module__} as imported_modules\n"  # This is the module's stored name.
+        f"imported_modules.install(*pickle.loads(base64.b64decode({text!r})))\n"
     )
+
+
+def _metadata(packages: Mapping[str, Sequence[str]]) -> list[Archive]:
+    """Return the archives with the metadata of those packages that are installed in editable mode."""
+    found = archives.of_metadata(tuple(path for paths in packages.values() for path in paths)) if packages else {}
+    # No machine has this origin, so a worker never adds the script's `site-packages` to its path.
+    return [Archive(_digest(data), {f"{os.devnull}/{name}": name}, (data,)) for name, data in found.items()]
 
 
 def _digest(archive: bytes) -> str:

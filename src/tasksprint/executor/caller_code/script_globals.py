@@ -1,28 +1,34 @@
 """Collects the script's globals that a call needs into a table of pickled definitions.
 
-`worker.caller_code.script` loads the table in the worker process.
+Each object is sent as part of only one thing. If a module owns it, a definition refers to the module's object. If an
+earlier definition has it, that one is its *lender*, and a later definition refers to the lender's copy. The two are
+then loaded together. `worker.caller_code.script` loads the table in the worker process.
 """
 
 from __future__ import annotations
 
+import itertools
+import pickle
 import sys
 import threading
+import warnings
 import weakref
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
-from pickle import PicklingError
 from types import FunctionType, ModuleType
 from typing import Any
 
 import xxhash
-from cloudpickle import cloudpickle as internals
 
+from tasksprint.executor.caller_code import definitions, lossy_pickles
+from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.imported_code import functions_of
+from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.pickling import bytecode, pickles
-from tasksprint.executor.pickling.pickles import Owner, Pickled, are_same, pickled, plain, travelling
+from tasksprint.executor.pickling.pickles import Owner, Pickled, are_same, plain, travelling
 from tasksprint.worker.caller_code import script
-from tasksprint.worker.pickling import blobs, by_value
+from tasksprint.worker.pickling import blobs
+from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The size limit for an optional global. A global is optional if the call's code does not name it, but may look it up
 # dynamically, for example with `globals()` or `eval`.
@@ -30,23 +36,25 @@ OPTIONAL_BYTES = 16 << 20
 TABLES_KEPT = 64
 _SET_BY_NODE = frozenset(["__builtins__", "__file__", "__loader__", "__name__", "__package__", "__spec__"])
 _OF_IPYTHON = frozenset(["In", "Out", "exit", "get_ipython", "open", "quit"])
+_ABSENT: Any = object()
 
 
 @dataclass(slots=True, eq=False)
 class _Global:
     """The pickled definition of one global, and the state that detects changes to it."""
 
-    digest: bytes  # The digest of the pickled value.
+    digest: bytes  # The digest of the whole value.
+    version: bytes  # It differs between any two definitions, so that a worker reloads the global.
     pickled: Pickled
-    identity: int  # The `id()` of the global's value.
+    identity: int = 0  # The `id()` of the global's value.
     # The objects from which the pickle was made. The pickle can be reused as long as the value still consists of these
     # same objects. If this is None, the value must be pickled again to detect changes.
-    stamp: tuple[Any, ...] | None
-    # The other globals that this value contains, as a map from their names to the `id()` of their values.
-    aliases: dict[str, int]
-    # A counter that is incremented when the name is bound to another object. The workers then reload the global, even
-    # if the new value equals the old one.
-    binding: int = 0
+    stamp: tuple[Any, ...] | None = None
+    parts: dict[int, int] = field(default_factory=dict)  # The position of each object that it can lend, by `id`.
+    shared: set[int] = field(default_factory=set)  # The `id` of each inner part that is lent or borrowed.
+    lenders: dict[str, _Global] = field(default_factory=dict)
+    generation: int = 0  # That of the modules' records, if it refers to any.
+    is_partial: bool = False  # Whether it has placeholders.
     class_ref: weakref.ref[type] | None = None  # The value, if it is a class.
 
 
@@ -63,58 +71,69 @@ class GlobalsTable:
 # Globals, by name, whose pickled definitions have already been checked against the script's current values.
 Checked = dict[str, _Global]
 _EMPTY = GlobalsTable()
-_DELETED = _Global(b"", Pickled(b"", []), 0, None, {})
+_DELETED = _Global(b"", b"0", Pickled(b"", []))
 
 
 class ScriptGlobals:
     """Tracks the script's globals, and builds a table of those that each call can reach."""
 
-    def __init__(self, owner: Owner) -> None:
-        self._owner = owner
-        self._lock = threading.RLock()
+    def __init__(self, owner: Owner, snapshots: ModuleSnapshots, lock: threading.RLock) -> None:
+        self._owner, self._snapshots, self._lock = owner, snapshots, lock
         self._globals: dict[str, _Global] = {}
         self._tables: dict[tuple[frozenset[str], frozenset[str]], GlobalsTable] = {}
-        # The globals that failed to pickle or were too large, but that no call names directly. Maps each name to the
-        # `id()` of its value.
-        self._unsendable: dict[str, int] = {}
+        self._too_large: dict[str, int] = {}  # The `id()` of each optional global that is not sent.
         self._set_by_initializer: set[str] = set()
         self._class_versions: dict[str, tuple[weakref.ref[type], int]] = {}
+        self._serials = itertools.count(1)
+        self._in_progress: set[str] = set()  # The globals that are being defined. They cannot lend yet.
+        self._changes: tuple[Pickled | None, _Global] = (None, _DELETED)
+        self._warned: set[str] = set()
+        self._partial: set[str] = set()  # The globals that have had a part that cannot be pickled.
 
     def table(
-        self, needs: Sequence[Pickled], checked: Checked | None = None, *, initializes: bool = False
+        self, needs: Sequence[Pickled], checked: Checked, *, initializes: bool = False, has_modules: bool = True
     ) -> GlobalsTable:
-        """Return the table of all globals that the pickles can reach. Raise PicklingError if one cannot be pickled.
+        """Return the table of all globals that the pickles can reach, and with `has_modules` the changes to modules.
 
         Calls that share `checked` get the values that the globals had when the first of these calls was submitted.
         """
         roots = {name for each in needs for name in each.names}
-        if not roots:
+        changes = self._snapshots.changes
+        if not roots and not (has_modules and (changes.data or changes.names)):
             return _EMPTY
-        checked = {} if checked is None else checked
         with self._lock:
-            needed, failures = self._reach(roots, checked)
+            needed = self._reach(roots | changes.names if has_modules else roots, checked)
             if initializes:
                 for each in (*needs, *(found.pickled for found in needed.values())):
                     self._set_by_initializer |= each.assigned
-            # An unpicklable global, such as a connection, is not an error if the initializer assigns it in the worker.
-            for name in sorted(failures.keys() - self._set_by_initializer):
-                raise failures[name]
-            wildcards = roots.union(*(found.pickled.names for found in needed.values()))
-            optional = self._optional(wildcards, checked)
-            return self._table(needed, {name: found for name, found in optional.items() if name not in needed})
+            optional = self._optional(roots.union(*[found.pickled.names for found in needed.values()]), checked)
+            while has_modules and changes is not self._snapshots.changes:  # A global has added to the changes.
+                changes = self._snapshots.changes
+                checked.pop(script.CHANGES, None)
+                needed |= self._reach(changes.names, checked)
+            if has_modules and changes.data:
+                needed[script.CHANGES] = checked.setdefault(script.CHANGES, self._current_changes())
+            return self._table(needed, optional and {name: it for name, it in optional.items() if name not in needed})
+
+    def _current_changes(self) -> _Global:
+        changes = self._snapshots.changes
+        if self._changes[0] is not changes:
+            made = travelling(replace(changes, names=set()), self._owner)
+            self._changes = changes, self._replace(script.CHANGES, _Global(b"", changes.digest(), made))
+        return self._changes[1]
 
     def _table(self, needed: Checked, optional: Checked) -> GlobalsTable:
         everything = {**needed, **optional}
         key = (frozenset(needed), frozenset(optional))
-        is_current = all(self._globals[name] is found for name, found in everything.items())
+        is_current = everything.items() <= self._globals.items()
         if is_current and key in self._tables:
             return self._tables[key]
         if not everything:
             return _EMPTY
         order = {name: place for place, name in enumerate(list(_namespace()))}
-        everything = dict(sorted(everything.items(), key=lambda item: order.get(item[0], -1)))
+        everything = dict(sorted(everything.items(), key=lambda item: order.get(item[0], len(order))))
         made = plain({
-            name: script.Definition(b"%b%d" % (found.digest, found.binding), _blob(found), name in optional)
+            name: script.Definition(found.version, _blob(found), name in optional, found.is_partial)
             for name, found in everything.items()
         })  # fmt: skip
         digest = xxhash.xxh3_128()
@@ -122,7 +141,8 @@ class ScriptGlobals:
             made.given |= found.pickled.given
             made.modules |= found.pickled.modules
             made.maps_files |= found.pickled.maps_files
-            digest.update(name.encode() + found.digest)
+            if "." not in name:  # The digest of its class covers an attribute.
+                digest.update(name.encode() + (found.digest or (found.version if found is not _DELETED else b"")))
         classes = {name for name, found in needed.items() if found.class_ref is not None}
         table = GlobalsTable(made, digest.hexdigest(), classes, travelling(made, self._owner).blob)
         if is_current:
@@ -131,29 +151,27 @@ class ScriptGlobals:
             self._tables[key] = table
         return table
 
-    def _reach(
-        self, roots: Iterable[str], checked: Checked, *, is_optional: bool = False
-    ) -> tuple[Checked, dict[str, PicklingError]]:
-        """Return the globals reachable from `roots`, and the errors for those that cannot be pickled."""
+    def _reach(self, roots: Iterable[str], checked: Checked, *, is_optional: bool = False) -> Checked:
+        """Return the globals that can be reached from `roots`. Raise `_TooLarge` if one is optional and too large."""
         namespace = _namespace()
         found: Checked = {}
-        failures: dict[str, PicklingError] = {}
-        waiting = list(roots)
+        waiting = sorted(roots, reverse=True)
         while waiting:
             name = waiting.pop()
-            if name in found or name in failures or name in _SET_BY_NODE:
+            if name in found or name in _SET_BY_NODE:
                 continue
             if name not in namespace and name not in checked:
-                if name in self._globals and name not in self._set_by_initializer:
+                if name in self._globals and name not in self._set_by_initializer and "." not in name:
                     found[name] = self._replace(name, _DELETED)
                 continue
-            try:
-                found[name] = checked[name] = checked.get(name) or self._check(name, (), is_optional=is_optional)
-            except PicklingError as error:
-                failures[name] = error
-            else:
-                waiting += found[name].pickled.names
-        return found, failures
+            known = checked.get(name) or self._check(name, checked, is_optional=is_optional)
+            # The worker has its own value, such as a connection, if the initializer assigns the global.
+            if not (known.is_partial and name in self._set_by_initializer):
+                found[name] = known
+                waiting += known.pickled.names
+                for each, lender in known.lenders.items():
+                    checked.setdefault(each, lender)
+        return found
 
     def _optional(self, wildcards: set[str], checked: Checked) -> Checked:
         """Return the globals that the call may look up dynamically (as with `eval`), if they can be sent."""
@@ -162,49 +180,160 @@ class ScriptGlobals:
             return found
         is_notebook = "get_ipython" in _namespace()
         for name, value in list(_namespace().items()):
-            is_wanted = bytecode.ANY_GLOBAL in wildcards or isinstance(value, type)
-            if not is_wanted or self._unsendable.get(name) == id(value) or name.startswith("__"):
+            is_wanted = bytecode.ANY_GLOBAL in wildcards or issubclass(type(value), type)
+            if not is_wanted or self._too_large.get(name) == id(value) or name.startswith("__"):
                 continue
             if is_notebook and (name.startswith("_") or name in _OF_IPYTHON):
                 continue
-            reached, failures = self._reach([name], checked, is_optional=True)
-            if failures:
-                self._unsendable[name] = id(value)
-            else:
-                found |= reached
+            try:
+                found |= self._reach([name], checked, is_optional=True)
+            except _TooLarge:
+                self._too_large[name] = id(value)
         return found
 
-    def _check(self, name: str, containers: tuple[str, ...], *, is_optional: bool = False) -> _Global:
+    # --- One global ---
+
+    def _check(self, name: str, checked: Checked, *, is_optional: bool = False) -> _Global:
         """Return the definition of a global, creating a new one if the value has changed."""
-        namespace = _namespace()
-        value, known = namespace[name], self._globals.get(name)
+        value, known = _value_of(name), self._globals.get(name)
         stamp = _stamp(value)
+        if known is not None and known.generation not in (0, self._snapshots.generation):
+            known = None
         if known is not None and known.identity == id(value):
-            if is_optional and not isinstance(value, script.NAMED):
-                # The call does not name this global, and only might look it up dynamically. Assume that it is
-                # unchanged, because pickling all of the script's data for each call would be too slow.
+            # Assume that an optional global is unchanged, because pickling all of the script's data for each call would
+            # be too slow.
+            is_assumed = is_optional and not known.lenders and not issubclass(type(value), script.NAMED)
+            if is_assumed or (stamp is not None and known.stamp is not None and are_same(stamp, known.stamp)):
+                checked[name] = known
                 return known
-            if stamp is not None and known.stamp is not None and are_same(stamp, known.stamp):
-                return known
-        made = self._pickled(name, value)
-        size = len(made.data) + sum(buffer.nbytes for buffer in made.buffers)
-        if is_optional and (made.given or size > OPTIONAL_BYTES):
-            raise PicklingError(
-                f"the optional global {name!r} is too large to send, or refers to a future or uploaded data"
-            )
+        subject = self._subject(name, value)
+        self._in_progress.add(name)
+        try:
+            found = checked[name] = self._current(subject, known, checked, is_optional=is_optional)
+        except pickle.PicklingError as error:
+            made = plain(_Placeholder(str(error)))
+            is_same = known is not None and known.identity == id(value) and known.digest == made.digest()
+            new = _Global(made.digest(), self._version(made.digest()), made, is_partial=True)
+            found = checked[name] = known if known is not None and is_same else new
+        finally:
+            self._in_progress.discard(name)
+        found.identity, found.stamp = id(value), stamp
+        return self._replace(name, found)
+
+    def _subject(self, name: str, value: Any) -> Subject:
+        version = 0
+        if issubclass(type(value), type):
+            if name not in self._class_versions or self._class_versions[name][0]() is not value:
+                self._class_versions[name] = (weakref.ref(value), self._class_versions.get(name, (0, 0))[1] + 1)
+            version = self._class_versions[name][1]
+        return Subject(name, value, self._owner, version, is_partial=name in self._partial)
+
+    def _current(self, subject: Subject, known: _Global | None, checked: Checked, *, is_optional: bool) -> _Global:
+        made, value = subject.fingerprint(), subject.value
+        if subject.is_partial:
+            self._partial.add(subject.name)
+        if is_optional and (made.given or len(made.data) + sum(each.nbytes for each in made.buffers) > OPTIONAL_BYTES):
+            raise _TooLarge
         digest = made.digest()
-        binding = known.binding + (known.identity != id(value)) if known else 0
-        if known and known.digest == digest and all(id(namespace.get(n)) == it for n, it in known.aliases.items()):
-            if binding == known.binding or type(value) in blobs.SIMPLE:
-                known.identity, known.stamp = id(value), stamp
-                return known
-            return self._replace(name, replace(known, identity=id(value), stamp=stamp, binding=binding))
-        aliases: dict[str, int] = {}
-        if stamp is None:
-            made = self._with_aliases(name, value, (*containers, name), aliases) or made
-        made = travelling(made, self._owner)
-        ref = weakref.ref(value) if isinstance(value, type) else None
-        return self._replace(name, _Global(digest, made, id(value), stamp, aliases, binding, ref))
+        is_same_object = known is not None and (known.identity == id(value) or type(value) in blobs.SIMPLE)
+        if (
+            known is not None
+            and known.digest == digest
+            and is_same_object
+            and self._still_shares(subject, known, checked)
+        ):
+            return known
+        found = _Global(digest, self._version(digest), made, is_partial=subject.is_partial)
+        if _stamp(value) is None:
+            self._link(subject, found, checked)
+        found.is_partial &= Unsendable.__name__.encode() in found.pickled.data
+        found.pickled = travelling(found.pickled, self._owner)
+        found.class_ref = weakref.ref(value) if issubclass(type(value), type) else None
+        return found
+
+    def _version(self, digest: bytes) -> bytes:
+        return b"%b%d" % (digest, next(self._serials))
+
+    def _still_shares(self, subject: Subject, known: _Global, checked: Checked) -> bool:
+        """Return whether a global whose contents are unchanged still has the very objects that it shares."""
+        if known.shared and not known.shared <= subject.memo.copy().keys():
+            return False
+        for name, lender in known.lenders.items():
+            if name in self._in_progress or id(_value_of(name)) != lender.identity:
+                return False
+            # A lender that lies wholly inside this global is unchanged too.
+            is_inside = lender.identity in known.shared and not lender.lenders and self._globals[name] is lender
+            if (checked.get(name) or (lender if is_inside else self._check(name, checked))) is not lender:
+                return False
+        return True
+
+    def _link(self, subject: Subject, found: _Global, checked: Checked) -> None:
+        """Replace the pickle of a new definition by one that refers to what modules and other globals have."""
+        value, whole = subject.value, found.pickled
+        parts = subject.shareable_parts()
+        roots = (definitions.root_of_view(part) for _, part in parts.values())
+        wanted = {key: part for key, (_, part) in parts.items()} | {id(it): it for it in roots if it is not None}
+        references: dict[int, Any] = {}
+        if wanted:
+            self._snapshots.cover()
+            references = {
+                key: it for key, part in wanted.items() if (it := self._snapshots.number_of(part)) is not None
+            }
+        self._snapshots.link(subject.name, list(references.values()))
+        found.generation = self._snapshots.generation if references else 0
+        if id(value) not in references:
+            references |= self._borrow(subject, wanted.keys() - references.keys(), found, checked)
+        own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
+        if references or len(own) > 1 or subject.is_partial or issubclass(type(value), script.NAMED):
+            found.pickled = subject.linked(references, own)
+            found.pickled.names |= whole.names | found.lenders.keys()
+            found.pickled.assigned |= whole.assigned
+        found.shared = (references.keys() & parts.keys()) - {id(value)} if id(value) not in references else set()
+        # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
+        if not (issubclass(type(value), script.NAMED) and script.name_in(sys.modules["__main__"], value)):
+            found.parts = {key: place for key, (place, _) in own.items()}
+        self._warn_of_loss(subject, own)
+
+    def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
+        """Return references to those of the wanted objects that other globals have."""
+        if not wanted:
+            return {}
+        # A global that lies inside this one comes first. It then stays loaded when only this one changes.
+        for name in _inner_candidates(subject, wanted):
+            if id(_value_of(name)) in wanted and name not in checked and name not in self._in_progress:
+                self._check(name, checked)
+        references: dict[int, Any] = {}
+        for name, other in list(self._globals.items()):
+            if name in self._in_progress or _value_of(name) is _ABSENT or other.parts.keys().isdisjoint(wanted):
+                continue
+            lender = checked.get(name) or self._check(name, checked)
+            if subject.name in _all_lenders(lender) or not (keys := wanted & lender.parts.keys()):
+                continue
+            # An `id` may have been reused, so make sure that the lender has these very objects.
+            if keys != {id(_value_of(name))}:
+                again = self._subject(name, _value_of(name))
+                now = again.shareable_parts() if again.fingerprint().digest() == lender.digest else {}
+                keys = {key for key in keys if key in now and now[key][0] == lender.parts[key]}
+            for key in keys - references.keys():
+                references[key] = (name, lender.version, -1 if key == lender.identity else lender.parts[key])
+                found.lenders[name] = lender
+            lender.shared |= keys - {lender.identity}
+        return references
+
+    def _warn_of_loss(self, subject: Subject, parts: Parts) -> None:
+        if subject.name in self._warned or not parts:
+            return
+        path = lossy_pickles.first_loss(
+            subject.value, (part for _, part in sorted(parts.values(), key=lambda it: it[0]))
+        )
+        if path is not None:
+            self._warned.add(subject.name)
+            warnings.warn(
+                f"{subject.name}{path} is not the same in the workers as in the script, because its pickle leaves it "
+                f"out: create the global {subject.name!r} in an initializer, or in a module that the calls import",
+                RuntimeWarning,
+                stacklevel=1,
+            )
 
     def _replace(self, name: str, found: _Global) -> _Global:
         if self._globals.get(name) is not found:
@@ -212,122 +341,17 @@ class ScriptGlobals:
             self._tables.clear()
         return found
 
-    def _with_aliases(
-        self, name: str, value: Any, containers: tuple[str, ...], aliases: dict[str, int]
-    ) -> Pickled | None:
-        """Pickle a global so that any other globals that it contains are stored as references to their names.
 
-        The contained globals thus keep their identity in the worker. Return None if the value cannot contain other
-        globals. `containers` are the globals currently being pickled. They are not referenced by name, because a node
-        could not load a cycle of references.
-        """
-        namespace = _namespace()
-        candidates: dict[int, str] = {}
-        for other in sorted(_names_in_code() & namespace.keys() - _SET_BY_NODE):
-            if _stamp(namespace[other]) is None and not isinstance(namespace[other], (*script.NAMED, tuple)):
-                candidates.setdefault(id(namespace[other]), other)
-        if candidates.get(id(value)) in containers:
-            del candidates[id(value)]
-        if not candidates and not isinstance(value, type):
-            return None
-
-        def alias(each: Any) -> str | None:
-            other = candidates.get(id(each))
-            if other is None or other in containers:
-                return None
-            if other not in aliases and not isinstance(value, script.NAMED):
-                self._check(other, containers)
-                if not set(containers).isdisjoint(self._contained(other)):
-                    return None
-            aliases[other] = id(each)
-            return other
-
-        made = self._pickled(name, value, alias)
-        made.names |= aliases.keys()
-        return made
-
-    def _contained(self, name: str) -> Iterator[str]:
-        """Yield the names of the globals that a worker must load completely before it can load the global `name`."""
-        if not isinstance(_namespace().get(name), script.NAMED):
-            for other in self._globals[name].aliases:
-                yield other
-                yield from self._contained(other)
-
-    def _pickled(self, name: str, value: Any, alias: Any = None) -> Pickled:
-        version = 0
-        if isinstance(value, type):
-            if name not in self._class_versions or self._class_versions[name][0]() is not value:
-                self._class_versions[name] = (weakref.ref(value), self._class_versions.get(name, (0, 0))[1] + 1)
-            version = self._class_versions[name][1]
-        kind = _DefinitionPickler if alias is None else _AliasPickler
-        pickler = partial(kind, root=(name, value), version=version, alias=alias)
-        what = f"the global {name!r} of the script, of type {type(value).__name__},"
-        return pickled(value, self._owner, lambda: what, pickler=pickler)
+class _TooLarge(Exception):
+    """An optional global is too large, or refers to a future or to uploaded data."""
 
 
-class _DefinitionPickler(pickles.Pickler):
-    """Pickles one global by value. The script's other functions and classes are pickled as references."""
+@dataclass(slots=True)
+class _Placeholder:
+    message: str
 
-    def __init__(self, *arguments: Any, root: tuple[str, Any], version: int, alias: Any) -> None:
-        """Pickle the global `root`. `version` distinguishes a class from earlier ones of the same name."""
-        self._alias = alias
-        super().__init__(*arguments)
-        self._root, self._version = root, version
-
-    def reducer_override(self, value: Any) -> Any:
-        reduced = by_value.reduce_lock(value)
-        return super().reducer_override(value) if reduced is NotImplemented else reduced
-
-    def reduce_named(self, value: Any, name: str) -> Any:
-        top, _, inner = name.partition(".")
-        if top != self._root[0] and (not inner or isinstance(value, type)):
-            self._pickled.names.add(top)
-            return script.lookup, (name,)
-        if isinstance(value, type):
-            return self.reduce_class(value) if inner else self._root_class(value, name)
-        if not isinstance(value, FunctionType):
-            return by_value.reduce_cached(value)
-        make, arguments, *rest = reduced = self.reduce_function(value)
-        if inner or make is not internals._make_function:
-            return reduced
-        return script.define_function, (name, *arguments), *rest
-
-    def _root_class(self, value: type, name: str) -> Any:
-        state = by_value.class_state(value)
-        attributes = {key: (self._digest(each), each) for key, each in state.items()}
-        arguments = (name, self._version, *by_value.skeleton_of(value))
-        return script.define_class, arguments, attributes, None, None, script.update_class
-
-    def _digest(self, attribute: Any) -> bytes:
-        """Return an empty digest for a class attribute.
-
-        No digest is needed, because this pickler's output only serves to detect changes and is never sent to a worker.
-        """
-        return b""
-
-    def _sentinel(self, value: object) -> Any:
-        # A sentinel (a unique marker such as `MISSING = object()`) inside a global needs no special case. It is pickled
-        # like any other global that another global contains.
-        return NotImplemented
-
-
-class _AliasPickler(_DefinitionPickler):
-    """Pickles the definition of a global that is actually sent to the workers.
-
-    It is slower than its base class, because it checks whether each object is the value of another global.
-    """
-
-    def persistent_id(self, value: Any) -> str | None:
-        return self._alias(value)  # type: ignore[no-any-return]
-
-    def _digest(self, attribute: Any) -> bytes:
-        """Return the digest of a class attribute.
-
-        A node uses the digests to update only the attributes that have changed. Attributes that the initializer has set
-        in the node are thus preserved.
-        """
-        pickler = partial(_DefinitionPickler, root=("", None), version=0, alias=None)
-        return pickled(attribute, self._owner, str, pickler=pickler).digest()
+    def __reduce__(self) -> Any:
+        return Unsendable, (self.message,)
 
 
 def redefined_classes(names: Iterable[str], checked: Checked) -> list[str]:
@@ -340,9 +364,32 @@ def _namespace() -> dict[str, Any]:
     return vars(sys.modules["__main__"])
 
 
-def _names_in_code() -> set[str]:
-    """Return the globals that the script's functions and methods use."""
-    return {name for each in functions_of(sys.modules["__main__"]) for name in bytecode.globals_used(each.__code__)}
+def _value_of(name: str) -> Any:
+    """Return a global, or for a name such as "Model.table" an attribute of a class, which has its own definition."""
+    if "." not in name:
+        return _namespace().get(name, _ABSENT)
+    top, _, attribute = name.partition(".")
+    value = _namespace().get(top)
+    return vars(value).get(attribute, _ABSENT) if issubclass(type(value), type) else _ABSENT
+
+
+def _inner_candidates(subject: Subject, wanted: set[int]) -> list[str]:
+    """Return the wanted globals that the script's functions use, and the data attributes of a class."""
+    names = [name for name, value in list(_namespace().items()) if id(value) in wanted and value is not subject.value]
+    if names:
+        functions = functions_of(sys.modules["__main__"])
+        names = sorted(
+            {name for each in functions for name in bytecode.globals_used(each.__code__)}.intersection(names)
+        )
+    if issubclass(type(subject.value), type):
+        attributes = vars(subject.value).items()
+        data = (key for key, each in attributes if not key.endswith("_") and not hasattr(type(each), "__get__"))
+        names += [f"{subject.name}.{key}" for key in data if key != "_abc_impl"]
+    return names
+
+
+def _all_lenders(found: _Global) -> set[str]:
+    return found.lenders.keys() | set().union(*map(_all_lenders, found.lenders.values()))
 
 
 def _stamp(value: Any) -> tuple[Any, ...] | None:
@@ -351,7 +398,7 @@ def _stamp(value: Any) -> tuple[Any, ...] | None:
     As long as a later call returns these same objects, the pickle is unchanged. Return None if the value can change in
     place, so that only pickling it again reveals a change.
     """
-    if type(value) in blobs.SIMPLE or isinstance(value, ModuleType):
+    if type(value) in blobs.SIMPLE or issubclass(type(value), ModuleType):
         return (value,)
     if type(value) is FunctionType and value.__globals__ is _namespace():
         return pickles.unchanging(value, shares_globals=True)

@@ -12,7 +12,6 @@ from operator import attrgetter, is_
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from tasksprint.executor.caller_code.constants import Constants
 from tasksprint.executor.caller_code.imported_code import SourceFile, compiled, functions_of, imported_code, read_source
 from tasksprint.executor.pickling import bytecode
 from tasksprint.executor.pickling.module_locations import (
@@ -40,20 +39,12 @@ class _Imported:
     functions: list[FunctionType] = field(default_factory=list)
     # The code objects of `functions`, which IPython's autoreload replaces in place.
     codes: list[CodeType] = field(default_factory=list)
-    constants: Constants | None = None
 
     def is_reloaded(self, name: str) -> bool:
         return sys.modules.get(name) is not self.module or vars(self.module).get("__spec__") is not self.spec
 
     def is_patched(self) -> bool:
         return not all(map(is_, map(_code_of, self.functions), self.codes))
-
-    def has_new_constants(self) -> bool:
-        return self.constants is not None and self.constants.were_rebound()
-
-    def take_constants(self) -> None:
-        assert self.pinned is not None and self.constants is not None
-        self.pinned = self.pinned._replace(constants=self.constants.changed())
 
 
 class UserModules:
@@ -63,7 +54,7 @@ class UserModules:
         self.pinned: dict[str, Module] = {}
         # For each top-level name, the module's file or the package's directories.
         self.packages: dict[str, tuple[str, ...]] = {}
-        self.reloads = 0
+        self.reloads = self._changes = 0
         self._created_s = time.time()
         self._roots: set[str] = set()
         self._imported: dict[str, _Imported] = {}
@@ -86,8 +77,7 @@ class UserModules:
             return False
         is_unchanged = names <= self._roots and len(sys.modules) == self._module_count
         if is_unchanged and not any(
-            each.is_reloaded(name) or each.is_patched() or each.has_new_constants()
-            for name, each in self._imported.items()
+            each.is_reloaded(name) or each.is_patched() for name, each in self._imported.items()
         ):
             return False
         self._roots |= names
@@ -95,6 +85,10 @@ class UserModules:
         before = (self.pinned, self.packages)
         self._find_all()
         return (self.pinned, self.packages) != before
+
+    def mentions(self, name: str) -> bool:
+        """Return whether the code of one of these modules uses a global or an attribute with this name."""
+        return any(name in bytecode.names_in(each.code) for each in self._imported.values() if each.code)
 
     def _find_all(self) -> None:
         earlier, self._imported, self.packages = self._imported, {}, {}
@@ -137,8 +131,6 @@ class UserModules:
 
     def _current(self, name: str, location: Location, known: _Imported | None) -> _Imported:
         if known is not None and not known.is_reloaded(name) and not known.is_patched():
-            if known.has_new_constants():
-                known.take_constants()
             return known
         module, (file, folders) = sys.modules[name], location
         spec = getattr(module, "__spec__", None)
@@ -151,11 +143,10 @@ class UserModules:
         code = patched or imported_code(module, file, source, known.code if known else None)
         # Give a changed module a version, so that a node that has already imported the old file from disk reloads it.
         is_changed = known is not None or (source is not None and source.stat.st_ctime > self._created_s - CLOCK_STEP_S)
-        self.reloads += is_changed
-        version = str(self.reloads) if is_changed else ""
+        self._changes += is_changed
+        self.reloads += known is not None
+        version = str(self._changes) if is_changed else ""
         found = _Imported(module, spec, code, Module(file, folders, marshal.dumps(code), version, {}))
         found.functions = list(functions_of(module))
         found.codes = list(map(_code_of, found.functions))
-        found.constants = Constants(module, source.text if source else b"")
-        found.take_constants()
         return found

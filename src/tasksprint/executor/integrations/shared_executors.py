@@ -32,7 +32,7 @@ def executor_for(workers: int | None, context: object = None, /, **options: Any)
             # The workers of joblib's and Dask's own backends do not inherit the script's warning filters or process
             # settings, so the workers of this Executor must not inherit them either.
             if not given.is_node:
-                submission_of(found).requests.contexts.inherits_process_state = False
+                submission_of(found).requests.contexts.serve_library()
         _executors[key] = found  # The dict is ordered from least to most recently used.
         while len(_executors) > CACHED_MAX:
             del _executors[next(iter(_executors))]

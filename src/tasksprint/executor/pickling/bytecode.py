@@ -35,7 +35,7 @@ def _operands(code: CodeType, *operations: str) -> frozenset[str]:
 def globals_used(code: CodeType) -> frozenset[str]:
     """Return the globals that a function may read or assign, with ANY_GLOBAL or ANY_CLASS for dynamic lookups."""
     names = _operands(code, "LOAD_GLOBAL", "LOAD_NAME", *_ASSIGNS)
-    mentioned = {name for each in nested(code) for name in each.co_names}
+    mentioned = names_in(code)
     if mentioned & {"query", "eval"}:  # pandas looks up the names in an expression among its caller's globals.
         texts = (it for each in nested(code) for it in each.co_consts if isinstance(it, str))
         names |= {name for text in texts for name in re.findall(r"\w+" if "eval" in mentioned else r"@(\w+)", text)}
@@ -45,6 +45,12 @@ def globals_used(code: CodeType) -> frozenset[str]:
     if unpickles or mentioned & {"read_pickle", "get_type_hints", "__subclasses__"}:
         return names | {ANY_CLASS}
     return names
+
+
+@lru_cache(_CACHED)
+def names_in(code: CodeType) -> frozenset[str]:
+    """Return the names of the globals and attributes that the code uses."""
+    return frozenset(name for each in nested(code) for name in each.co_names)
 
 
 @lru_cache(_CACHED)
@@ -59,7 +65,7 @@ def imports(code: CodeType, package: str) -> frozenset[str]:
     for each in nested(code):
         if dis.opmap["IMPORT_NAME"] not in each.co_code[::2]:
             continue
-        steps = _steps(each)
+        steps = steps_of(each)
         for level, taken, step in zip(steps, steps[1:], steps[2:], strict=False):
             if step.opname == "IMPORT_NAME":
                 start = package.rsplit(".", level.argval - 1)[0] if level.argval else ""
@@ -68,5 +74,5 @@ def imports(code: CodeType, package: str) -> frozenset[str]:
     return frozenset(filter(None, found))
 
 
-def _steps(code: CodeType) -> list[dis.Instruction]:
+def steps_of(code: CodeType) -> list[dis.Instruction]:
     return [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]

@@ -16,7 +16,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 from operator import is_
 from pathlib import Path
-from types import FunctionType, ModuleType
+from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Any, Protocol
 
 from cloudpickle import cloudpickle as internals
@@ -303,12 +303,14 @@ def unchanging(function: Any, *, shares_globals: bool = False) -> tuple[Any, ...
     that can change in place. Unless `shares_globals` is set, the result includes the globals that the function uses,
     which are pickled with it.
     """
+    if type(function) is BuiltinFunctionType and isinstance(function.__self__, ModuleType):
+        return ()
     if type(function) is not FunctionType or function.__closure__ or function.__dict__ or function.__kwdefaults__:
         return None
     names = () if shares_globals else bytecode.globals_used(function.__code__)
-    used = [function.__globals__.get(name) for name in names]
+    used = tuple(map(function.__globals__.get, names))
     values = (*used, *(function.__defaults__ or ()))
-    if all(type(value) in blobs.SIMPLE or isinstance(value, ModuleType) for value in values):
+    if not values or all(type(value) in blobs.SIMPLE or isinstance(value, ModuleType) for value in values):
         return (function.__code__, function.__defaults__, *used)
     return None
 

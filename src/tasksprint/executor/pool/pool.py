@@ -15,13 +15,16 @@ from tasksprint.executor.pool.dispatcher import Dispatcher
 from tasksprint.executor.pool.iterators import ResultIterator
 from tasksprint.executor.pool.results import ApplyResult, AsyncResult, ErrorCallback, MapResult
 from tasksprint.executor.requests import name_of
+from tasksprint.executor.settings import DefaultSeed
 from tasksprint.worker.integrations.pool_functions import Chunk, Plain, StarChunk
+from tasksprint.worker.integrations.task_seeds import derive
 from tasksprint.worker.pickling import given
 
 CHUNKS_PER_SLOT = 4  # The standard pool divides a map into this many chunks for each worker.
 # The arguments of `Executor` that a Pool passes on.
 EXECUTOR_SETTINGS = ("cluster", "secret_file", "seed", "environment", "requirements", "files", "grace_s")
 _NO_KEYWORDS: Mapping[str, Any] = MappingProxyType({})
+_unseeded_pools = itertools.count()  # Successive pools draw different numbers, as those of `multiprocessing` do.
 _S = TypeVar("_S")
 _T = TypeVar("_T")
 
@@ -38,7 +41,7 @@ class Pool:
         address: The coordinators of a running cluster as `"host:port,host:port"`, or `"login"` for the cluster of
             `tasksprint login`. By default the Pool starts a cluster on this machine.
         **settings: `cluster`, `secret_file`, `seed`, `environment`, `requirements`, `files` and `grace_s`, as for
-            `Executor`.
+            `Executor`. The default seed depends on how many Pools the script has created before.
 
     Raises:
         BrokenProcessPool: The cluster cannot be reached, or refuses the job.
@@ -73,6 +76,8 @@ class Pool:
             raise TypeError(f"Pool() got an unexpected keyword argument {unknown[0]!r}")
         if given.is_node:
             raise RuntimeError("a worker process cannot create a Pool: use tasksprint.Executor for nested calls")
+        if "seed" not in settings and (number := next(_unseeded_pools)):
+            settings["seed"] = DefaultSeed(derive(0, "pool", number))
         executor = Executor(
             address,
             max_workers=None if processes is None else operator.index(processes),

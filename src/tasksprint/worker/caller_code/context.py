@@ -1,6 +1,6 @@
 """The caller's process state that a worker must reproduce before it runs a call.
 
-These records are pickled into stored calls, so their fields must not change.
+These records are pickled into stored calls, so their fields must not change. A new field needs a default.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
+from tasksprint.worker.caller_code.imported_modules import Imports
 from tasksprint.worker.caller_code.user_code import Archive, Module
 
 Blob = str | int  # Either a pickle encoded as text, or the number of the task input that holds the pickle.
@@ -47,6 +48,7 @@ class Context(NamedTuple):
     modules: Mapping[str, Module]
     archives: Sequence[Archive]
     authkey: bytes = b""  # The key that proxies of a `multiprocessing.Manager` authenticate with.
+    imports: Imports | None = None  # Release 0.3 sends none.
 
 
 def describe_filters() -> list[Filter]:

@@ -12,16 +12,19 @@ from __future__ import annotations
 import io
 import pickle
 import sys
-from collections.abc import Callable, Mapping
-from functools import reduce
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from functools import partial, reduce
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.pickling import blobs, by_value, exceptions, unpickling
+from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The maximum size of the copy of a function or class that is attached to a result, in case the script that reads the
 # result does not define it.
 FALLBACK_BYTES = 1 << 20
+CHANGES = "$changes"  # The entry of a table that holds the script's changes to modules, instead of a global.
 
 
 class Definition(NamedTuple):
@@ -32,25 +35,33 @@ class Definition(NamedTuple):
     blob: bytes | int | None
     # True if no code refers to the global by name, so that a failure to load it is ignored.
     is_optional: bool = False
+    is_partial: bool = False  # True if some parts are placeholders, without which it may not load.
 
 
 class Script:
     """The worker's replica of the caller's `__main__` module."""
 
-    def __init__(self, open_input: Callable[[int], tuple[Any, blobs.Buffers]]) -> None:
-        """Create an empty module. `open_input` returns the pickle and the buffers of an input of the current call."""
+    def __init__(
+        self, open_input: Callable[[int], tuple[Any, blobs.Buffers]], module_object: Callable[[int], Any]
+    ) -> None:
+        """Create an empty module.
+
+        `open_input` returns the pickle and the buffers of an input of the current call. `module_object` returns the
+        object of a module that has this number.
+        """
         self.module = ModuleType("__main__")
-        self._open_input = open_input
+        self._open_input, self._module_object = open_input, module_object
         self._table: Mapping[str, Definition] = {}
         self._loaded: dict[str, tuple[bytes, Any]] = {}  # The globals loaded so far: name → (digest, value).
+        self._parts: dict[str, dict[int, Any]] = {}  # The objects in each global that others may refer to.
+        self._borrowers: dict[str, set[str]] = {}  # For each global, those that refer to it or to its parts.
         # The script's classes: name → (version, class, digest of each attribute).
         self._classes: dict[str, tuple[int, type, dict[str, bytes]]] = {}
         self._fallbacks: dict[str, bytes] = {}
-        self.initialized: dict[str, Any] = {}  # The globals as the initializer has left them.
         self.is_frozen = False  # Whether a global that has been loaded is never replaced, as in an actor's process.
 
-    def update(self, table: Mapping[str, Definition]) -> None:
-        """Load those globals in `table` that are new to this process, or that the caller has changed."""
+    def offer(self, table: Mapping[str, Definition]) -> None:
+        """Make `table` the source of the globals that pickles refer to."""
         if self.is_frozen:
             kept = {
                 name: each._replace(digest=self._loaded[name][0])
@@ -59,8 +70,16 @@ class Script:
             }
             table = {**table, **kept}
         self._table = table
-        for name, definition in table.items():
-            if self._is_loaded(name):
+        outdated = [name for name in table if name in self._loaded and not self._is_loaded(name)]
+        for name in outdated:
+            self._loaded.pop(name, None)
+            outdated += self._borrowers.pop(name, ())
+
+    def update(self, names: Iterable[str]) -> None:
+        """Load those of the offered globals that are new to this process, or that the caller has changed."""
+        for name in names:
+            definition = self._table[name]
+            if name == CHANGES or self._is_loaded(name):
                 continue
             if definition.blob is None:
                 self._loaded[name] = (definition.digest, None)
@@ -75,16 +94,43 @@ class Script:
                 if not (definition.is_optional and isinstance(error, Exception)):
                     raise
 
+    def open(self, definition: Definition) -> unpickling.Unpickler:
+        blob = definition.blob
+        assert blob is not None, "a pickle refers to a global that the caller has deleted"
+        data, buffers = (blob, []) if isinstance(blob, bytes) else self._open_input(blob)
+        return unpickling.Unpickler(io.BytesIO(data), buffers=buffers)
+
     def value(self, name: str) -> Any:
         """Return the value of one of the globals that came with the current call, loading it first if necessary."""
+        if self._is_loaded(name):
+            return self._loaded[name][1]
+        unpickler = self.open(self._table[name])
+        unpickler.persistent_load = partial(self._referred, name)  # type: ignore[method-assign]
+        parts = {}
+        try:
+            value = unpickler.load()
+            with suppress(EOFError):
+                parts = unpickler.load()
+        except by_value.UnpicklableType as error:  # Unpickling has used a placeholder.
+            if not self._table[name].is_partial or self._is_loaded(name):
+                raise
+            value = Unsendable(str(error))
         if not self._is_loaded(name):
-            blob = self._table[name].blob
-            assert blob is not None, "a pickle refers to a global that the caller has deleted"
-            data, buffers = (blob, []) if isinstance(blob, bytes) else self._open_input(blob)
-            unpickler = unpickling.Unpickler(io.BytesIO(data), buffers=buffers)
-            unpickler.persistent_load = self.value  # type: ignore[method-assign]
-            self.define(name, unpickler.load())
-        return self._loaded[name][1]
+            self._parts[name] = parts
+        return self.define(name, value)
+
+    def _referred(self, borrower: str, reference: Any) -> Any:
+        """Return the object of a module, or the part of another global, to which a definition refers."""
+        if isinstance(reference, int):
+            return self._module_object(reference)
+        name, digest, place = (reference, None, -1) if isinstance(reference, str) else reference
+        value = self.value(name)
+        self._borrowers.setdefault(name, set()).add(borrower)
+        if place < 0 or type(value) is Unsendable:
+            return value
+        if digest != self._loaded[name][0]:
+            raise pickle.UnpicklingError(f"the global {borrower!r} shares a part with another version of {name!r}")
+        return self._parts[name][place]
 
     def define(self, name: str, value: Any) -> Any:
         """Set a global of the script and return its value.
@@ -93,7 +139,8 @@ class Script:
         """
         if not self._is_loaded(name):
             self._loaded[name] = (self._table[name].digest, value)
-            vars(self.module)[name] = value
+            if "." not in name:  # Otherwise it is an attribute of a class.
+                vars(self.module)[name] = value
             self._fallbacks.clear()
         return self._loaded[name][1]
 
@@ -119,14 +166,6 @@ class Script:
         by_value.fill_class(kind, changed)
         digests.clear()
         digests.update((key, digest) for key, (digest, _) in attributes.items())
-
-    def changed(self) -> list[str]:
-        """Return the names of the globals that code in this process has assigned or created."""
-        return [
-            name
-            for name, value in vars(self.module).items()
-            if not name.startswith("__") and (name not in self._loaded or self._loaded[name][1] is not value)
-        ]
 
     def has(self, value: Any) -> bool:
         """Return whether the value is a function or class that the caller has under the same name."""
@@ -159,19 +198,13 @@ def _script() -> Script:
     return _current
 
 
-def changed_globals() -> list[str]:
-    """Return the script's globals that have been assigned since the worker process was set up."""
-    if _current is None:
-        return []
-    namespace = vars(_current.module)
-    return [name for name in _current.changed() if _current.initialized.get(name, _current) is not namespace[name]]
-
-
 def name_in(main: ModuleType, value: Any) -> str:
     """Return the qualified name of a function or class if that name resolves to it in `main`, or else `""`."""
     if getattr(value, "__module__", None) != "__main__":
         return ""
     name: str = getattr(value, "__qualname__", "")
+    if "." not in name:
+        return name if vars(main).get(name) is value else ""
     top, *rest = name.split(".")
     found = reduce(lambda outer, part: getattr(outer, part, None), rest, vars(main).get(top))
     return name if found is value else ""
@@ -191,6 +224,10 @@ def lookup(name: str) -> Any:
 
 def define_function(name: str, code: CodeType, scope: dict[str, Any], _: None, __: None, closure: Any) -> Any:
     return _script().define(name, FunctionType(code, scope, None, None, closure))
+
+
+def fill_cell(cell: Any, contents: list[Any]) -> None:
+    cell.cell_contents = contents[0]
 
 
 def define_class(name: str, version: int, make: Callable[..., type], arguments: tuple[Any, ...]) -> Any:

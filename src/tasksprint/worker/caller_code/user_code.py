@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib import invalidate_caches
 from importlib.machinery import ModuleSpec, SourceFileLoader
+from pathlib import PurePath
 from time import monotonic
 from types import CodeType, ModuleType
 from typing import Any, NamedTuple
@@ -37,7 +38,7 @@ class Module(NamedTuple):
     code: bytes  # The marshalled code object.
     # Identifies the version of the module's code. It is empty until the module changes during the life of the Executor.
     version: str
-    constants: dict[str, bytes]  # The marshalled values of the top-level constants that the caller has changed.
+    constants: dict[str, bytes]  # The marshalled values of changed constants. Only release 0.3 sends any.
 
 
 class Archive(NamedTuple):
@@ -94,6 +95,21 @@ class UserCode:
     def is_outdated(self, modules: Mapping[str, Module]) -> bool:
         """Return whether this process has imported another version of one of the modules."""
         return any(name in sys.modules and self._versions.get(name, "") != it.version for name, it in modules.items())
+
+    def is_pinned(self, name: str) -> bool:
+        return name in self._modules
+
+    def is_moved_path(self, own: Any, original: Any) -> bool:
+        """Return whether a value is a path among the unpacked files, and the script's value is the same path there."""
+        if not self._moved or type(own) is not type(original) or not issubclass(type(own), str | PurePath):
+            return False
+        # A path may lead out of the unpacked files, as `Path(__file__).parents[2]` does.
+        for origin, moved in self._moved.items():
+            for _ in range(moved.count(os.sep) - self._folder.count(os.sep) + 2):
+                if moved in str(own) and str(own).replace(moved, origin) == str(original):
+                    return True
+                origin, moved = os.path.dirname(origin), os.path.dirname(moved)
+        return False
 
     def pin(self, modules: Mapping[str, Module]) -> None:
         for name, module in modules.items():
@@ -208,16 +224,15 @@ class UserCode:
         return path
 
 
-def install(modules: Mapping[str, Module], archives: Sequence[Archive]) -> None:
-    """Make the caller's modules importable in a job that does not use an Executor, such as MapReduce.
-
-    Do nothing if all of the modules are already imported.
-    """
-    if any(name not in sys.modules for name in modules):
-        code = UserCode(os.getcwd())
-        tree, shared = code.unpack(archives, bytes)
-        code.pin(modules)
-        sys.path[:] = dict.fromkeys(filter(None, [tree, *sys.path, *shared]))
+def install(modules: Mapping[str, Module], archives: Sequence[Archive]) -> UserCode | None:
+    """Make the caller's modules importable, unless all of them are already imported."""
+    if all(name in sys.modules for name in modules):
+        return None
+    code = UserCode(os.getcwd())
+    tree, shared = code.unpack(archives, bytes)
+    code.pin(modules)
+    sys.path[:] = dict.fromkeys(filter(None, [tree, *sys.path, *shared]))
+    return code
 
 
 def _joined(archive: Archive, read: Callable[[int], bytes]) -> io.BytesIO:

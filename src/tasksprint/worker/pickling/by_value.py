@@ -101,6 +101,8 @@ def reduce_generator(value: Any) -> Any:
     Functions such as `random.random` and `numpy.random.normal` are bound methods of these generators, and scipy's
     distributions refer to numpy's. A copy would repeat the same numbers in every call.
     """
+    if type(value).__name__ not in _GLOBAL_GENERATORS:
+        return NotImplemented
     name, path = _GLOBAL_GENERATORS[type(value).__name__]
     module, find = sys.modules.get(name), operator.attrgetter(path)
     with suppress(AttributeError):  # The module may not be imported.

@@ -1,0 +1,194 @@
+"""Pickles one global of the script. `script_globals` decides when, and what the pickle refers to."""
+
+from __future__ import annotations
+
+import pickle
+import sys
+import weakref
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from types import BuiltinMethodType, CellType, FunctionType, MethodType, ModuleType
+from typing import Any
+
+from cloudpickle import cloudpickle as internals
+
+from tasksprint.executor.caller_code.paths import path_to
+from tasksprint.executor.pickling import pickles
+from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
+from tasksprint.worker.actors import array_views
+from tasksprint.worker.caller_code import script
+from tasksprint.worker.caller_code.object_graph import has_identity
+from tasksprint.worker.pickling import blobs, by_value
+from tasksprint.worker.pickling.unsendable import Unsendable
+
+Parts = dict[int, tuple[int, Any]]  # For the `id` of each object in a pickle, its position there and the object.
+
+
+@dataclass(slots=True, weakref_slot=True)
+class Subject:
+    """A global, and how to pickle it."""
+
+    name: str
+    value: Any
+    owner: Owner
+    version: int = 0  # It distinguishes a class from earlier ones of the same name.
+    is_partial: bool = False  # Whether the parts that cannot be pickled become placeholders.
+    # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
+    references: Mapping[int, Any] | None = None
+    parts: Parts = field(default_factory=dict)
+    memo: Any = None  # The memo of the latest pickler.
+
+    def fingerprint(self) -> Pickled:
+        """Return a pickle that has all of the value, and so reveals any change."""
+        try:
+            return self._pickled(_DefinitionPickler)
+        except pickle.PicklingError:
+            if self.is_partial:
+                raise
+        self.is_partial = True
+        return self._pickled(_DefinitionPickler)
+
+    def linked(self, references: Mapping[int, Any], parts: Parts) -> Pickled:
+        """Return the pickle that is sent. Remove from `parts` those that existed only while the value was pickled."""
+        self.references, self.parts = references, parts
+        return self._pickled(_ReferringPickler if references else _LinkedPickler)
+
+    def shareable_parts(self) -> Parts:
+        """Return the objects in the latest pickle whose identity matters."""
+        value = self.value
+        items = [*value, *value.values()] if type(value) is dict else value if type(value) in (list, set) else None
+        if items is not None and blobs.SIMPLE.issuperset(map(type, items)):
+            return {id(value): (0, value)}
+        return {key: entry for key, entry in self.memo.copy().items() if is_shareable(entry[1])}
+
+    def describe(self, part: Any) -> str:
+        path = path_to(self.value, part) if part is not self.value else ""
+        if part is self.value:
+            return f"the global {self.name!r} of the script, of type {type(part).__name__},"
+        return f"{self.name}{path}, a part of the global {self.name!r} of the script,"
+
+    def _pickled(self, kind: type[_DefinitionPickler]) -> Pickled:
+        return pickled(self.value, self.owner, lambda: self.describe(self.value), pickler=partial(kind, subject=self))
+
+
+def is_shareable(value: Any) -> bool:
+    """Return whether two globals that contain this object must have the same copy of it."""
+    kind = type(value)
+    if not has_identity(kind):
+        return False
+    if issubclass(kind, script.NAMED):
+        return not script.name_in(sys.modules["__main__"], value) and not by_value.is_importable(value)
+    return by_value.reduce_generator(value) is NotImplemented
+
+
+def root_of_view(value: Any) -> Any:
+    """Return the array whose memory this object is a view of, or None."""
+    if type(value).__name__ != "ndarray" or value.base is None or value.dtype.hasobject:
+        return None
+    root = array_views.root_of(value)
+    return root if root is not value and type(root) is type(value) and root.flags.forc else None
+
+
+class _DefinitionPickler(pickles.Pickler):
+    """Pickles one global by value. The script's other functions and classes are pickled as references."""
+
+    def __init__(self, *arguments: Any, subject: Subject) -> None:
+        self._subject: Subject = weakref.proxy(subject)  # A cycle would keep the value's buffers locked.
+        super().__init__(*arguments)
+        subject.memo = self.memo
+
+    def reducer_override(self, value: Any) -> Any:
+        reduced = by_value.reduce_lock(value)
+        if reduced is not NotImplemented:
+            return reduced
+        if not self._subject.is_partial:
+            return super().reducer_override(value)
+        try:
+            if type(value) in (MethodType, BuiltinMethodType) and not isinstance(value.__self__, ModuleType | None):
+                self._reduce(value.__self__)  # Unpickling a method would use its object.
+            return self._reduce(value)
+        except Exception as error:
+            return Unsendable, (self._explain(value, error),)
+
+    def _reduce(self, value: Any) -> Any:
+        reduced = super().reducer_override(value)
+        if reduced is not NotImplemented or issubclass(type(value), (*script.NAMED, dict, list, set, str, bytes)):
+            return reduced
+        reducer: Callable[[Any], Any] | None = self.dispatch_table.get(type(value))
+        return reducer(value) if reducer else value.__reduce_ex__(blobs.PROTOCOL)
+
+    def _explain(self, value: Any, error: Exception) -> str:
+        return type(value).__name__
+
+    def reduce_named(self, value: Any, name: str) -> Any:
+        top, _, inner = name.partition(".")
+        if top != self._subject.name and (not inner or isinstance(value, type)):
+            self._pickled.names.add(top)
+            return script.lookup, (name,)
+        if isinstance(value, type):
+            return self.reduce_class(value) if inner else self._root_class(value, name)
+        if not isinstance(value, FunctionType):
+            return by_value.reduce_cached(value)
+        make, arguments, *rest = reduced = self.reduce_function(value)
+        if inner or make is not internals._make_function:
+            return reduced
+        return script.define_function, (name, *arguments), *rest
+
+    def _root_class(self, value: type, name: str) -> Any:
+        state = by_value.class_state(value)
+        attributes = {key: (self._digest(each), each) for key, each in state.items()}
+        arguments = (name, self._subject.version, *by_value.skeleton_of(value))
+        return script.define_class, arguments, attributes, None, None, script.update_class
+
+    def _digest(self, attribute: Any) -> bytes:
+        return b""  # Only the pickle that is sent needs it.
+
+    def _sentinel(self, value: object) -> Any:
+        return NotImplemented  # A marker such as `MISSING = object()` is shared like any other part.
+
+
+class _LinkedPickler(_DefinitionPickler):
+    """Writes the pickle that is sent, and then a second one with the parts that other globals may refer to."""
+
+    def dump(self, value: Any) -> None:
+        super().dump(value)
+        parts, memo = self._subject.parts, self.memo.copy() if len(self._subject.parts) > 1 else {id(value): None}
+        for key in parts.keys() - memo.keys():
+            del parts[key]
+        if listed := {place: part for place, part in parts.values() if part is not value}:
+            super().dump(listed)
+
+    def reducer_override(self, value: Any) -> Any:
+        if type(value) is CellType:  # cloudpickle gives each function its own cells.
+            with suppress(ValueError):
+                return internals._make_empty_cell, (), [value.cell_contents], None, None, script.fill_cell
+        root = root_of_view(value)
+        if root is not None and (id(root) in self._subject.parts or id(root) in (self._subject.references or ())):
+            return array_views.reduce_view(value, root)
+        return super().reducer_override(value)
+
+    def reduce_function(self, value: FunctionType) -> Any:
+        reduced = super().reduce_function(value)
+        if reduced is NotImplemented or reduced[0] is not internals._make_function or not value.__closure__:
+            return reduced
+        make, (*arguments, _), (attributes, slots), *others = reduced
+        return make, (*arguments, value.__closure__), (attributes, {**slots, "__closure__": None}), *others
+
+    def _explain(self, value: Any, error: Exception) -> str:
+        return f"{self._subject.describe(value)} cannot be pickled: {error}"
+
+    def _digest(self, attribute: Any) -> bytes:
+        """Return the digest of a class attribute. A worker sets only those that have changed."""
+        subject = self._subject
+        if reference := (subject.references or {}).get(id(attribute)):
+            return repr(reference).encode()
+        return Subject("", attribute, subject.owner, is_partial=subject.is_partial).fingerprint().digest()
+
+
+class _ReferringPickler(_LinkedPickler):
+    """Writes references too. It is slower than its base class, because it is asked about each object."""
+
+    def persistent_id(self, value: Any) -> Any:
+        return self._subject.references.get(id(value))  # type: ignore[union-attr]

@@ -1,0 +1,300 @@
+"""Numbers the objects that modules own, and describes each in a record (see `worker.caller_code.object_graph`)."""
+
+from __future__ import annotations
+
+import marshal
+import os
+import sys
+from collections import Counter, deque
+from concurrent.futures import Executor
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cached_property
+from types import CellType, FunctionType, GenericAlias, ModuleType, UnionType
+from typing import Any
+
+from tasksprint.executor.caller_code.library_objects import Place, is_library, library_objects
+from tasksprint.executor.pickling import bytecode
+from tasksprint.executor.pickling.module_locations import may_be_user_module
+from tasksprint.worker.caller_code import leaves, script
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.object_graph import Record, Step
+from tasksprint.worker.pickling import blobs, by_value
+
+OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
+_DESCRIPTORS = {staticmethod: "__func__", classmethod: "__func__", property: "fget", cached_property: "func"}
+_NAMES = ("__name__", "__qualname__", "__module__")
+_MADE_BY_PYTHON = ("member_descriptor", "getset_descriptor", "_tuplegetter", "_abc_data", "_Feature", "CField")
+
+
+@dataclass(slots=True)
+class Node:
+    """One object, and where it was first found."""
+
+    value: Any
+    kind: int
+    parent: int
+    step: Step
+    root: int
+    is_internal: bool = False  # Whether it lies inside an object of a library.
+    place: Place | None = None  # For a root that has only one attribute of a library.
+
+
+@dataclass(slots=True)
+class Described:
+    """A record and what a worker needs for it. The pickle of a leaf is not yet part of the record."""
+
+    record: Record
+    parts: list[int] = field(default_factory=list)  # The records that it refers to.
+    modules: set[str] = field(default_factory=set)
+    names: set[str] = field(default_factory=set)  # The script's globals.
+    pickled: tuple[bytes, blobs.Buffers] | None = None
+
+
+class ModuleObjects:
+    """The numbered objects. They are kept alive, so that their `id` stays valid."""
+
+    def __init__(self, *, has_script: bool) -> None:
+        """Without `has_script`, the workers have no copy of the script's globals, so its functions are copied."""
+        self.nodes: dict[int, Node] = {}
+        self.numbers: dict[int, int] = {}  # By `id`.
+        self._has_script = has_script
+        self._roots: dict[Any, int] = {}
+        self._unvisited: deque[int] = deque()
+        self._counts: Counter[int] = Counter()
+        self._next = 0
+
+    def root(self, name: str) -> int:
+        """Return the number of a user module's namespace."""
+        if name not in self._roots or self.nodes[self._roots[name]].value is not sys.modules[name]:
+            self._roots[name] = self._add(Node(sys.modules[name], graph.ROOT, -1, name, self._next))
+        return self._roots[name]
+
+    def root_at(self, place: Place) -> int | None:
+        """Return the number of a root that has just this attribute of a library."""
+        if place[:3] not in self._roots:
+            holder: Any = sys.modules[place.module]
+            for name in filter(None, place.holder.split(".")):
+                holder = vars(holder).get(name) if holder is not None else None
+            if holder is None:
+                return None
+            self._roots[place[:3]] = self._add(Node(holder, graph.ROOT, -1, "", self._next, place.is_internal, place))
+        return self._roots[place[:3]]
+
+    def explore(self) -> None:
+        """Number all objects that can be reached from those that have a number."""
+        while self._unvisited:
+            if (number := self._unvisited.popleft()) in self.nodes:
+                self._fields(number)
+
+    def forget(self, number: int) -> None:
+        node = self.nodes.pop(number)
+        self.numbers.pop(id(node.value), None)
+        self._counts[node.root] -= 1
+
+    def number_in_library(self, value: Any) -> int | None:
+        """Return the number of an object that is a global of a library, or None."""
+        place = library_objects.place_of(value) if type(value) is not FunctionType else None
+        if place is None or (root := self.root_at(place)) is None:
+            return None
+        return self._number(value, root, place.name)
+
+    def _add(self, node: Node) -> int:
+        number, self._next = self._next, self._next + 1
+        self.nodes[number] = node
+        if node.kind != graph.ROOT:
+            self.numbers[id(node.value)] = number
+        self._counts[node.root] += 1
+        self._unvisited.append(number)
+        return number
+
+    def _number(self, value: Any, parent: int, step: Step) -> int:
+        if id(value) in self.numbers:
+            return self.numbers[id(value)]
+        kind, holder = type(value), self.nodes[parent]
+        if holder.place is None and graph.has_identity(kind) and (number := self.number_in_library(value)) is not None:
+            return number
+        if issubclass(kind, script.NAMED) and _is_defined_at_top(value):
+            # A worker finds it in its own module, even if nothing has registered it in the present one.
+            parent, step = self.root(value.__module__), value.__qualname__
+            holder = self.nodes[parent]
+        is_internal = holder.is_internal or self._is_of_library(holder)
+        node = Node(value, graph.LEAF, parent, step, holder.root, is_internal)
+        with suppress(Exception):  # A proxy may raise anything. As a leaf, it is left to `pickle`.
+            node.kind = self._kind(node, holder)
+        return self._add(node)
+
+    def _is_of_library(self, node: Node) -> bool:
+        """Return whether an object is a library's function, or an instance of a library's class that has methods."""
+        kind = type(node.value)
+        if node.kind == graph.FUNCTION:
+            return is_library(node.value.__globals__.get("__name__", ""))
+        is_plain = kind.__module__ in ("builtins", "collections", "types") or kind.__name__ == "Namespace"
+        return node.kind == graph.OBJECT and not is_plain and is_library(kind.__module__)
+
+    def _kind(self, node: Node, holder: Node) -> int:
+        value, kind = node.value, type(node.value)
+        if issubclass(kind, ModuleType):
+            return graph.MODULE if sys.modules.get(graph.signature(value).split()[1]) is value else graph.LEAF
+        if issubclass(kind, script.NAMED):
+            return self._kind_of_named(value)
+        if holder.place is not None and holder.place.belongs_to_process:
+            return graph.OPAQUE
+        is_long = issubclass(kind, dict | list | tuple) and _length(value) > graph.ITEMS_MAX
+        if is_long or (self._counts[node.root] > OBJECTS_PER_MODULE and kind is not CellType):
+            return graph.LEAF
+        if kind is tuple:
+            return graph.TUPLE
+        if not graph.is_open(kind) or kind.__module__.startswith(("tasksprint", "weakref", "_weakref")):
+            return graph.LEAF
+        # The inside of a library's object is left to its own pickling.
+        is_foreign = any(is_library(each.__module__) for each in graph.pickling_owners(kind))
+        is_nested = node.is_internal and self._is_of_library(Node(value, graph.OBJECT, -1, "", -1))
+        return graph.LEAF if is_foreign or is_nested else graph.OBJECT
+
+    def _kind_of_named(self, value: Any) -> int:
+        home = value.__globals__.get("__name__") if type(value) is FunctionType else getattr(value, "__module__", "")
+        if script.name_in(sys.modules["__main__"], value):
+            return graph.SCRIPT if self._has_script else graph.LEAF
+        if type(value) is FunctionType and not (is_library(str(home)) and _is_library_name(value)):
+            module = sys.modules.get(str(home))
+            is_in_module = module is not None and vars(module) is value.__globals__
+            return graph.FUNCTION if is_in_module and (home != "__main__" or self._has_script) else graph.LEAF
+        return graph.LEAF if home == "__main__" or not by_value.is_importable(value) else graph.NAMED
+
+    def _fields(self, number: int) -> dict[Step, Any]:
+        node = self.nodes[number]
+        value = node.value
+        if node.kind in (graph.MODULE, graph.SCRIPT, graph.LEAF, graph.OPAQUE):
+            return {}
+        if node.kind == graph.NAMED and not (isinstance(value, type) and may_be_user_module(value.__module__)):
+            return {}
+        found = graph.fields_of(value)
+        if node.place is not None:
+            found = {step: each for step, each in found.items() if step == node.place.name}
+        elif node.kind == graph.FUNCTION and _is_plain_def(value):
+            found = {step: each for step, each in found.items() if each is not None and step not in _NAMES}
+        is_namespace = node.kind in (graph.ROOT, graph.NAMED) and node.place is None
+        items: dict[Step, Any] = {}
+        for step, each in found.items():
+            if is_namespace and _is_left_alone(value, step, each):
+                if not str(step).startswith("_"):
+                    items[step] = graph.KEEP
+            else:
+                items[step] = each if graph.is_atom(each) else [self._number(each, number, step)]
+        return items
+
+    def describe(self, number: int) -> Described:
+        """Describe an object as it is now."""
+        node = self.nodes[number]
+        value, kind, fields = node.value, node.kind, self._fields(number)
+        found = Described(Record(kind, graph.signature(value), node.parent, node.step, None, fields))
+        content: Any = None
+        is_whole = node.place is None
+        if kind == graph.ROOT:
+            content = (node.step, "") if node.place is None else node.place[:2]
+            found.modules.add(content[0])
+        elif kind == graph.MODULE:
+            content = found.record.signature.split()[1]
+            found.modules.add(content)
+        elif kind == graph.NAMED:
+            content, is_whole = (value.__module__, value.__qualname__), bool(fields)
+            found.modules.add(value.__module__)
+        elif kind == graph.SCRIPT:
+            content = value.__qualname__
+            found.names.add(content.partition(".")[0])
+        elif kind == graph.FUNCTION:
+            content = self._function(value, found)
+        elif kind == graph.OBJECT:
+            if self._is_of_library(node) and not _can_be_pickled(value):
+                # It is a live resource, such as a pool. Its private parts must stay consistent with each other.
+                fields, is_whole = {step: it for step, it in fields.items() if not str(step).startswith("_")}, False
+            else:
+                content = self._number(type(value), number, "__class__")
+                found.parts.append(content)
+        elif kind == graph.LEAF:
+            kind, content = self._leaf(number, found)
+        elif kind == graph.OPAQUE:
+            content, found.record = "it belongs to the script's process", found.record._replace(signature=graph.ANY)
+        found.parts += [item[0] for item in fields.values() if type(item) is list and item is not graph.KEEP]
+        is_internal = node.is_internal or (kind == graph.FUNCTION and self._is_of_library(node))
+        found.record = Record(
+            kind, found.record.signature, node.parent, node.step, content, fields, is_whole, is_internal
+        )
+        return found
+
+    def _function(self, value: FunctionType, found: Described) -> tuple[str, bytes | None]:
+        module = value.__globals__["__name__"]
+        found.modules.add(module)
+        if module == "__main__":
+            found.names |= bytecode.globals_used(value.__code__)
+            found.modules |= bytecode.imports(value.__code__, "")
+        # Version 2 is the last in which equal code gives equal bytes.
+        return module, None if _is_plain_def(value) else marshal.dumps(value.__code__, 2)
+
+    def _leaf(self, number: int, found: Described) -> tuple[int, Any]:
+        def number_of(value: Any) -> int | None:
+            kind, part = type(value), None
+            if issubclass(kind, script.NAMED):
+                found.modules.add(str(getattr(value, "__module__", "")))
+                if value.__module__ == "__main__" and self._kind_of_named(value) != graph.LEAF:
+                    part = self._number(value, number, "")
+            if part is None and graph.has_identity(kind):
+                part = self.numbers.get(id(value))
+            found.parts += [] if part is None else [part]
+            return part
+
+        value = self.nodes[number].value
+        try:
+            found.pickled = leaves.dumps(value, number_of)
+        except Exception as error:
+            found.parts.clear()
+            return graph.OPAQUE, f"a {type(value).__name__} cannot be pickled: {error}"
+        return graph.LEAF, (blobs.checksum(*found.pickled), None)
+
+
+def _length(value: Any) -> int:
+    base: Any = next(each for each in (dict, list, tuple) if issubclass(type(value), each))
+    return int(base.__len__(value))
+
+
+def _is_defined_at_top(value: Any) -> bool:
+    module = getattr(value, "__module__", None)
+    is_there = module in sys.modules and vars(sys.modules[module]).get(getattr(value, "__qualname__", "")) is value
+    return is_there and may_be_user_module(str(module))
+
+
+def _is_library_name(function: FunctionType) -> bool:
+    return is_library(str(function.__module__)) and by_value.is_importable(function)
+
+
+def _is_plain_def(function: FunctionType) -> bool:
+    """Return whether the code of the function's module tells all about the function, except for its cells."""
+    code, namespace = function.__code__, function.__globals__
+    is_own = function.__module__ == namespace.get("__name__") != "__main__" and may_be_user_module(function.__module__)
+    is_in_file = os.path.basename(code.co_filename) == os.path.basename(namespace.get("__file__") or "")
+    return is_own and is_in_file and function.__qualname__ == code.co_qualname and "<lambda>" not in code.co_qualname
+
+
+def _is_left_alone(holder: Any, step: Step, value: Any) -> bool:
+    """Return whether an attribute of a module or class is part of its definition, and not of its state."""
+    kind, name = type(value), str(step)
+    if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType) or kind.__name__ in _MADE_BY_PYTHON:
+        return True
+    if issubclass(kind, Executor) or kind.__name__ == "Pool":  # No call uses the pool that runs it.
+        return True
+    if issubclass(type(holder), ModuleType):
+        is_submodule = issubclass(kind, ModuleType) and graph.signature(value) == f"module {holder.__name__}.{name}"
+        return is_submodule or (name.startswith("__") and name.endswith("__")) or not name.isidentifier()
+    if kind is holder and hasattr(holder, "_member_map_"):
+        return True
+    inner = getattr(value, _DESCRIPTORS[kind]) if kind in _DESCRIPTORS else value
+    if kind in _DESCRIPTORS or (name.startswith("_") and name.endswith("_")):
+        # Metaclasses and class decorators keep their books under such names. Only a user can have replaced them.
+        home = inner.__globals__.get("__name__", "") if type(inner) is FunctionType else holder.__module__
+        return home == holder.__module__ or not (home == "__main__" or (home in sys.modules and not is_library(home)))
+    return False
+
+
+def _can_be_pickled(value: Any) -> bool:
+    return bool(leaves.digest(value, lambda each: 0 if issubclass(type(each), script.NAMED) else None))

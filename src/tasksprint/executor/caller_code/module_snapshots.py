@@ -1,0 +1,236 @@
+"""Keeps the workers informed of the state of modules: a snapshot when a call first needs them, and then the changes.
+
+The snapshot is part of the context, and a record in it never changes. A call's table of globals has the records that
+differ from it at the time of the call. `worker.caller_code.module_state` applies both.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import pickle
+import sys
+from collections.abc import Iterable
+from typing import Any
+
+from tasksprint.executor.caller_code import script_code, watches
+from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects, Node
+from tasksprint.executor.pickling.module_locations import may_be_user_module
+from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
+from tasksprint.limits import KIB, MIB
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.module_state import Snapshot
+from tasksprint.worker.caller_code.object_graph import Record
+from tasksprint.worker.pickling import blobs
+
+# Most leaves are the same in the worker, so their pickles are sent in vain. Beyond this total, only their digests are
+# sent, unless the script's code names them. A worker then warns if its own value is different.
+LEAF_BYTES = 3 * MIB
+MENTIONED_BYTES = 64 * MIB  # The limit for a leaf that the script names but does not assign.
+
+
+class ModuleSnapshots:
+    """The state of the user's modules that calls need, and of the parts of libraries that the script names."""
+
+    def __init__(self, owner: Owner | None) -> None:
+        self.generation = 0
+        self._owner = owner
+        self.script = script_code.ScriptCode()
+        self._script_version: object = None
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget all records, because a module has been reloaded."""
+        self.generation += 1
+        self._objects = ModuleObjects(has_script=self._owner is not None)
+        self._base: dict[int, Described] = {}
+        self._changes: dict[int, Described] = {}
+        self._linked: dict[str, list[int]] = {}  # The objects that each global of the script refers to.
+        self._uploads: dict[int, Shared] = {}  # By the number of the upload.
+        self._watches = watches.Watches()
+        self._needs = Pickled(b"", [])  # The modules and globals that the snapshot refers to.
+        self._leaf_bytes, self._covered = 0, set[str]()
+        # The changes as a pickle, or with empty data. It has what the snapshot needs too.
+        self.changes = Pickled(b"", [])
+        self.version = 0  # It grows when the snapshot does.
+
+    # --- For the script's globals ---
+
+    def number_of(self, value: Any) -> int | None:
+        """Return the number of an object if a module owns it. `cover` must have been called."""
+        if value is os.environ and not (self._owner and self._owner.is_local):  # The workers' own has other variables.
+            return None
+        number = self._objects.numbers.get(id(value))
+        return self._objects.number_in_library(value) if number is None else number
+
+    def cover(self) -> None:
+        """Number the objects of all user modules, and of the parts of libraries that the script names."""
+        self.read_script()
+        if len(self._covered) == len(sys.modules):
+            return
+        for name in list(sys.modules):
+            if name not in self._covered and may_be_user_module(name) and name in sys.modules:
+                self._objects.root(name)
+                self._objects.explore()
+        self._covered = set(sys.modules)
+        for place in self.script.places:
+            self._objects.root_at(place)
+        self._objects.explore()
+
+    def link(self, name: str, numbers: list[int]) -> None:
+        """Record that a new version of a global refers to these objects, and bring their records up to date."""
+        if numbers or name in self._linked:
+            self._linked[name] = numbers
+            self._refresh(numbers, is_deep=True)
+
+    # --- For the context ---
+
+    def read_script(self) -> None:
+        """Read the script's code again if there may be more of it."""
+        if (version := script_code.fingerprint()) != self._script_version:
+            self.script, self._script_version = script_code.read_script(), version
+
+    def include(self, modules: Iterable[str]) -> None:
+        """Add user modules to the snapshot, along with the parts of libraries that the script names."""
+        names = [name for name in modules if name in sys.modules]
+        if names:
+            self.cover()
+        places = [self._objects.root_at(place) for place in self.script.places if not place.belongs_to_process]
+        if self._extend([*map(self._objects.root, names), *(each for each in places if each is not None)]):
+            self._publish()
+
+    def snapshot(self) -> tuple[bytes, dict[int, Shared]]:
+        """Return the pickled snapshot, or `b""` if it is empty, and the uploads that it refers to."""
+        if not self._base:
+            return b"", {}
+        records = {number: each.record for number, each in self._base.items()}
+        steps = {step[0] if isinstance(step, tuple) else step for it in records.values() for step in it.fields}
+        main = map(id, list(vars(sys.modules["__main__"]).values()))
+        taken = frozenset(self._objects.numbers[each] for each in main if each in self._objects.numbers)
+        words = (self.script.written, self.script.mentioned, self.script.used_early)
+        written, mentioned, early = (frozenset(each & steps) for each in words)
+        snapshot = Snapshot(records, written, mentioned, early, frozenset(self.script.passed), taken)
+        return pickle.dumps(snapshot, blobs.PROTOCOL), self._uploads_of(records.values())
+
+    def look_for_changes(self) -> None:
+        if changed := self._watches.changed():
+            self._refresh(changed, is_deep=False)
+
+    # --- Records ---
+
+    def _extend(self, starts: Iterable[int]) -> bool:
+        """Add objects and all that they refer to to the snapshot. Return whether any was new."""
+        waiting, size = list(starts), len(self._base)
+        for number in waiting:  # Breadth first, so that the limits are spent near the modules' globals.
+            if number not in self._base and number in self._objects.nodes:
+                is_new = number not in self._changes
+                found = self._base[number] = self._described(number, None) if is_new else self._changes.pop(number)
+                waiting += [*found.parts, found.record.parent]
+                self._needs.modules |= found.modules
+                self._needs.names |= found.names
+        self.version += len(self._base) > size
+        return len(self._base) > size
+
+    def _refresh(self, starts: list[int], *, is_deep: bool) -> None:
+        """Describe objects again, along with the new objects in them, or with `is_deep` all objects in them."""
+        nodes = self._objects.nodes
+        has_changed = self._extend([nodes[number].root for number in starts if number in nodes])
+        waiting, seen = list(starts), set(starts)
+        for number in waiting:
+            if number not in nodes:
+                continue
+            known = self._changes.get(number) or self._base.get(number)
+            found = self._described(number, known, is_wanted=True)
+            if found is not known:
+                self._changes[number], has_changed = found, True
+            parts = {
+                part
+                for part in found.parts
+                if not (part in self._base or part in self._changes)
+                or (is_deep and nodes[part].kind not in (graph.NAMED, graph.FUNCTION))
+            }
+            waiting += parts - seen
+            seen |= parts
+        if has_changed:
+            self._drop_unreachable()
+            self._publish()
+
+    def _described(self, number: int, known: Described | None, *, is_wanted: bool = False) -> Described:
+        """Describe an object, and watch it from now on. Return `known` if that is still right."""
+        self._watch(number, self._objects.nodes[number])
+        found = self._objects.describe(number)
+        found.modules = set(filter(may_be_user_module, found.modules))
+        record, pickled, found.pickled = found.record, found.pickled, None
+        if known is not None and _is_current(known.record, record):
+            return known
+        if pickled is not None:
+            found.record = record._replace(content=(record.content[0], self._sent(number, *pickled, is_wanted)))
+        if is_wanted and number not in self._base:  # A worker cannot have it yet, so there is no need to look for it.
+            found.record = found.record._replace(parent=-1)
+        return found
+
+    def _sent(self, number: int, data: bytes, buffers: blobs.Buffers, is_wanted: bool) -> Any:
+        """Return the pickle of a leaf as its record holds it."""
+        size = len(data) + sum(buffer.nbytes for buffer in buffers)
+        if size <= KIB or (not is_wanted and self._leaf_bytes + size <= LEAF_BYTES):
+            self._leaf_bytes += 0 if is_wanted else size
+            return data, [bytes(buffer) for buffer in buffers]
+        nodes = self._objects.nodes
+        while nodes[number].parent in nodes and nodes[nodes[number].parent].kind != graph.ROOT:
+            number = nodes[number].parent
+        name = nodes[number].step
+        is_wanted |= name in self.script.written or (name in self.script.mentioned and size <= MENTIONED_BYTES)
+        if not is_wanted:
+            return None
+        if self._owner is None or blobs.is_small(data, buffers):
+            return data, [bytes(buffer) for buffer in buffers]
+        shared = self._owner.give(Pickled(data, buffers))
+        self._uploads[shared.number] = shared
+        return shared.number
+
+    def _watch(self, number: int, node: Node) -> None:
+        value = node.value
+        holders: list[Any] = []
+        arrays = []
+        if node.kind == graph.ROOT or (node.kind == graph.NAMED and may_be_user_module(value.__module__)):
+            namespace = vars(value)
+            holders = [namespace] if type(namespace) is dict else gc.get_referents(namespace)
+        elif node.kind == graph.OBJECT or (type(value) is set and len(value) <= graph.ITEMS_MAX):
+            holders = [value, *([vars(value)] if type(value).__dictoffset__ else [])]
+        elif type(value).__name__ == "ndarray" and value.nbytes <= watches.ARRAY_BYTES:
+            arrays = [value]
+        if (holders or arrays) and (node.place is not None or not node.is_internal):
+            self._watches.watch(number, holders, arrays, is_free=node.kind == graph.ROOT)
+
+    def _drop_unreachable(self) -> None:
+        waiting = [*(self._changes.keys() & self._base.keys()), *(it for each in self._linked.values() for it in each)]
+        reached = set(waiting)
+        for number in waiting:
+            parts = set(self._changes[number].parts) - reached if number in self._changes else set()
+            reached |= parts
+            waiting += parts
+        for number in self._changes.keys() - reached:
+            del self._changes[number]
+            self._watches.drop(number)
+            self._objects.forget(number)
+
+    def _publish(self) -> None:
+        records = {number: each.record for number, each in self._changes.items()}
+        if self._uploads:
+            self._uploads = self._uploads_of(each.record for each in [*self._base.values(), *self._changes.values()])
+        made = plain(records) if records else Pickled(b"", [])
+        made.given = self._uploads_of(records.values())
+        made.modules = self._needs.modules.union(*(each.modules for each in self._changes.values()))
+        made.names = self._needs.names.union(*(each.names for each in self._changes.values()))
+        self.changes = made
+
+    def _uploads_of(self, records: Iterable[Record]) -> dict[int, Shared]:
+        numbers = (each.content[1] for each in records if each.kind == graph.LEAF)
+        return {number: self._uploads[number] for number in numbers if isinstance(number, int)}
+
+
+def _is_current(sent: Record, new: Record) -> bool:
+    """Return whether a record that was sent still tells all about its object."""
+    if sent.kind == new.kind == graph.LEAF:
+        return sent.content[0] == new.content[0] and sent.content[1] is not None
+    return graph.is_same_record(sent, new)

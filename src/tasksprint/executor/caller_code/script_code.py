@@ -1,0 +1,191 @@
+"""Reads the script's own code for the facts that its objects cannot tell: what it imports, and what it assigns.
+
+The script's code is that of `__main__`, the cells of a notebook, and the user's functions that are running now. It is
+needed for libraries, which are too large to be compared as a whole. Only the parts that this code names are compared.
+"""
+
+from __future__ import annotations
+
+import ast
+import dis
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import lru_cache
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, NamedTuple
+
+from tasksprint.executor.caller_code.imported_code import functions_of
+from tasksprint.executor.caller_code.library_objects import Place, is_library, library_objects
+from tasksprint.executor.pickling import bytecode
+from tasksprint.executor.pickling.module_locations import may_be_user_module
+from tasksprint.worker.caller_code.object_graph import has_identity
+
+# A library's function with such a name is taken to change the globals that it uses.
+_SETTERS = ("set", "config", "register", "use", "enable", "disable", "add", "update", "init", "load")
+
+
+class Import(NamedTuple):
+    name: str  # A module, or perhaps an attribute that is imported from one.
+    bound: str  # The variable that the statement assigns.
+    is_renamed: bool
+
+
+class _Chain(NamedTuple):
+    """An expression such as `library.settings.rate`."""
+
+    names: tuple[str, ...]
+    is_assigned: bool
+
+
+@dataclass(slots=True)
+class _Facts:
+    written: set[str] = field(default_factory=set)
+    mentioned: set[str] = field(default_factory=set)
+    read: set[str] = field(default_factory=set)  # The variables that are read.
+    chains: set[_Chain] = field(default_factory=set)
+    # Each import, and the attributes that the same code has used before it.
+    imports: list[tuple[Import, frozenset[str]]] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class ScriptCode:
+    written: set[str] = field(default_factory=set)  # The attributes and keys that the code assigns.
+    used_early: set[str] = field(default_factory=set)  # The attributes that it uses before it imports a user module.
+    mentioned: set[str] = field(default_factory=set)
+    read: set[str] = field(default_factory=set)
+    passed: set[str] = field(default_factory=set)  # The modules that it uses as values.
+    imports: dict[Import, None] = field(default_factory=dict)
+    places: dict[Place, None] = field(default_factory=dict)  # The parts of libraries that the code may change.
+
+
+def fingerprint() -> tuple[int, int]:
+    """Return a value that changes when `read_script` may find something new."""
+    return len(sys.modules), len(sys.modules["__main__"].__dict__.get("_ih", ()))
+
+
+def read_script() -> ScriptCode:
+    found = ScriptCode()
+    for code, namespace in _codes():
+        facts = _facts(code, namespace.get("__package__") or "")
+        found.written |= facts.written
+        found.mentioned |= facts.mentioned
+        found.read |= facts.read
+        for each, earlier in facts.imports:
+            found.imports[each] = None
+            module = each.name if each.name in sys.modules else each.name.rpartition(".")[0]
+            if earlier and module in sys.modules and may_be_user_module(module):
+                found.used_early |= earlier
+        for chain in sorted(facts.chains):
+            _follow(chain, namespace, found)
+    return found
+
+
+def _codes() -> list[tuple[CodeType, dict[str, Any]]]:
+    main = sys.modules["__main__"]
+    found: dict[CodeType, dict[str, Any]] = {}
+    is_notebook = "get_ipython" in vars(main)
+    for text in vars(main).get("_ih", ()) if is_notebook else ():
+        if (cell := _compiled(text)) is not None:
+            found[cell] = vars(main)
+    frames: list[Any] = [sys._current_frames().get(threading.main_thread().ident or 0), sys._getframe()]
+    for frame in frames:
+        while frame is not None:
+            name = frame.f_globals.get("__name__")
+            if frame.f_globals is vars(main) or (name in sys.modules and may_be_user_module(name)):
+                found[frame.f_code] = frame.f_globals
+            frame = frame.f_back
+    found |= {each.__code__: vars(main) for each in functions_of(main)}
+    inner = {each for code in found for each in bytecode.nested(code) if each is not code}
+    return [(code, namespace) for code, namespace in found.items() if code not in inner]
+
+
+@lru_cache(4_096)
+def _compiled(text: str) -> CodeType | None:
+    with suppress(SyntaxError, ValueError):
+        code: CodeType = compile(text, "<cell>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True)
+        return code
+    return None
+
+
+@lru_cache(4_096)
+def _facts(outer: CodeType, package: str) -> _Facts:
+    facts = _Facts()
+    for code in bytecode.nested(outer):
+        facts.mentioned.update(code.co_names)
+        steps = bytecode.steps_of(code)
+        chain: tuple[str, ...] = ()
+        used: set[str] = set()
+        for place, step in enumerate(steps):
+            if chain and step.opname in ("LOAD_ATTR", "LOAD_METHOD"):
+                chain += (step.argval,)
+                used.add(step.argval)
+                continue
+            is_store = step.opname in ("STORE_ATTR", "DELETE_ATTR")
+            if is_store:
+                facts.written.add(step.argval)
+                used.add(step.argval)
+            elif step.opname == "STORE_SUBSCR" and isinstance(steps[place - 1].argval, str):
+                facts.written.add(steps[place - 1].argval)
+            elif step.opname == "IMPORT_NAME":
+                facts.imports += ((each, frozenset(used)) for each in _imports(steps, place, package))
+            if chain and step.opname == "COPY" and place + 1 < len(steps) and steps[place + 1].opname == "LOAD_ATTR":
+                facts.chains.add(_Chain((*chain, steps[place + 1].argval), is_assigned=True))  # As in `a.b += 1`.
+            if chain:
+                facts.chains.add(_Chain((*chain, step.argval) if is_store else chain, is_store))
+            is_variable = step.opname.startswith(("LOAD_GLOBAL", "LOAD_NAME", "LOAD_FAST", "LOAD_DEREF"))
+            chain = ((step.argval[-1] if isinstance(step.argval, tuple) else step.argval),) if is_variable else ()
+            facts.read.update(chain)
+            used.update(chain)
+    return facts
+
+
+def _imports(steps: list[dis.Instruction], place: int, package: str) -> Iterator[Import]:
+    level, taken, name = (step.argval for step in steps[place - 2 : place + 1])
+    module = ".".join(filter(None, [package.rsplit(".", level - 1)[0] if level else "", name]))
+    stores = (step.argval for step in steps[place:] if step.opname.startswith("STORE_"))
+    if not taken:
+        bound = next(stores, "")
+        yield Import(module, bound, bound != module.partition(".")[0])
+    for each in taken or ():
+        yield (
+            Import(module, "*", is_renamed=True) if each == "*" else Import(f"{module}.{each}", next(stores, ""), True)
+        )
+
+
+def _follow(chain: _Chain, namespace: dict[str, Any], found: ScriptCode) -> None:
+    """Record the parts of libraries, and the modules, that an expression may change."""
+    first, *names = chain.names
+    value: Any = namespace[first] if first in namespace else sys.modules.get(first)
+    if has_identity(type(value)) and type(value) is not FunctionType and (owner := library_objects.place_of(value)):
+        found.places[owner] = None
+    for position, name in enumerate(names, 1):
+        if name == "__dict__":
+            break
+        if issubclass(type(value), ModuleType):
+            attributes = object.__getattribute__(value, "__dict__")  # This does not load a lazily imported module.
+            place = Place(attributes.get("__name__", ""), "", name)
+        elif issubclass(type(value), type):
+            attributes, place = vars(value), Place(value.__module__, value.__qualname__, name)
+        else:
+            return
+        value = attributes.get(name)
+        is_data = has_identity(type(value)) and not hasattr(type(value), "__get__") and not name.startswith("__")
+        if is_library(place.module) and (is_data or (chain.is_assigned and position == len(names))):
+            found.places[place] = None
+    if type(value) is FunctionType and value.__name__.startswith(_SETTERS):
+        found.places.update(dict.fromkeys(_changed_by(value)))
+    elif type(value) is ModuleType and not chain.is_assigned:
+        found.passed.add(value.__name__)
+
+
+def _changed_by(function: FunctionType) -> Iterator[Place]:
+    module = function.__globals__.get("__name__", "")
+    if is_library(module) and module.partition(".")[0] not in sys.stdlib_module_names:
+        assigned = bytecode.globals_assigned(function.__code__)
+        for name in sorted(bytecode.globals_used(function.__code__)):
+            value = function.__globals__.get(name)
+            if name in assigned or (has_identity(type(value)) and not callable(value)):
+                yield Place(module, "", name, is_internal=True)

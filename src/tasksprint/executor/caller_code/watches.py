@@ -1,0 +1,59 @@
+"""Detects assignments to the attributes and items of many objects, cheaply enough to run in each `submit`."""
+
+from __future__ import annotations
+
+import gc
+from operator import is_
+from typing import Any
+
+from tasksprint.limits import KIB
+
+# Besides the globals of modules, this many attributes and items of their objects are watched.
+WATCHED_ITEMS = 1_000
+ARRAY_BYTES = 4 * KIB  # A larger array is not watched.
+ARRAY_ITEMS = 10  # An array counts as this many items.
+
+
+class _Contents:
+    """What some objects contain. The garbage collector lists that in one pass, without running any Python code."""
+
+    def __init__(self, holders: list[Any], arrays: list[Any]) -> None:
+        self.holders, self.arrays = holders, arrays
+        self.items, self.data = gc.get_referents(*holders), [array.tobytes() for array in arrays]
+
+    def has_changed(self) -> bool:
+        now = gc.get_referents(*self.holders)
+        if len(now) != len(self.items) or not all(map(is_, now, self.items)):
+            return True
+        return bool(self.arrays) and [array.tobytes() for array in self.arrays] != self.data
+
+
+class Watches:
+    """The watched objects, by number."""
+
+    def __init__(self) -> None:
+        self._each: dict[int, _Contents] = {}
+        self._costs: dict[int, int] = {}
+        self._total = 0
+        self._all: _Contents | None = None
+
+    def watch(self, number: int, holders: list[Any], arrays: list[Any], *, is_free: bool) -> None:
+        """Remember what an object contains now, unless that would exceed the limit."""
+        self.drop(number)
+        contents = _Contents(holders, arrays)
+        cost = 0 if is_free else len(contents.items) + ARRAY_ITEMS * len(arrays)
+        if self._total + cost <= WATCHED_ITEMS:
+            self._each[number], self._costs[number], self._total = contents, cost, self._total + cost
+
+    def drop(self, number: int) -> None:
+        self._each.pop(number, None)
+        self._total -= self._costs.pop(number, 0)
+        self._all = None
+
+    def changed(self) -> list[int]:
+        """Return the objects whose contents are not those that `watch` has seen."""
+        if not self._each or (self._all is not None and not self._all.has_changed()):
+            return []
+        each = self._each.values()
+        self._all = _Contents([it for one in each for it in one.holders], [it for one in each for it in one.arrays])
+        return [number for number, contents in self._each.items() if contents.has_changed()]

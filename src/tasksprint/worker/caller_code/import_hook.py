@@ -1,0 +1,49 @@
+"""An import hook that reports the import of certain modules, so that the worker can adjust them before their use."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+from typing import Any
+
+
+class ImportHook:
+    """Executes each module in `names` inside the context that `around` returns for its name."""
+
+    def __init__(self, around: Callable[[str], AbstractContextManager[None]]) -> None:
+        self.names: set[str] = set()
+        self._around = around
+
+    def watch(self, names: set[str]) -> None:
+        self.names |= names
+        # The hook must come first, because it has the other finders do the work.
+        sys.meta_path[:] = [self, *(each for each in sys.meta_path if each is not self)]
+
+    def find_spec(self, name: str, path: Any = None, target: ModuleType | None = None) -> ModuleSpec | None:
+        if name not in self.names:
+            return None
+        later = sys.meta_path[sys.meta_path.index(self) + 1 :]
+        found = (each.find_spec(name, path, target) for each in later if hasattr(each, "find_spec"))
+        spec = next(filter(None, found), None)
+        if spec is not None and hasattr(spec.loader, "exec_module"):
+            spec.loader = _Loader(spec, self._around)  # type: ignore[assignment]
+        return spec
+
+
+class _Loader:
+    """Stands in for a module's loader until the module is executed. A loader may be shared, so it is not changed."""
+
+    def __init__(self, spec: ModuleSpec, around: Callable[[str], AbstractContextManager[None]]) -> None:
+        self._spec, self._loader, self._around = spec, spec.loader, around
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: ModuleType) -> None:
+        assert self._loader is not None
+        module.__loader__ = self._spec.loader = self._loader
+        with self._around(self._spec.name):
+            self._loader.exec_module(module)

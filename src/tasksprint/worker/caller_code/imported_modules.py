@@ -1,0 +1,185 @@
+"""Makes each module that a worker imports look as it does in the script, at the moment that it is imported.
+
+Three things are done for a module: the script's imports that extend it are repeated, its objects are compared with the
+script's (`module_state`), and its settings are applied (`library_settings`). A module that no call imports is
+left alone.
+"""
+
+from __future__ import annotations
+
+import os
+import pickle
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
+from functools import cached_property
+from importlib import import_module
+from typing import Any, NamedTuple
+
+from tasksprint.worker.caller_code import library_settings, user_code
+from tasksprint.worker.caller_code.import_hook import ImportHook
+from tasksprint.worker.caller_code.module_state import Evidence, ModuleState, Snapshot
+from tasksprint.worker.caller_code.object_graph import Record
+from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
+from tasksprint.worker.pickling import given, notices
+
+
+class Imports(NamedTuple):
+    """What the script's imports and its changes to modules have left behind. This is part of stored calls."""
+
+    # The pickled `Snapshot` in chunks, each as bytes or as the number of the input that holds it.
+    snapshot: Sequence[bytes | int]
+    generation: int  # It changes when the script reloads a module, which invalidates all records.
+    # The imports to repeat, in order, each with the modules that it extends. It waits until one of those is imported.
+    repeated: Sequence[tuple[str, Sequence[str]]]
+    settings: Mapping[str, bytes]  # The pickled settings of each library.
+    reports_draws: bool  # Whether the script wants to know which calls draw random numbers.
+
+
+class ImportedModules:
+    """`variables` returns the environment variables that differ from the script's, or None if all of them may."""
+
+    def __init__(self, code: UserCode, variables: Callable[[], Sequence[str] | None]) -> None:
+        self._code, self._variables = code, variables
+        self._hook = ImportHook(self._importing)
+        evidence = Evidence(
+            lambda name: self._own_values.derived(name),
+            lambda name: self._own_values.assigned(name),
+            code.is_moved_path,
+        )
+        self.state = ModuleState(evidence, given.raw)
+        self.imports = Imports((), 0, (), {}, reports_draws=False)
+        self._repeated: set[str] = set()
+        self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
+        self._user_imports = 0  # The number of user modules whose import is in progress.
+        self._module_count = 0  # The size of `sys.modules` when all work was last done.
+
+    @cached_property
+    def _own_values(self) -> Any:
+        from tasksprint.worker.caller_code.own_values import OF_MACHINE, OF_PROCESS, OwnValues
+
+        variables = self._variables()
+        return OwnValues(OF_PROCESS.union(OF_MACHINE if variables is None else variables), self._code.is_pinned)
+
+    def apply(self, imports: Imports, read: Callable[[int], bytes]) -> None:
+        if imports.snapshot and (imports.snapshot != self.imports.snapshot):
+            snapshot: Snapshot = pickle.loads(
+                b"".join(read(it) if isinstance(it, int) else it for it in imports.snapshot)
+            )
+            self.state.extend(snapshot)
+        self.imports, self._module_count = imports, 0
+        hosts = {host for _, each in imports.repeated for host in each}
+        self._hook.watch({*self.state.roots, *imports.settings, *hosts})
+
+    def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
+        with self._working():
+            self.state.change(changes, is_frozen=is_frozen)
+
+    def value(self, number: int) -> Any:
+        """Return the object that a global of the script refers to."""
+        if not self._user_imports:
+            self.state.import_owner(number)
+        with self._working():
+            return self.state.value(number)
+
+    def catch_up(self, just_imported: str = "") -> None:
+        """Do the work for all modules that have been imported since the last time."""
+        if len(sys.modules) == self._module_count or self._user_imports:
+            return
+
+        def is_ready(name: str) -> bool:
+            return name in sys.modules and (name == just_imported or _is_complete(name))
+
+        with self._working():
+            while len(sys.modules) != self._module_count:
+                self._module_count = len(sys.modules)
+                self._repeat_imports(is_ready)
+                for name in filter(is_ready, self.imports.settings.keys() - self._settings.keys()):
+                    self._apply_settings(name)
+                for name in filter(is_ready, list(self.state.roots)):
+                    self.state.compare(name)
+
+    @contextmanager
+    def _working(self) -> Iterator[None]:
+        """Keep the imports in the block from starting the same work again."""
+        self._user_imports += 1
+        try:
+            yield
+        finally:
+            self._user_imports -= 1
+
+    def _repeat_imports(self, is_ready: Callable[[str], bool]) -> None:
+        for name, hosts in self.imports.repeated:
+            present = [host for host in hosts if host in sys.modules]
+            if name in self._repeated or name in sys.modules or not present or not all(map(is_ready, present)):
+                continue
+            self._repeated.add(name)
+            if self._import(name) is None:
+                continue
+            for host in filter(is_ready, list(self.state.roots)):  # The import may rely on the script's changes.
+                self.state.compare(host)
+            if error := self._import(name):
+                notices.warn(
+                    f"the script imports {name}, which may extend {present[0]}, but on {os.uname().nodename} this "
+                    f"import has failed with {type(error).__name__}: {error}"
+                )
+
+    def _import(self, name: str) -> BaseException | None:
+        with self._keeping_state():
+            try:
+                import_module(name)
+            except (Exception, SystemExit) as error:
+                return error
+        return None
+
+    def _apply_settings(self, name: str) -> None:
+        try:
+            self._settings[name] = pickle.loads(self.imports.settings[name])
+            failures = library_settings.write(name, self._settings[name])
+        except Exception as error:
+            self._settings[name], failures = {}, [f"the settings of {name} cannot be unpickled in the workers: {error}"]
+        for text in failures:
+            notices.warn(text)
+
+    @contextmanager
+    def _keeping_state(self) -> Iterator[None]:
+        """Undo what the imports in the block do to the state that has been applied, which includes their effects."""
+        before = {name: library_settings.read(name) for name in self._settings}
+        with self.state.unchanged():
+            yield
+        for name in self._settings:  # A library that the block has imported gets the script's settings again.
+            library_settings.write(name, before.get(name, self._settings[name]))
+
+    @contextmanager
+    def _importing(self, name: str) -> Iterator[None]:
+        is_of_user = self._code.is_pinned(name)
+        is_outermost = not self._user_imports
+        self._user_imports += is_of_user
+        try:
+            with self._keeping_state() if is_of_user and is_outermost else nullcontext():
+                yield
+        finally:
+            self._user_imports -= is_of_user
+        if name in self.imports.settings and name not in self._settings:
+            self._apply_settings(name)
+        # The comparison waits for the user's other imports, which may still fill this module's registries.
+        if is_outermost:
+            self._module_count = 0
+            self.catch_up(just_imported=name)
+        elif is_of_user:
+            self.state.assign_early(name)
+
+
+def _is_complete(name: str) -> bool:
+    return not getattr(getattr(sys.modules.get(name), "__spec__", None), "_initializing", False)
+
+
+def install(modules: Mapping[str, Module], archives: Sequence[Archive], imports: Imports) -> None:
+    """Make the caller's modules importable in a job that does not use an Executor, such as MapReduce.
+
+    Do nothing in the caller's own process, which has all of the modules.
+    """
+    if code := user_code.install(modules, archives):
+        imported = ImportedModules(code, lambda: None)
+        imported.apply(imports, bytes)
+        imported.catch_up()

@@ -1,0 +1,490 @@
+"""Brings the objects of the modules that a worker has imported into the state that they have in the script.
+
+The script sends a graph of records (see `object_graph`). Each record is first *located*: the worker follows the
+record's path through its own module, and takes the object that it finds there. Then the fields are compared, and those
+that differ are set. An object therefore keeps its identity, and whatever is equal or cannot be pickled stays untouched.
+
+Later changes by the script arrive as newer versions of some records. Only the fields that differ between two versions
+are set, so what an initializer or a call has stored in the other fields stays.
+"""
+
+from __future__ import annotations
+
+import io
+import marshal
+import sys
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from importlib import import_module
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, NamedTuple
+
+from tasksprint.worker.caller_code import leaves, script
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.object_graph import KEEP, MISSING, Record, Step
+from tasksprint.worker.pickling import blobs, notices, unpickling
+from tasksprint.worker.pickling.unsendable import Unsendable
+
+DEPTH_MAX = 40  # Deeper objects are filled later, so that a long chain does not exhaust the stack.
+
+
+class Snapshot(NamedTuple):
+    """The state of the script's modules when a call first needed them."""
+
+    records: Mapping[int, Record]
+    # What the script's own code does. It decides the fate of the values that `own_values` finds.
+    written: frozenset[str]  # The attributes and keys that it assigns.
+    mentioned: frozenset[str]
+    used_early: frozenset[str]  # The attributes that it uses before it imports another user module.
+    passed: frozenset[str]  # The modules that it hands to a function, such as `setattr`.
+    taken: frozenset[int]  # The objects that are globals of the script too.
+
+
+class Evidence(NamedTuple):
+    """What `ModuleState` needs to know about this worker."""
+
+    derived: Callable[[str], set[str]]  # See `OwnValues`.
+    assigned: Callable[[str], set[str]]
+    is_moved_path: Callable[[Any, Any], bool]  # Whether a worker's path stands for the script's.
+    warn: Callable[[str], None] = notices.warn
+
+
+class _Unavailable(Exception):
+    """An object of the script cannot be rebuilt in this process."""
+
+
+class ModuleState:
+    """The worker's objects that stand for the script's, by the numbers of their records."""
+
+    def __init__(self, evidence: Evidence, open_input: Callable[[int], tuple[Any, blobs.Buffers]]) -> None:
+        self._evidence, self._open_input = evidence, open_input
+        self._snapshot = Snapshot({}, frozenset(), frozenset(), frozenset(), frozenset(), frozenset())
+        self._changes: Mapping[int, Record] = {}
+        self.roots: dict[str, list[int]] = {}  # The records of each module's namespace, or of its parts.
+        self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
+        self._objects: dict[int, Any] = {}
+        self._numbers: dict[int, int] = {}  # The inverse of `_objects`, by `id`.
+        self._applied: dict[int, Record] = {}  # The version of its record that each object has been compared with.
+        self._failed_imports: dict[str, str] = {}
+        self._deferred: list[int] = []
+        self._depth = 0
+
+    # --- Updates from the script ---
+
+    def extend(self, snapshot: Snapshot) -> None:
+        """Take a snapshot, which may have more records than the last one, or be an older one."""
+        known, records = self._snapshot.records, snapshot.records
+        self._snapshot = snapshot._replace(records={**records, **known})
+        for number in sorted(records.keys() - known.keys()):
+            if records[number].kind == graph.ROOT:
+                self.roots.setdefault(records[number].content[0], []).append(number)
+            elif records[number].parent >= 0:
+                self._unlocated[self._path(number)[0]].append(number)
+
+    def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
+        """Apply the records that differ from the snapshot, and take back earlier changes that are not among them.
+
+        If `is_frozen` is true, as in an actor's process, only new objects are added.
+        """
+        if is_frozen:
+            new = {number: each for number, each in changes.items() if number not in self._snapshot.records}
+            self._changes = {**new, **self._changes}
+            return
+        earlier, self._changes = self._changes, changes
+        for number in earlier.keys() - changes.keys() - self._snapshot.records.keys():
+            self._applied.pop(number, None)
+            self._numbers.pop(id(self._objects.pop(number, None)), None)
+        with self._working():
+            for number in sorted((earlier.keys() | changes.keys()) & self._applied.keys()):
+                with suppress(_Unavailable):
+                    self._update(number)
+
+    def compare(self, name: str) -> None:
+        """Compare a module that has been imported with the script's, unless that has been done."""
+        for root in self.roots.get(name, ()) if name in sys.modules else ():
+            if root not in self._applied or root in self._unlocated:
+                try:
+                    with self._working(), suppress(_Unavailable):
+                        self._locate(root)
+                        self._obtain(root)
+                except Exception as error:  # A call may not need the part that has failed.
+                    self._evidence.warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
+
+    def assign_early(self, name: str) -> None:
+        """Set the globals that the script may have changed before it imported the modules that are about to read them.
+
+        The real comparison comes after those imports, so this one leaves no trace in this object.
+        """
+        root = self.roots.get(name, [-1])[0]
+        if root >= 0 and (steps := self._snapshot.used_early & self._record(root).fields.keys()):
+            early = ModuleState(self._evidence._replace(warn=lambda _: None), self._open_input)
+            early.extend(self._snapshot)
+            record = self._snapshot.records[root]
+            fields: dict[Step, Any] = {step: record.fields[step] for step in steps}
+            early._changes = {root: record._replace(fields=fields, is_whole=False)}
+            early.compare(name)
+
+    def import_owner(self, number: int) -> None:
+        """Import the module that owns an object, if that is possible."""
+        root = self._record(self._path(number)[0])
+        if root.kind == graph.ROOT:
+            with suppress(_Unavailable):
+                self._import(root.content[0])
+
+    def value(self, number: int) -> Any:
+        """Return the object that a global of the script refers to, or a placeholder if there is none."""
+        with self._working():
+            try:
+                return self._obtain(number)
+            except _Unavailable as error:
+                return Unsendable(f"{self._describe(number)} cannot be sent to the workers: {error}")
+
+    @contextmanager
+    def unchanged(self) -> Iterator[None]:
+        """Undo what an import in the block does to the compared objects. The script's state includes its effects."""
+        numbers = [number for number, it in self._applied.items() if it.kind in (graph.ROOT, graph.NAMED, graph.OBJECT)]
+        before = [(self._objects[number], graph.fields_of(self._objects[number])) for number in numbers]
+        yield
+        for value, fields in before:
+            now = graph.fields_of(value)
+            changed = [step for step in {**fields, **now} if now.get(step, MISSING) is not fields.get(step, MISSING)]
+            if any(not isinstance(step, str) for step in changed):
+                graph.set_items(value, fields)
+            for step in changed:
+                if isinstance(step, str) and step in fields:
+                    graph.set_field(value, step, fields[step])
+
+    @contextmanager
+    def _working(self) -> Iterator[None]:
+        yield
+        while self._deferred and not self._depth:
+            self._fill(self._deferred.pop(), None)
+
+    # --- Finding and building objects ---
+
+    def _record(self, number: int) -> Record:
+        return self._changes.get(number) or self._snapshot.records[number]
+
+    def _path(self, number: int) -> tuple[int, list[Step]]:
+        """Return the object from which a record was first reached, which is usually a module, and the steps."""
+        steps = []
+        while (record := self._record(number)).parent >= 0:
+            number = record.parent
+            steps.append(record.step)
+        return number, steps[::-1]
+
+    def _locate(self, root: int) -> None:
+        if root not in self._objects:
+            self._bind(root, self._build(root))
+        fields: dict[int, dict[Step, Any]] = {}
+        for number in self._unlocated.pop(root, ()):
+            record = self._snapshot.records[number]
+            if record.parent in self._objects and number not in self._objects:
+                if record.parent not in fields:
+                    fields[record.parent] = graph.fields_of(self._objects[record.parent])
+                found = fields[record.parent].get(record.step, MISSING)
+                is_free = id(found) not in self._numbers or not graph.has_identity(type(found))
+                if found is not MISSING and is_free and record.signature in (graph.signature(found), graph.ANY):
+                    self._bind(number, found)
+
+    def _bind(self, number: int, value: Any) -> Any:
+        if number in self._objects:
+            self._numbers.pop(id(self._objects[number]), None)
+        self._objects[number], self._numbers[id(value)] = value, number
+        return value
+
+    def _import(self, name: str) -> ModuleType:
+        if name in sys.modules:
+            return sys.modules[name]
+        if name not in self._failed_imports:
+            try:
+                return import_module(name)
+            except Exception as error:
+                self._failed_imports[name] = f"importing {name} has failed with {type(error).__name__}: {error}"
+        raise _Unavailable(self._failed_imports[name])
+
+    def _find(self, number: int) -> None:
+        """Locate an object, if its module can be imported."""
+        if number not in self._objects and (root := self._path(number)[0]) in self._unlocated:
+            with suppress(_Unavailable):
+                self._locate(root)
+                self._obtain(root)
+
+    def _obtain(self, number: int) -> Any:
+        """Return the object for a record, in the script's state. Raise `_Unavailable` if there is none."""
+        self._find(number)
+        if number in self._applied:
+            if number not in self._objects:
+                raise _Unavailable("it contains itself")
+            return self._objects[number]
+        record = self._applied[number] = self._record(number)
+        try:
+            if record.kind == graph.LEAF:
+                return self._leaf(number, is_first=True)
+            if record.kind == graph.TUPLE:
+                return self._tuple(number)
+            if number not in self._objects:
+                self._bind(number, self._build(number))
+        except BaseException:
+            del self._applied[number]
+            raise
+        if self._depth > DEPTH_MAX:
+            self._deferred.append(number)
+        elif record.kind != graph.OPAQUE:
+            self._fill(number, None)
+        return self._objects[number]
+
+    def _build(self, number: int) -> Any:
+        record = self._record(number)
+        content = record.content
+        if record.kind == graph.MODULE:
+            return self._import(content)
+        if record.kind == graph.SCRIPT:
+            return script.lookup(content)
+        if record.kind in (graph.ROOT, graph.NAMED):
+            names = filter(None, content[1].split("."))
+            found: Any = self._import(content[0])
+            for name in names:
+                found = getattr(found, name, None)
+            if found is None:
+                raise _Unavailable(f"{content[0]} has no {content[1]}")
+            return found
+        if reason := self._obstacle(number):
+            raise _Unavailable(reason)
+        if record.kind == graph.OBJECT:
+            return graph.new_empty(self._obtain(content))
+        module = self._import(content[0])
+        code = marshal.loads(content[1]) if content[1] else _code_in(module, record.signature)
+        cells = [self._empty_cell(item[0]) for step, item in record.fields.items() if isinstance(step, int)]
+        return FunctionType(code, vars(module), None, None, tuple(cells))
+
+    def _empty_cell(self, number: int) -> Any:
+        """Return a cell without filling it, because it may hold the function that is being built."""
+        return self._objects[number] if number in self._objects else self._bind(number, self._build(number))
+
+    def _obstacle(self, start: int) -> str:
+        """Return why an object cannot be built with all its parts, or ""."""
+        seen, waiting = {start}, [start]
+        while waiting:
+            number = waiting.pop()
+            if number != start:
+                self._find(number)
+            if number in self._objects:
+                continue
+            record = self._record(number)
+            if record.kind == graph.OPAQUE:
+                return str(record.content)
+            if record.kind == graph.OBJECT and record.content is None:
+                return f"a {record.signature} cannot be pickled"
+            if record.kind == graph.LEAF and record.content[1] is None:
+                return "it is too large"
+            parts = {item[0] for item in record.fields.values() if type(item) is list and item != KEEP} - seen
+            seen |= parts
+            waiting += parts
+        return ""
+
+    def _tuple(self, number: int) -> Any:
+        own = self._objects.get(number)
+        fields = graph.fields_of(own) if own is not None else {}
+        items = [
+            self._chosen(number, step, item, fields.get(step, MISSING), is_first=own is not None)
+            for step, item in self._record(number).fields.items()
+        ]
+        if any(each is MISSING for each in items):
+            raise _Unavailable(self._obstacle(number) or "one of its items cannot be rebuilt")
+        is_same = own is not None and len(own) == len(items) and all(a is b for a, b in zip(own, items, strict=True))
+        return own if is_same else self._bind(number, tuple(items))
+
+    def _leaf(self, number: int, *, is_first: bool) -> Any:
+        record, own = self._record(number), self._objects.get(number, MISSING)
+        digest, data = record.content
+        if is_first and own is not MISSING and leaves.digest(own, self._reference) == digest:
+            return own
+        try:
+            if data is None:
+                raise _Unavailable("it is too large")
+            copy = self._load(data)
+        except _Unavailable as error:
+            if own is MISSING:
+                raise
+            if not self._keeps_own(record.parent, record.step, own, None, is_first=is_first):
+                self._report(number, None, f"it cannot be sent, because {error}")
+            return own
+        if own is MISSING:
+            return self._bind(number, copy)
+        if is_first and (
+            leaves.are_equal(own, copy) or self._keeps_own(record.parent, record.step, own, copy, is_first=True)
+        ):
+            return own
+        if lost := leaves.lost_by_pickling(own):
+            self._report(number, None, f"its pickle leaves out {lost}")
+        return own if leaves.overwrite(own, copy) else self._bind(number, copy)
+
+    def _reference(self, value: Any) -> int | None:
+        return self._numbers.get(id(value)) if graph.has_identity(type(value)) else None
+
+    def _load(self, data: Any) -> Any:
+        try:
+            pickled, buffers = self._open_input(data) if isinstance(data, int) else (data[0], map(bytearray, data[1]))
+            unpickler = unpickling.Unpickler(io.BytesIO(pickled), buffers=buffers)
+            unpickler.persistent_load = self._obtain  # type: ignore[method-assign]
+            return unpickler.load()
+        except _Unavailable:
+            raise
+        except Exception as error:
+            raise _Unavailable(f"unpickling it has failed with {type(error).__name__}: {error}") from None
+
+    # --- Setting fields ---
+
+    def _update(self, number: int) -> None:
+        old, new = self._applied[number], self._record(number)
+        if graph.is_same_record(old, new):
+            return
+        self._applied[number], before = new, self._objects[number]
+        if new.kind == graph.OPAQUE:
+            self._report(number, None, f"it cannot be sent, because {new.content}")
+        elif new.kind != graph.LEAF:
+            self._fill(number, old)
+        elif (after := self._leaf(number, is_first=False)) is not before:
+            for holder, record in self._applied.items():
+                if [number] in record.fields.values() and record.kind != graph.TUPLE:
+                    fields = graph.fields_of(self._objects[holder])
+                    self._set(holder, fields, {step: after for step, each in fields.items() if each is before})
+
+    def _fill(self, number: int, old: Record | None) -> None:
+        """Set the fields that differ from the object's own, or from those of `old`, the record's earlier version."""
+        record, value = self._applied[number], self._objects[number]
+        if not record.fields and (record.kind not in (graph.ROOT, graph.OBJECT) or not record.is_whole):
+            return
+        own = graph.fields_of(value)
+        wanted = record.fields
+        if old is not None:
+            wanted = {step: it for step, it in wanted.items() if not graph.is_same_atom(it, old.fields.get(step, own))}
+            if any(isinstance(step, int) for step in [*wanted, *(old.fields.keys() - record.fields.keys())]):
+                wanted |= {step: item for step, item in record.fields.items() if not isinstance(step, str)}
+        self._depth += 1
+        try:
+            new = {
+                step: self._chosen(number, step, item, own.get(step, MISSING), is_first=old is None)
+                for step, item in wanted.items()
+            }
+        finally:
+            self._depth -= 1
+        if record.kind == graph.FUNCTION:  # Its cells cannot be replaced.
+            new = {step: each for step, each in new.items() if isinstance(step, str)}
+        if any(each is MISSING and isinstance(step, int) for step, each in new.items()):
+            return  # One of the items could not be built, and the positions of the others depend on it.
+        for step in own if old is None else old.fields:
+            if step not in record.fields and self._is_deleted(number, step, own.get(step), is_first=old is None):
+                new[step] = MISSING
+        self._set(number, own, new, reorders=old is None)
+
+    def _set(self, number: int, own: dict[Step, Any], new: dict[Step, Any], *, reorders: bool = False) -> None:
+        value = self._objects[number]
+        changed = {step: each for step, each in new.items() if each is not own.get(step, MISSING)}
+        keys, own_keys = ([step for step in each if isinstance(step, tuple)] for each in (new, own))
+        if any(isinstance(step, int) for step in changed) or (reorders and keys != own_keys):
+            order = {**dict.fromkeys(self._applied[number].fields), **own, **new}
+            graph.set_items(
+                value, {step: it for step in order if (it := new.get(step, own.get(step, MISSING))) is not MISSING}
+            )
+        for step, each in changed.items():
+            if not isinstance(step, int):
+                with suppress(AttributeError, TypeError):  # An attribute of a class may be read-only.
+                    graph.set_field(value, step, each)
+
+    def _is_deleted(self, number: int, step: Step, own: Any, *, is_first: bool) -> bool:
+        record = self._record(number)
+        if not is_first or (record.kind == graph.OBJECT and record.is_whole):
+            return not self._keeps_own(number, step, own, MISSING, is_first=is_first)
+        # Python and the import system add names to modules and classes.
+        is_added = not isinstance(step, str) or step.startswith("_") or isinstance(own, ModuleType)
+        return record.is_whole and not is_added and not self._keeps_own(number, step, own, MISSING, is_first=True)
+
+    def _chosen(self, holder: int, step: Step, item: Any, own: Any, *, is_first: bool) -> Any:
+        """Return the value that a field should have. `own` is its present value."""
+        if type(item) is not list:
+            is_kept = graph.is_same_atom(item, own) or self._keeps_own(holder, step, own, item, is_first=is_first)
+            return own if is_kept else item
+        if item == KEEP:
+            return own
+        number = item[0]
+        record = self._record(number)
+        if record.kind in (graph.MODULE, graph.NAMED) and own is not MISSING and number not in self._objects:
+            if graph.signature(own) == record.signature:
+                self._bind(number, own)
+        elif record.kind not in (graph.MODULE, graph.NAMED):
+            self._find(number)
+        if self._objects.get(number, self) is not own:
+            if record.kind == graph.OPAQUE and own is not MISSING and graph.signature(own) == record.signature:
+                return own
+            if self._keeps_own(holder, step, own, None, is_first=is_first):
+                return own
+        try:
+            return self._obtain(number)
+        except _Unavailable as error:
+            if not self._record(holder).is_internal:
+                self._report(holder, step, f"the script's value cannot be sent, because {error}")
+            return own
+
+    # --- Values that belong to this process ---
+
+    def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
+        """Return whether a field that differs from the script's value, `other`, is right as it is."""
+        if not is_first or holder < 0:
+            return False
+        if self._evidence.is_moved_path(own, other):
+            return True
+        root, steps = self._path(holder)
+        snapshot, steps = self._snapshot, [*steps, step]
+        if self._record(root).kind != graph.ROOT or not self._is_original(holder):
+            return False
+        module, top = self._record(root).content[0], str(steps[0])
+        if top not in self._evidence.derived(module):
+            return False
+        if any((each[0] if isinstance(each, tuple) else each) in snapshot.written for each in (top, step)):
+            return False
+        item = self._record(root).fields.get(top)
+        if type(item) is list and item[0] in snapshot.taken:
+            return False
+        is_mutable = len(steps) > 1 or graph.has_identity(type(own))
+        is_hidden = self._record(holder).is_internal or leaves.is_generator(own)
+        may_be_changed = is_mutable and (top in snapshot.mentioned or not is_hidden)
+        if may_be_changed or module in snapshot.passed or top in self._evidence.assigned(module):
+            reason = f"{module} derives {top} from its process or machine, so the script may not have changed it"
+            self._report(holder, step, reason)
+        return True
+
+    def _is_original(self, number: int) -> bool:
+        """Return whether an object was made by this process's import, and not built from its record."""
+        record = self._record(number)
+        parent = self._objects.get(record.parent, MISSING)
+        if record.parent < 0 or parent is MISSING:
+            return record.kind == graph.ROOT
+        return graph.fields_of(parent).get(record.step) is self._objects.get(number) and self._is_original(
+            record.parent
+        )
+
+    def _report(self, number: int, step: Step | None, reason: str) -> None:
+        path = self._describe(number) + ("" if step is None else graph.step_text(step))
+        self._evidence.warn(
+            f"{path} is not the same in the workers as in the script: {reason}. Set it in an initializer"
+        )
+
+    def _describe(self, number: int) -> str:
+        root, steps = self._path(number)
+        record = self._record(root)
+        start = ".".join(filter(None, record.content)) if record.kind == graph.ROOT else f"<{record.signature}>"
+        return start + "".join(map(graph.step_text, steps))
+
+
+def _code_in(module: Any, signature: str) -> CodeType:
+    """Find the code of a `def` that this process has not executed, or whose function has been replaced."""
+    waiting = [module.__loader__.get_code(module.__name__)]
+    while waiting:
+        code: CodeType = waiting.pop()
+        if f"function {module.__name__}.{code.co_qualname} {code.co_firstlineno}" == signature:
+            return code
+        waiting += (each for each in code.co_consts if isinstance(each, CodeType))
+    raise _Unavailable("its code is not part of its module")

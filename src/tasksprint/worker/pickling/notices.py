@@ -1,0 +1,106 @@
+"""Carries a worker's warnings to the script, inside the pickle of a call's outcome.
+
+On a long-running cluster, a warning that a worker prints reaches only the job's log. A notice is instead issued by the
+process that unpickles the outcome, so it needs no message of its own. If that process is another worker, it passes the
+notice on.
+"""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from typing import Any
+
+from tasksprint.worker.pickling import given
+
+SEEDS_KEPT = 10_000
+REPEATED_NUMBERS = (
+    "the calls of this Executor draw the same random numbers as those of an earlier one, because both use the default "
+    "seed: give each Executor its own seed=, or seed=None for a new one in every run"
+)
+
+caller = ""  # In a worker, the id of its Executor.
+_pending: list[str] = []
+_unless_raised: list[str] = []
+_known: set[str] = set()  # The warnings that this process has passed on or issued.
+_drawn: dict[int, str] = {}  # For the seed of each call that has drawn random numbers, the id of its Executor.
+
+
+def warn(text: str) -> None:
+    """Warn the script, once, with the next outcome of this worker."""
+    if text not in _known:
+        _known.add(text)
+        _pending.append(text)
+        if not given.is_node:  # The nodes of a MapReduce job have no outcomes to attach it to.
+            issue_here()
+
+
+def warn_unless_raised(text: str) -> None:
+    """Like `warn`, but only if the running call returns a value."""
+    if text not in _known and text not in _unless_raised:
+        _unless_raised.append(text)
+
+
+def begin_call() -> None:
+    _unless_raised.clear()
+
+
+def attach(value: Any, drawn_seed: int | None = None) -> Any:
+    """Return an object that is unpickled as `value`. Pass the call's seed to report that it drew random numbers."""
+    if not (_pending or _unless_raised) and drawn_seed is None:
+        return value
+    return _Attached(value, caller, _take(has_raised=False), drawn_seed)
+
+
+def attach_to_error(error: BaseException) -> None:
+    """Add the pending warnings to a call's exception, which they may explain."""
+    for text in _take(has_raised=True, keeps=True):
+        if text not in getattr(error, "__notes__", ()):
+            BaseException.add_note(error, text)
+
+
+def issue_here() -> None:
+    """Print the pending warnings in this process, for an outcome whose pickle must not change."""
+    for text in _take(has_raised=False):
+        print(f"tasksprint: warning: {text}", file=sys.stderr)
+
+
+def _take(*, has_raised: bool, keeps: bool = False) -> list[str]:
+    for text in () if has_raised else _unless_raised:
+        warn(text)
+    _unless_raised.clear()
+    taken = _pending.copy()
+    if not keeps:
+        _pending.clear()
+    return taken
+
+
+class _Attached:
+    def __init__(self, *parts: Any) -> None:
+        self._parts = parts
+
+    def __reduce__(self) -> Any:
+        return received, self._parts
+
+
+def type_name(value: Any) -> str:
+    """Return the name of the type of a value that `attach` may have wrapped."""
+    return type(value._parts[0] if type(value) is _Attached else value).__name__
+
+
+def received(value: Any, sender: str, texts: list[str], drawn_seed: int | None) -> Any:
+    """Issue the warnings that came with a value, once for each Executor, and return the value."""
+    if given.is_node:
+        for text in texts:
+            warn(text)
+        return value
+    keyed = [(f"{sender} {text}", text) for text in texts]
+    if drawn_seed is not None and _drawn.get(drawn_seed, sender) != sender:
+        keyed.append((REPEATED_NUMBERS, REPEATED_NUMBERS))
+    elif drawn_seed is not None and len(_drawn) < SEEDS_KEPT:
+        _drawn[drawn_seed] = sender
+    for key, text in keyed:
+        if key not in _known:
+            _known.add(key)
+            warnings.warn_explicit(text, RuntimeWarning, "tasksprint", 0, "tasksprint")
+    return value

@@ -1,0 +1,210 @@
+"""Checks that the objects of modules are the same in a call as in the script, or that a warning says otherwise."""
+
+import importlib
+import multiprocessing.pool
+import os
+import pickle
+import sqlite3
+import textwrap
+import warnings
+from contextlib import contextmanager
+from pathlib import Path
+
+import checks
+import numpy
+
+
+def module(name, text):
+    Path(f"{name}.py").write_text(textwrap.dedent(text))
+    importlib.invalidate_caches()
+    return importlib.import_module(name)
+
+
+@contextmanager
+def warned(*texts):
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        yield
+    messages = [str(each.message) for each in caught]
+    assert len(messages) == len(texts) and all(map(str.__contains__, messages, texts)), messages
+
+
+class Element:
+    def __init__(self, symbol):
+        self.symbol = symbol
+
+
+class Forgetful:
+    def __init__(self):
+        self.steps, self._cache = 0, {1: 2}
+
+    def __reduce__(self):
+        return Forgetful, ()
+
+
+class Table:
+    rows = [Element("first")]
+
+
+def counter():
+    count = 0
+
+    def increase():
+        nonlocal count
+        count += 1
+
+    return increase, lambda: count
+
+
+ELEMENTS = [Element("H"), Element("O")]
+MASS = dict(zip(ELEMENTS, [1, 16], strict=True))
+FIRST_ROW = Table.rows[0]
+GRID = numpy.zeros((3, 3))
+EDGE = GRID[:, 0]
+increase, current = counter()
+TOOLS = Element("tools")
+TOOLS.database, TOOLS.map = sqlite3.connect(":memory:"), multiprocessing.pool.ThreadPool(1).map
+SIMULATORS = {"a": Forgetful()}
+
+
+def check_a_global_shares_parts_with_one_that_an_earlier_call_has_changed(ex):
+    ex.submit(lambda: setattr(ELEMENTS.pop(0), "symbol", "D")).result()
+    assert ex.submit(lambda: [(each.symbol, each in ELEMENTS) for each in MASS]).result() == [("D", False), ("O", True)]
+    ELEMENTS[1] = Element("O")  # The pickle of the list stays the same.
+    assert ex.submit(lambda: [each in ELEMENTS for each in MASS]).result() == [True, False]
+
+
+def check_class_attributes_views_and_closures_share_their_parts(ex):
+    assert ex.submit(lambda: len(Table.rows)).result() == 1
+    assert ex.submit(lambda: FIRST_ROW is Table.rows[0]).result()
+    assert ex.submit(lambda: GRID.fill(2) or EDGE.tolist()).result() == [2, 2, 2]
+    assert ex.submit(lambda: increase() or current()).result() == 1
+
+
+def check_a_part_that_cannot_be_pickled_fails_only_the_calls_that_use_it(ex):
+    def guarded():
+        try:
+            return TOOLS.database.execute("select 1")
+        except Exception:
+            return None
+
+    assert ex.submit(lambda: TOOLS.symbol).result() == "tools"
+    error = ex.submit(lambda: TOOLS.map(abs, [1])).exception()
+    assert isinstance(error, pickle.PicklingError) and str(error).startswith("TOOLS.map, a part of the global")
+    assert "TOOLS.database" in str(ex.submit(lambda: isinstance(TOOLS.database, sqlite3.Connection)).exception())
+    with warned("a call has caught this error: TOOLS.database"):
+        assert ex.submit(guarded).result() is None
+
+
+def check_a_copy_that_has_lost_state_causes_one_warning(ex):
+    with warned():
+        assert ex.submit(lambda: SIMULATORS["a"].steps).result() == 0
+    with warned("SIMULATORS['a'].steps is not the same in the workers"):
+        for SIMULATORS["a"].steps in (1, 2):
+            SIMULATORS[SIMULATORS["a"].steps] = "a new version"
+            ex.submit(lambda: len(SIMULATORS)).result()
+
+
+def check_later_changes_to_a_modules_objects_keep_what_calls_have_stored(ex):
+    text = "import types\nsettings = types.SimpleNamespace(rate=1 / 2)\ndef look(): return vars(settings)"
+    model = module("model", text + "\ndef store(): settings.stored = True")
+    ex.submit(model.store).result()
+    futures = []
+    for model.settings.rate in (1, 1.0, [2], 0.5):
+        futures.append(ex.submit(model.look))
+    assert repr([each.result() for each in futures]) == repr(
+        [{"rate": it, "stored": True} for it in (1, 1.0, [2], 0.5)]
+    )
+
+
+def check_patched_functions_and_methods_arrive(ex):
+    text = """
+        import functools
+        def rate(): return 1
+        class Model:
+            def __call__(self): return rate()
+            def twice(self): return 2 * self()
+        @functools.singledispatch
+        def kind(value): return "other"
+        def look(): return Model().twice(), kind(1)
+    """
+    patched = module("patched", text)
+    original = patched.rate
+    patched.rate = lambda: original() + 10
+    patched.Model.__call__ = lambda self: patched.rate() + 100
+    patched.kind.register(int, lambda _: "integer")
+    with warned():
+        assert ex.submit(patched.look).result() == patched.look() == (222, "integer")
+
+
+def check_values_of_the_process_stay_unless_the_script_assigns_them(ex):
+    text = """
+        import os, pathlib, random, time, uuid
+        PID, SEED, DATA = os.getpid(), int(time.time()), pathlib.Path(__file__).parent / "per_process.py"
+        RUN, GENERATOR = {"id": uuid.uuid4().hex, "steps": 1}, random.Random()
+        def look(): return PID == os.getpid(), SEED, DATA.exists(), RUN["steps"], GENERATOR.random()
+    """
+    own = module("per_process", text)
+    own.SEED, own.RUN["steps"] = 7, 2
+    with warned("per_process.RUN['id'] is not the same in the workers"):
+        *found, number = ex.submit(own.look).result()
+    assert found == [True, 7, True, 2] and number != own.look()[-1]
+
+
+def check_what_cannot_be_sent_to_a_module_is_named(ex):
+    text = """
+        import concurrent.futures, sqlite3
+        database, extra, threads = sqlite3.connect(":memory:"), None, concurrent.futures.ThreadPoolExecutor(1)
+        def look(): return database.execute("select 1").fetchone(), extra, threads.submit(abs, -1).result()
+    """
+    resources = module("resources", text)
+    resources.look()
+    resources.extra = sqlite3.connect(":memory:")
+    with warned("resources.extra is not the same in the workers"):
+        assert ex.submit(resources.look).result() == ((1,), None, 1)
+
+
+def check_large_values_arrive_if_the_script_names_them_and_are_compared_otherwise(ex):
+    text = """
+        import numpy
+        NAMED, HIDDEN, SAME = numpy.zeros(500_000), numpy.zeros(500_000), numpy.ones(500_000)
+        def change(): HIDDEN[0] = 1
+        def look(): return NAMED[0], HIDDEN[0], SAME[0]
+    """
+    large = module("large", text)
+    large.NAMED[0] = 1
+    large.change()
+    with warned("large.HIDDEN is not the same in the workers"):
+        assert ex.submit(large.look).result() == (1, 0, 1)
+
+
+def check_a_long_chain_of_objects_arrives(ex):
+    chain = module("chain", "class Link: ...\nfirst = None\ndef length(it): return it and 1 + length(it.rest) or 0")
+    for _ in range(400):
+        link = chain.Link()
+        link.rest, chain.first = chain.first, link
+    assert ex.submit(lambda: chain.length(chain.first)).result() == 400
+
+
+def check_settings_and_objects_of_libraries_arrive(ex):
+    assert ex.submit(lambda: repr(numpy.array([1 / 3]))).result() == "array([0.33])"
+    assert ex.submit(lambda: importlib.import_module("mime" + "types").suffix_map[".xz2"]).result() == ".xz"
+    assert "heavy" not in ex.submit(lambda: list(__import__("sys").modules)).result()
+
+
+def check_imports_that_extend_a_module_are_repeated(ex):
+    assert ex.submit(lambda: "abc".encode("backwards")).result() == b"cba"
+
+
+if __name__ == "__main__":
+    import mimetypes
+
+    mimetypes.suffix_map[".xz2"] = ".xz"
+    numpy.set_printoptions(precision=2)
+    module("heavy", "import time\ntime.sleep(0)")
+    codec = "codecs.CodecInfo(lambda text, errors='strict': (text[::-1].encode(), len(text)), None)"
+    module("backwards", f"import codecs\ncodecs.register(lambda name: {codec} if name == 'backwards' else None)")
+    import backwards  # noqa: F401
+    import heavy  # noqa: F401
+
+    checks.run(checks.executor())
+    os._exit(0)  # The thread pool is never closed.
