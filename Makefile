@@ -26,7 +26,8 @@ quick:              ## Run the tests that start no cluster.
 fuzz:               ## Feed INPUTS mutated inputs to each decoder.
 	python -m tests.fuzz --inputs $(INPUTS)
 
-differential:       ## Compare generated programs on a process pool and on Executors, for MINUTES minutes.
+differential:       ## Compare generated programs on a process pool and on Executors, twice for MINUTES minutes.
+	python -m tests.differential.module_runs --minutes $(MINUTES)
 	python -m tests.differential --minutes $(MINUTES)
 
 actors:             ## Compare actors with plain objects while real processes are killed, for MINUTES minutes.

@@ -1,5 +1,8 @@
+import subprocess
+import sys
+
 import pytest
-from tests.cluster.isolated import isolated_cluster
+from tests.cluster.isolated import PROJECT, isolated_cluster
 from tests.differential.comparison import differences, generate
 
 pytestmark = pytest.mark.cluster
@@ -15,3 +18,9 @@ def cluster(tmp_path_factory):
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_generated_program_has_the_outcomes_of_a_process_pool(cluster, tmp_path, seed):
     assert differences(generate(seed, 20, is_large=False), tmp_path, cluster) == []
+
+
+def test_programs_of_several_modules_have_the_outcomes_of_fork_and_spawn():
+    command = [sys.executable, "-m", "tests.differential.module_runs", "--from-seed", "1", "--seeds", "8"]
+    done = subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=False, timeout=280)
+    assert (done.returncode, "8 programs equal" in done.stdout) == (0, True), done.stdout + done.stderr
