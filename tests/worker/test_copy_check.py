@@ -101,7 +101,16 @@ def test_a_dropped_cache_lock_or_connection_is_not_lost():
     cached, connection = Drops(cache={1: 2}), sqlite3.connect(":memory:")
     assert cached.area == 12
     assert_faithful(cached=cached, lock=Drops(dropped=threading.Lock()), connection=Drops(dropped=connection))
+    connection.execute("CREATE TABLE only_in_memory (x)")
+    assert lost(Drops(dropped=connection)) == [".dropped"]
     connection.close()
+
+
+def test_a_file_that_is_opened_again_must_have_the_same_position():
+    with open(__file__) as original, open(__file__) as copy:
+        assert lost_state(original, copy) == []
+        original.readline()
+        assert lost_state(original, copy) == [""]
 
 
 @pytest.mark.parametrize(

@@ -232,6 +232,8 @@ class _Walk:
     def _compare(self, old: Any, new: Any) -> None:
         kind: Any = type(old)
         if transient.is_handle(kind):
+            if transient.state_of_handle(old) != transient.state_of_handle(new):
+                self._differs()
             return
         if issubclass(kind, type) or kind.__name__ != type(new).__name__:
             self._other_type(old, new)

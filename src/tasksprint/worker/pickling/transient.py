@@ -6,9 +6,15 @@ recognized by name, so that nothing has to be imported.
 
 from __future__ import annotations
 
+import io
 import re
+import sys
+from contextlib import suppress
 from functools import lru_cache
+from itertools import islice
+from typing import Any
 
+ROWS_MAX = 10_000  # The number of rows of a database that are compared.
 # Every type of these modules is a lock or a handle.
 _MODULES = frozenset(
     [
@@ -62,6 +68,17 @@ def is_handle(kind: type) -> bool:
         or (base.__module__ != "__main__" and _is_client(base.__name__) and not base.__dictoffset__)
         for base in kind.__mro__
     )
+
+
+def state_of_handle(handle: Any) -> object:
+    """Return what a new handle to the same thing would lack: the position of a reader, or a database in memory."""
+    with suppress(Exception):
+        if isinstance(handle, io.IOBase) and not handle.writable():
+            return handle.tell() or None
+        is_database = isinstance(handle, getattr(sys.modules.get("sqlite3"), "Connection", ()))
+        if is_database and not handle.execute("PRAGMA database_list").fetchone()[2]:
+            return list(islice(handle.iterdump(), ROWS_MAX))[1:-1] or None
+    return None
 
 
 @lru_cache(1024)
