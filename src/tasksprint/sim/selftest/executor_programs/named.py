@@ -26,7 +26,8 @@ def _record(path: Path, count: int) -> None:
 @step
 def continued_calls(program: Program) -> None:
     if "named" not in program.state:
-        actor, plain = program.executor.named_actor("ledger", Ledger), Ledger()
+        executor = program.executor.options(saves="periodic" if program.seed % 3 else "auto")
+        actor, plain = executor.named_actor("ledger", Ledger), Ledger()
         count = actor.count().result()
         if not _size(ACKNOWLEDGED) <= count <= _size(SUBMITTED):
             known = f"{_size(ACKNOWLEDGED)} were acknowledged and {_size(SUBMITTED)} submitted"
