@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from enum import Enum
 from functools import lru_cache
 from importlib import import_module
-from importlib.machinery import ModuleSpec, SourceFileLoader
+from importlib.machinery import ModuleSpec
 from itertools import islice
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
@@ -78,7 +78,7 @@ _NOTHING = Content(MISSING, b"")
 
 @lru_cache(4096)
 def _is_users(file: object) -> bool:
-    if not isinstance(file, str) or file.startswith(_LIBRARIES) or "-packages" + os.sep in file:
+    if not isinstance(file, str) or os.sep not in file or file.startswith(_LIBRARIES) or "-packages" + os.sep in file:
         return False
     return not any(_has_installed_packages(root) for root in sys.path if root and file.startswith(root + os.sep))
 
@@ -133,6 +133,8 @@ class OutsideState:
         finally:
             self._known, self._is_accepting = self._scan() | changed, False
             self._threads = set(threading.enumerate()).difference(threads)
+            # What other hooks do around an import must count as part of it, so this one has to come first.
+            sys.meta_path[:] = [self, *(each for each in sys.meta_path if each is not self)]
 
     def changed(self) -> dict[Place, Content]:
         """Return the places that the actor has changed, with their current contents."""
@@ -187,15 +189,17 @@ class OutsideState:
             spec = next(filter(None, (each.find_spec(name, path, target) for each in finders)), None)
         finally:
             self._is_finding = False
-        if spec is not None and isinstance(spec.loader, SourceFileLoader) and _is_users(spec.origin):
-            execute = spec.loader.exec_module
+        if spec is not None and _is_users(spec.origin) and hasattr(spec.loader, "exec_module"):
+            loader: Any = spec.loader
+            execute = loader.exec_module
 
             def execute_and_record(module: ModuleType) -> None:
+                loader.exec_module = execute  # The loader may serve other modules too.
                 with self.accepting():
                     execute(module)
                 self.imported.append(name)
 
-            spec.loader.exec_module = execute_and_record  # type: ignore[method-assign]
+            loader.exec_module = execute_and_record
         return spec
 
 
