@@ -328,7 +328,8 @@ def test_bag_groupby_keeps_all_items(inputs, outputs, monkeypatch):
     assert dict(groups.compute()) == {key: list(range(key, 100, 7)) for key in range(7)}
 
 
-def test_a_shuffle_has_two_tasks_for_each_partition_and_moves_each_row_once(bundles):
+def test_a_shuffle_has_two_tasks_for_each_partition_and_moves_each_row_once(bundles, monkeypatch):
+    monkeypatch.setattr("tasksprint.executor.dask.results.LIMIT", 1e6)  # A bundle that stops would be sent again.
     frame = pandas.DataFrame({"key": numpy.arange(400_000), "value": 1})
     assert dd.from_pandas(frame, npartitions=20).shuffle("key").map_partitions(len).compute().sum() == len(frame)
     names = Counter(dask.utils.key_split(key) for bundle, _ in bundles for key, _ in bundle.tasks)
