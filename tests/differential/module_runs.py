@@ -78,7 +78,9 @@ def differences(seed, folder, library, address, client):
     for where in [address, *["local"] * (seed % LOCAL_EVERY == 0)]:
         ours = outcomes(script, library, where=where, environment=environment, client=client)
         pairs = zip([*ours, None], [*expected, None], strict=False)
-        found += [f"{where}, call {at}:\n  {a}\n  is not\n  {b}" for at, (a, b) in enumerate(pairs) if a != b][:1]
+        found += [
+            f"{where}, call {at}:\n  {a!s:.500}\n  is not\n  {b!s:.500}" for at, (a, b) in enumerate(pairs) if a != b
+        ][:1]
     return found
 
 

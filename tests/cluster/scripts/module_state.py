@@ -177,6 +177,29 @@ def check_large_values_arrive_if_the_script_names_them_and_are_compared_otherwis
         assert ex.submit(large.look).result() == (1, 0, 1)
 
 
+def check_a_global_can_be_a_row_of_a_long_table(ex):
+    global ROW
+    table = module("table", "ROWS = [{'at': at} for at in range(5_000)]\ndef look(): return ROWS[7]")
+    ROW = table.ROWS[7]
+    ROW["script"] = 1
+    with warned():
+        assert ex.submit(lambda: ROW.update(call=2) or table.look()).result() == {"at": 7, "script": 1, "call": 2}
+
+
+def check_a_module_that_is_imported_after_a_change_sees_it(ex):
+    module("choices", "OPTIONS = {}\nNAMES = []")
+    Path("chosen.py").write_text(
+        "import choices\nchoices.NAMES.append(choices.OPTIONS['name'])\ndef look(): return choices.NAMES"
+    )
+    importlib.invalidate_caches()
+    import choices
+
+    choices.OPTIONS["name"], _ = "late", choices.NAMES.append("early")
+    import chosen
+
+    assert ex.submit(chosen.look).result() == ["early", "late"]
+
+
 def check_a_long_chain_of_objects_arrives(ex):
     chain = module("chain", "class Link: ...\nfirst = None\ndef length(it): return it and 1 + length(it.rest) or 0")
     for _ in range(400):

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import gc
 import marshal
 import os
 import sys
 from collections import Counter, deque
+from collections.abc import Hashable
 from concurrent.futures import Executor
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -22,6 +24,8 @@ from tasksprint.worker.caller_code.object_graph import Record, Step
 from tasksprint.worker.pickling import blobs, by_value
 
 OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
+CONTAINER_ITEMS = 2_000  # A longer container is a leaf, whatever it holds.
+INDEXED_ITEMS = 200_000  # A global of the script that is an item of a longer container is copied.
 _DESCRIPTORS = {staticmethod: "__func__", classmethod: "__func__", property: "fget", cached_property: "func"}
 _NAMES = ("__name__", "__qualname__", "__module__")
 _MADE_BY_PYTHON = ("member_descriptor", "getset_descriptor", "_tuplegetter", "_abc_data", "_Feature", "CField")
@@ -38,6 +42,7 @@ class Node:
     root: int
     is_internal: bool = False  # Whether it lies inside an object of a library.
     place: Place | None = None  # For a root that has only one attribute of a library.
+    key: Hashable = None  # Its key in `ModuleObjects.numbers`.
 
 
 @dataclass(slots=True)
@@ -57,11 +62,13 @@ class ModuleObjects:
     def __init__(self, *, has_script: bool) -> None:
         """Without `has_script`, the workers have no copy of the script's globals, so its functions are copied."""
         self.nodes: dict[int, Node] = {}
-        self.numbers: dict[int, int] = {}  # By `id`.
+        self.numbers: dict[Hashable, int] = {}  # By `id`, or by `id` and root for what no module owns.
         self._has_script = has_script
         self._roots: dict[Any, int] = {}
         self._unvisited: deque[int] = deque()
         self._counts: Counter[int] = Counter()
+        self._in_leaves: dict[int, int] = {}  # For the `id` of each item of a long container, the container.
+        self._steps: tuple[int, dict[int, Step]] = (-1, {})  # Where the items of the latest such container are.
         self._next = 0
 
     def root(self, name: str) -> int:
@@ -89,8 +96,17 @@ class ModuleObjects:
 
     def forget(self, number: int) -> None:
         node = self.nodes.pop(number)
-        self.numbers.pop(id(node.value), None)
+        self.numbers.pop(node.key, None)
         self._counts[node.root] -= 1
+
+    def number_in_leaf(self, value: Any) -> int | None:
+        """Return the number of an item of a long container, or None."""
+        leaf = self._in_leaves.get(id(value), -1)
+        if leaf not in self.nodes or self._counts[self.nodes[leaf].root] > OBJECTS_PER_MODULE:
+            return None
+        if self._steps[0] != leaf:
+            self._steps = leaf, {id(each): step for step, each in graph.fields_of(self.nodes[leaf].value).items()}
+        return self._number(value, leaf, self._steps[1][id(value)]) if id(value) in self._steps[1] else None
 
     def number_in_library(self, value: Any) -> int | None:
         """Return the number of an object that is a global of a library, or None."""
@@ -103,18 +119,20 @@ class ModuleObjects:
         number, self._next = self._next, self._next + 1
         self.nodes[number] = node
         if node.kind != graph.ROOT:
-            self.numbers[id(node.value)] = number
+            self.numbers[node.key] = number
         self._counts[node.root] += 1
         self._unvisited.append(number)
         return number
 
     def _number(self, value: Any, parent: int, step: Step) -> int:
-        if id(value) in self.numbers:
-            return self.numbers[id(value)]
         kind, holder = type(value), self.nodes[parent]
+        for key in (id(value), (id(value), holder.root)):
+            if key in self.numbers:
+                return self.numbers[key]
         if holder.place is None and graph.has_identity(kind) and (number := self.number_in_library(value)) is not None:
             return number
-        if issubclass(kind, script.NAMED) and _is_defined_at_top(value):
+        is_at_top = issubclass(kind, script.NAMED) and _is_defined_at_top(value)
+        if is_at_top:
             # A worker finds it in its own module, even if nothing has registered it in the present one.
             parent, step = self.root(value.__module__), value.__qualname__
             holder = self.nodes[parent]
@@ -122,7 +140,13 @@ class ModuleObjects:
         node = Node(value, graph.LEAF, parent, step, holder.root, is_internal)
         with suppress(Exception):  # A proxy may raise anything. As a leaf, it is left to `pickle`.
             node.kind = self._kind(node, holder)
-        return self._add(node)
+        # Unrelated modules may hold the same constant or function of a library. Neither must depend on the other.
+        is_owned = is_at_top or (graph.has_identity(kind) and node.kind not in (graph.NAMED, graph.SCRIPT))
+        node.key = id(value) if is_owned else (id(value), holder.root)
+        number = self._add(node)
+        if node.kind == graph.LEAF and issubclass(kind, dict | list | tuple) and _length(value) <= INDEXED_ITEMS:
+            self._in_leaves.update(dict.fromkeys(map(id, _objects_in(value)), number))
+        return number
 
     def _is_of_library(self, node: Node) -> bool:
         """Return whether an object is a library's function, or an instance of a library's class that has methods."""
@@ -140,7 +164,8 @@ class ModuleObjects:
             return self._kind_of_named(value)
         if holder.place is not None and holder.place.belongs_to_process:
             return graph.OPAQUE
-        is_long = issubclass(kind, dict | list | tuple) and _length(value) > graph.ITEMS_MAX
+        length = _length(value) if issubclass(kind, dict | list | tuple) else 0
+        is_long = length > CONTAINER_ITEMS or (length > graph.ITEMS_MAX and not _objects_in(value))
         if is_long or (self._counts[node.root] > OBJECTS_PER_MODULE and kind is not CellType):
             return graph.LEAF
         if kind is tuple:
@@ -256,6 +281,12 @@ class ModuleObjects:
 def _length(value: Any) -> int:
     base: Any = next(each for each in (dict, list, tuple) if issubclass(type(value), each))
     return int(base.__len__(value))
+
+
+def _objects_in(container: Any) -> list[Any]:
+    """Return the items of a container, or [] if all are numbers or strings."""
+    items = gc.get_referents(container)
+    return [] if blobs.SIMPLE.issuperset(map(type, items)) else items
 
 
 def _is_defined_at_top(value: Any) -> bool:

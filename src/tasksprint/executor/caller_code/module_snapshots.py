@@ -61,6 +61,8 @@ class ModuleSnapshots:
         if value is os.environ and not (self._owner and self._owner.is_local):  # The workers' own has other variables.
             return None
         number = self._objects.numbers.get(id(value))
+        if number is None:
+            number = self._objects.number_in_leaf(value)
         return self._objects.number_in_library(value) if number is None else number
 
     def cover(self) -> None:
@@ -107,9 +109,8 @@ class ModuleSnapshots:
         steps = {step[0] if isinstance(step, tuple) else step for it in records.values() for step in it.fields}
         main = map(id, list(vars(sys.modules["__main__"]).values()))
         taken = frozenset(self._objects.numbers[each] for each in main if each in self._objects.numbers)
-        words = (self.script.written, self.script.mentioned, self.script.used_early)
-        written, mentioned, early = (frozenset(each & steps) for each in words)
-        snapshot = Snapshot(records, written, mentioned, early, frozenset(self.script.passed), taken)
+        written, mentioned = frozenset(self.script.written & steps), frozenset(self.script.mentioned & steps)
+        snapshot = Snapshot(records, written, mentioned, frozenset(self.script.passed), taken)
         return pickle.dumps(snapshot, blobs.PROTOCOL), self._uploads_of(records.values())
 
     def look_for_changes(self) -> None:

@@ -37,7 +37,7 @@ def repeated_imports(script: ScriptCode, is_mentioned: Callable[[str], bool]) ->
     waiting = [(each, each.bound not in script.read) for each in script.imports]
     read: set[str] = set()
     for each, is_unused in waiting:
-        name = each.name if each.name in sys.modules else each.name.rpartition(".")[0]
+        name = each.module
         top = name.partition(".")[0]
         # An import that renames something, or takes a function, is there to be used.
         is_for_effect = is_unused and name == each.name and each.bound in name.split(".")

@@ -32,6 +32,10 @@ class Import(NamedTuple):
     bound: str  # The variable that the statement assigns.
     is_renamed: bool
 
+    @property
+    def module(self) -> str:
+        return self.name if self.name in sys.modules else self.name.rpartition(".")[0]
+
 
 class _Chain(NamedTuple):
     """An expression such as `library.settings.rate`."""
@@ -53,7 +57,8 @@ class _Facts:
 @dataclass(slots=True)
 class ScriptCode:
     written: set[str] = field(default_factory=set)  # The attributes and keys that the code assigns.
-    used_early: set[str] = field(default_factory=set)  # The attributes that it uses before it imports a user module.
+    # For each user module that the code imports after other statements, the names that those have used.
+    used_before: dict[str, frozenset[str]] = field(default_factory=dict)
     mentioned: set[str] = field(default_factory=set)
     read: set[str] = field(default_factory=set)
     passed: set[str] = field(default_factory=set)  # The modules that it uses as values.
@@ -73,11 +78,15 @@ def read_script() -> ScriptCode:
         found.written |= facts.written
         found.mentioned |= facts.mentioned
         found.read |= facts.read
-        for each, earlier in facts.imports:
+        latest = -1
+        for each, used in facts.imports:
             found.imports[each] = None
-            module = each.name if each.name in sys.modules else each.name.rpartition(".")[0]
-            if earlier and module in sys.modules and may_be_user_module(module):
-                found.used_early |= earlier
+            module = each.module
+            if module in sys.modules and may_be_user_module(module):
+                position = list(sys.modules).index(module)
+                if used and position > latest:  # Otherwise an earlier import had loaded it.
+                    found.used_before[module] = used
+                latest = max(latest, position)
         for chain in sorted(facts.chains):
             _follow(chain, namespace, found)
     return found

@@ -72,4 +72,11 @@ class ScriptImports:
 
     def described(self, snapshot: Sequence[bytes | int], *, reports_draws: bool) -> Imports:
         repeated = [(name, sorted(hosts)) for name, hosts in self._repeated.items()]
-        return Imports(snapshot, self._snapshots.generation, repeated, dict(self._settings), reports_draws)
+        script, order = self._snapshots.script, [name for name in list(sys.modules) if name in self._modules.pinned]
+        direct = {each.module for each in script.imports}
+        late = {
+            name: ([each for each in order[: order.index(name)] if each in direct], used)
+            for name, used in script.used_before.items()
+            if name in order
+        }
+        return Imports(snapshot, self._snapshots.generation, repeated, late, dict(self._settings), reports_draws)

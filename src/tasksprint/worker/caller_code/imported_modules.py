@@ -11,7 +11,7 @@ import os
 import pickle
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from functools import cached_property
 from importlib import import_module
 from typing import Any, NamedTuple
@@ -32,6 +32,8 @@ class Imports(NamedTuple):
     generation: int  # It changes when the script reloads a module, which invalidates all records.
     # The imports to repeat, in order, each with the modules that it extends. It waits until one of those is imported.
     repeated: Sequence[tuple[str, Sequence[str]]]
+    # For each module that the script imported after other statements: its earlier imports, and the names used so far.
+    late: Mapping[str, tuple[Sequence[str], frozenset[str]]]
     settings: Mapping[str, bytes]  # The pickled settings of each library.
     reports_draws: bool  # Whether the script wants to know which calls draw random numbers.
 
@@ -48,7 +50,7 @@ class ImportedModules:
             code.is_moved_path,
         )
         self.state = ModuleState(evidence, given.raw)
-        self.imports = Imports((), 0, (), {}, reports_draws=False)
+        self.imports = Imports((), 0, (), {}, {}, reports_draws=False)
         self._repeated: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
         self._user_imports = 0  # The number of user modules whose import is in progress.
@@ -157,6 +159,8 @@ class ImportedModules:
         self._user_imports += is_of_user
         try:
             with self._keeping_state() if is_of_user and is_outermost else nullcontext():
+                if name in self.imports.late and name not in self._repeated:
+                    self._prepare_late_import(*self.imports.late[name])
                 yield
         finally:
             self._user_imports -= is_of_user
@@ -166,8 +170,15 @@ class ImportedModules:
         if is_outermost:
             self._module_count = 0
             self.catch_up(just_imported=name)
-        elif is_of_user:
-            self.state.assign_early(name)
+
+    def _prepare_late_import(self, earlier: Sequence[str], used: frozenset[str]) -> None:
+        """Set the globals that the script may have changed before it imported a module that reads them."""
+        changed = {name: steps for name in earlier if (steps := self.state.globals_among(name, used))}
+        for name in earlier if changed else ():
+            with suppress(Exception):
+                import_module(name)
+        for name in filter(_is_complete, changed):
+            self.state.assign_early(name, changed[name])
 
 
 def _is_complete(name: str) -> bool:

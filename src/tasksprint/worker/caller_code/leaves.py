@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import pickle
 from collections import deque
 from collections.abc import Callable
@@ -48,6 +49,17 @@ def lost_by_pickling(value: Any) -> str:
 
 def is_generator(value: Any) -> bool:
     return type(value).__name__ in _GENERATORS
+
+
+def restorer(value: Any) -> Callable[[], object] | None:
+    """For a container or a small array, return a function that undoes any change to its items."""
+    if type(value) in (list, dict, set, deque):
+        items, copy = gc.get_referents(value), value.copy()
+        return lambda: list(map(id, gc.get_referents(value))) == list(map(id, items)) or overwrite(value, copy)
+    if type(value).__name__ == "ndarray" and value.nbytes <= CHECKED_BYTES:
+        copy = value.copy()
+        return lambda: value.tobytes() == copy.tobytes() or overwrite(value, copy)
+    return None
 
 
 def overwrite(own: Any, copy: Any) -> bool:

@@ -36,7 +36,6 @@ class Snapshot(NamedTuple):
     # What the script's own code does. It decides the fate of the values that `own_values` finds.
     written: frozenset[str]  # The attributes and keys that it assigns.
     mentioned: frozenset[str]
-    used_early: frozenset[str]  # The attributes that it uses before it imports another user module.
     passed: frozenset[str]  # The modules that it hands to a function, such as `setattr`.
     taken: frozenset[int]  # The objects that are globals of the script too.
 
@@ -59,7 +58,7 @@ class ModuleState:
 
     def __init__(self, evidence: Evidence, open_input: Callable[[int], tuple[Any, blobs.Buffers]]) -> None:
         self._evidence, self._open_input = evidence, open_input
-        self._snapshot = Snapshot({}, frozenset(), frozenset(), frozenset(), frozenset(), frozenset())
+        self._snapshot = Snapshot({}, frozenset(), frozenset(), frozenset(), frozenset())
         self._changes: Mapping[int, Record] = {}
         self.roots: dict[str, list[int]] = {}  # The records of each module's namespace, or of its parts.
         self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
@@ -111,17 +110,25 @@ class ModuleState:
                 except Exception as error:  # A call may not need the part that has failed.
                     self._evidence.warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
 
-    def assign_early(self, name: str) -> None:
-        """Set the globals that the script may have changed before it imported the modules that are about to read them.
+    def globals_among(self, name: str, names: frozenset[str]) -> set[Step]:
+        """Return those of the names that are globals of a user module with data."""
+        fields = self._record(self.roots[name][0]).fields if name in self.roots else {}
+        records = {step: self._record(it[0]) for step, it in fields.items() if type(it) is list and it != KEEP}
+        return {
+            step for step in fields if step in names and (step not in records or records[step].kind >= graph.OBJECT)
+        }
 
-        The real comparison comes after those imports, so this one leaves no trace in this object.
+    def assign_early(self, name: str, steps: set[Step]) -> None:
+        """Set some globals of a module for an import that is about to read them.
+
+        The real comparison comes after that import, so this one leaves no trace in this object.
         """
-        root = self.roots.get(name, [-1])[0]
-        if root >= 0 and (steps := self._snapshot.used_early & self._record(root).fields.keys()):
+        root = self.roots[name][0]
+        if steps and root not in self._applied:
             early = ModuleState(self._evidence._replace(warn=lambda _: None), self._open_input)
             early.extend(self._snapshot)
             record = self._snapshot.records[root]
-            fields: dict[Step, Any] = {step: record.fields[step] for step in steps}
+            fields = {step: item for step, item in record.fields.items() if step in steps}
             early._changes = {root: record._replace(fields=fields, is_whole=False)}
             early.compare(name)
 
@@ -145,7 +152,12 @@ class ModuleState:
         """Undo what an import in the block does to the compared objects. The script's state includes its effects."""
         numbers = [number for number, it in self._applied.items() if it.kind in (graph.ROOT, graph.NAMED, graph.OBJECT)]
         before = [(self._objects[number], graph.fields_of(self._objects[number])) for number in numbers]
+        copies = [
+            leaves.restorer(self._objects[it]) for it, record in self._applied.items() if record.kind == graph.LEAF
+        ]
         yield
+        for restore in filter(None, copies):
+            restore()
         for value, fields in before:
             now = graph.fields_of(value)
             changed = [step for step in {**fields, **now} if now.get(step, MISSING) is not fields.get(step, MISSING)]
@@ -184,14 +196,16 @@ class ModuleState:
                 if record.parent not in fields:
                     fields[record.parent] = graph.fields_of(self._objects[record.parent])
                 found = fields[record.parent].get(record.step, MISSING)
-                is_free = id(found) not in self._numbers or not graph.has_identity(type(found))
+                is_free = id(found) not in self._numbers
                 if found is not MISSING and is_free and record.signature in (graph.signature(found), graph.ANY):
                     self._bind(number, found)
 
     def _bind(self, number: int, value: Any) -> Any:
         if number in self._objects:
             self._numbers.pop(id(self._objects[number]), None)
-        self._objects[number], self._numbers[id(value)] = value, number
+        self._objects[number] = value
+        if graph.has_identity(type(value)) and self._record(number).kind not in (graph.NAMED, graph.SCRIPT):
+            self._numbers[id(value)] = number
         return value
 
     def _import(self, name: str) -> ModuleType:
@@ -322,7 +336,7 @@ class ModuleState:
         return own if leaves.overwrite(own, copy) else self._bind(number, copy)
 
     def _reference(self, value: Any) -> int | None:
-        return self._numbers.get(id(value)) if graph.has_identity(type(value)) else None
+        return self._numbers.get(id(value))
 
     def _load(self, data: Any) -> Any:
         try:

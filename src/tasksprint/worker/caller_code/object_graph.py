@@ -32,7 +32,7 @@ TUPLE = 6  # None.
 LEAF = 7  # The digest of its pickle, and the pickle, or the number of its upload, or None if it is too large to send.
 OPAQUE = 8  # An object that cannot be pickled. The reason.
 
-ITEMS_MAX = 500  # A longer container is a leaf.
+ITEMS_MAX = 500  # A longer container of atoms is a leaf.
 ATOM_CHARS = 16 << 10  # A longer string is a leaf.
 # The value of a field is an atom, or a list with the number of a record, or this marker for a field to be left alone.
 KEEP = [-1]
