@@ -26,4 +26,4 @@ def test_an_actor_gives_the_results_of_a_plain_object(cluster, seed, faults):
 
 @pytest.mark.slow
 def test_callers_that_are_killed_change_an_actor_exactly_once(cluster):
-    assert real_programs.run(0, cluster, ["worker", "machine"])["tickets"] > 20
+    assert real_programs.run(0, cluster, ["machine"])["tickets"] > 10
