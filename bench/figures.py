@@ -41,10 +41,10 @@ TABLES = {
     "graphs": Table(comparisons.graphs, 240, ("Dask", "distributed", "NumPy", "pandas")),
     "actors": Table(comparisons.actors, 120, ("Ray",)),
     "faults": Table(commands.faults, 180),
-    "tasks": Table(commands.tasks, 60),
-    "graph-sizes": Table(comparisons.graph_sizes, 90, ("Dask",)),
+    "tasks": Table(commands.tasks, 90),
+    "graph-sizes": Table(comparisons.graph_sizes, 120, ("Dask",)),
     "large-data": Table(comparisons.large_data, 180, ("Dask", "distributed", "NumPy")),
-    "mapreduce": Table(commands.mapreduce, 120, ("DuckDB",)),
+    "mapreduce": Table(commands.mapreduce, 150, ("DuckDB",)),
     "job-sizes": Table(commands.job_sizes, 90),
     "large-clusters": Table(commands.large_clusters, 180),
 }
