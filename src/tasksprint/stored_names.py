@@ -64,6 +64,7 @@ TABLE = [
     ("apps.calls.script", "tasksprint.worker.caller_code.script", "fill_cell"),
     ("apps.calls.worker", "tasksprint.worker.process", "InitializerFailed MissingModule"),
     ("apps.calls.node", "tasksprint.worker.process", "MissingModule"),
+    ("worker.caller_code.exemptions", "tasksprint.worker.caller_code.exemptions", "Intent"),
     ("worker.caller_code.imported_modules", "tasksprint.worker.caller_code.imported_modules", "Imports install"),
     ("worker.caller_code.module_state", "tasksprint.worker.caller_code.module_state", "Snapshot"),
     ("worker.caller_code.object_graph", "tasksprint.worker.caller_code.object_graph", "Record"),

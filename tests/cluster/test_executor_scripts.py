@@ -233,3 +233,23 @@ def test_coverage_measures_the_code_of_calls(tmp_path):
     for words in (["run", "script.py"], ["combine"], ["report", "--format=total"]):
         done = python(tmp_path, "-m", "coverage", *words)
     assert done.stdout == "100\n"
+
+
+def test_a_setter_of_a_library_is_reported_and_a_logger_keeps_its_class(tmp_path):
+    (tmp_path / "talk.py").write_text(
+        "import logging\n"
+        "class Own(logging.Logger): ...\n"
+        "logging.setLoggerClass(Own)\n"
+        "log = logging.getLogger('talk')\n"
+        "logging.setLoggerClass(logging.Logger)\n"
+    )
+    text = """
+        import calendar, talk, tasksprint
+        calendar.setfirstweekday(6)
+        talk.log.setLevel(15)
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(lambda: (type(talk.log).__name__, talk.log.level, calendar.isleap(4))).result())
+    """
+    done = script(tmp_path, text)
+    assert done.stdout == "('Own', 15, True)\n"
+    assert done.stderr.count("Warning") == done.stderr.count("calendar.setfirstweekday does not reach the workers") == 1

@@ -273,7 +273,7 @@ class Worker:
             context.apply_filters(setup.warning_filters)
             self._filters_warnings = True
         if self.local is not None:
-            self.local.forward_logging(setup.loggers, setup.logging_disabled)
+            self.local.forward_logging(setup.loggers, setup.custom_loggers, setup.logging_disabled)
 
     def _install(self, requirements: Sequence[str]) -> None:
         if requirements:

@@ -200,6 +200,48 @@ def check_a_module_that_is_imported_after_a_change_sees_it(ex):
     assert ex.submit(chosen.look).result() == ["early", "late"]
 
 
+def check_a_setup_that_the_script_has_run_takes_effect_exactly_once(ex):
+    text = """
+        import functools, sqlite3
+        database, _is_filled, GRAVITY, _is_loaded, TABLE = sqlite3.connect(":memory:"), False, 981, False, {}
+        def count():
+            global _is_filled
+            if not _is_filled:
+                database.execute("create table rows as select 1")
+                _is_filled = True
+            return database.execute("select count(*) from rows").fetchone()
+        @functools.cache
+        def convert():
+            global GRAVITY
+            GRAVITY /= 100
+        def load(rate):
+            global _is_loaded
+            if not _is_loaded:
+                TABLE["rate"], _is_loaded = rate, True
+        def look(): return count(), convert() or GRAVITY, load(1) or TABLE
+    """
+    once = module("once", text)
+    once.load(2)
+    with warned():
+        assert once.look() == ex.submit(once.look).result() == ((1,), 9.81, {"rate": 2})
+
+
+def check_cached_settings_members_and_context_variables_arrive(ex):
+    text = """
+        import contextvars, enum, functools, threading, types
+        class Material(enum.Enum): STEEL = 1
+        UNITS, LOCAL = contextvars.ContextVar("units", default="m"), threading.local()
+        @functools.lru_cache
+        def get_settings(): return types.SimpleNamespace(step=1)
+        def look(): return get_settings().step, Material.STEEL.density, UNITS.get(), LOCAL.depth
+    """
+    hidden = module("hidden", text)
+    hidden.get_settings().step, hidden.Material.STEEL.density, hidden.LOCAL.depth = 5, 8000, 2
+    hidden.UNITS.set("km")
+    with warned():
+        assert ex.submit(hidden.look).result() == (5, 8000, "km", 2)
+
+
 def check_a_long_chain_of_objects_arrives(ex):
     chain = module("chain", "class Link: ...\nfirst = None\ndef length(it): return it and 1 + length(it.rest) or 0")
     for _ in range(400):

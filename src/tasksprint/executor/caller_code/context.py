@@ -184,6 +184,7 @@ class Contexts:
             environment={**changes, **setup.environment},
             folder=os.getcwd(),
             loggers=_loggers(),
+            custom_loggers=[name for name in _loggers() if type(logging.getLogger(name)).__module__ != "logging"],
             logging_disabled=logging.root.manager.disable,
         )
 

@@ -23,6 +23,7 @@ from tasksprint.worker.caller_code.object_graph import has_identity
 from tasksprint.worker.pickling import blobs, by_value
 from tasksprint.worker.pickling.unsendable import Unsendable
 
+PATHS_MAX = 10  # Finding the way to a part is slow, so it is done only for this many parts of a global.
 Parts = dict[int, tuple[int, Any]]  # For the `id` of each object in a pickle, its position there and the object.
 
 
@@ -38,6 +39,7 @@ class Subject:
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
     references: Mapping[int, Any] | None = None
     parts: Parts = field(default_factory=dict)
+    described: int = 0
     memo: Any = None  # The memo of the latest pickler.
 
     def fingerprint(self) -> Pickled:
@@ -64,9 +66,10 @@ class Subject:
         return {key: entry for key, entry in self.memo.copy().items() if is_shareable(entry[1])}
 
     def describe(self, part: Any) -> str:
-        path = path_to(self.value, part) if part is not self.value else ""
         if part is self.value:
             return f"the global {self.name!r} of the script, of type {type(part).__name__},"
+        self.described += 1
+        path = path_to(self.value, part) if self.described <= PATHS_MAX else f".<{type(part).__name__}>"
         return f"{self.name}{path}, a part of the global {self.name!r} of the script,"
 
     def _pickled(self, kind: type[_DefinitionPickler]) -> Pickled:

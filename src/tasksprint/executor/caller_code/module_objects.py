@@ -6,11 +6,14 @@ import gc
 import marshal
 import os
 import sys
+import threading
 from collections import Counter, deque
 from collections.abc import Hashable
 from concurrent.futures import Executor
 from contextlib import suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, field
+from enum import Enum
 from functools import cached_property
 from types import CellType, FunctionType, GenericAlias, ModuleType, UnionType
 from typing import Any
@@ -63,6 +66,7 @@ class ModuleObjects:
         """Without `has_script`, the workers have no copy of the script's globals, so its functions are copied."""
         self.nodes: dict[int, Node] = {}
         self.numbers: dict[Hashable, int] = {}  # By `id`, or by `id` and root for what no module owns.
+        self.mentioned: set[str] = set()  # The names in the script's code.
         self._has_script = has_script
         self._roots: dict[Any, int] = {}
         self._unvisited: deque[int] = deque()
@@ -126,9 +130,10 @@ class ModuleObjects:
 
     def _number(self, value: Any, parent: int, step: Step) -> int:
         kind, holder = type(value), self.nodes[parent]
-        for key in (id(value), (id(value), holder.root)):
-            if key in self.numbers:
-                return self.numbers[key]
+        # The class of an enumeration has the attributes of its members. Elsewhere, a member is pickled by name.
+        key = (id(value), -1 if issubclass(kind, Enum) and holder.value is kind else holder.root)
+        if (known := self.numbers.get(id(value), self.numbers.get(key))) is not None:
+            return known
         if holder.place is None and graph.has_identity(kind) and (number := self.number_in_library(value)) is not None:
             return number
         is_at_top = issubclass(kind, script.NAMED) and _is_defined_at_top(value)
@@ -142,7 +147,7 @@ class ModuleObjects:
             node.kind = self._kind(node, holder)
         # Unrelated modules may hold the same constant or function of a library. Neither must depend on the other.
         is_owned = is_at_top or (graph.has_identity(kind) and node.kind not in (graph.NAMED, graph.SCRIPT))
-        node.key = id(value) if is_owned else (id(value), holder.root)
+        node.key = id(value) if is_owned else key
         number = self._add(node)
         if node.kind == graph.LEAF and issubclass(kind, dict | list | tuple) and _length(value) <= INDEXED_ITEMS:
             self._in_leaves.update(dict.fromkeys(map(id, _objects_in(value)), number))
@@ -153,7 +158,10 @@ class ModuleObjects:
         kind = type(node.value)
         if node.kind == graph.FUNCTION:
             return is_library(node.value.__globals__.get("__name__", ""))
-        is_plain = kind.__module__ in ("builtins", "collections", "types") or kind.__name__ == "Namespace"
+        is_plain = (
+            kind.__module__ in ("builtins", "collections", "types", "_thread", "_contextvars")
+            or kind.__name__ == "Namespace"
+        )
         return node.kind == graph.OBJECT and not is_plain and is_library(kind.__module__)
 
     def _kind(self, node: Node, holder: Node) -> int:
@@ -168,6 +176,9 @@ class ModuleObjects:
         is_long = length > CONTAINER_ITEMS or (length > graph.ITEMS_MAX and not _objects_in(value))
         if is_long or (self._counts[node.root] > OBJECTS_PER_MODULE and kind is not CellType):
             return graph.LEAF
+        is_member = issubclass(kind, Enum) and holder.value is kind
+        if kind in (ContextVar, threading.local) or is_member:  # These can only be changed in place.
+            return graph.OBJECT
         if kind is tuple:
             return graph.TUPLE
         if not graph.is_open(kind) or kind.__module__.startswith(("tasksprint", "weakref", "_weakref")):
@@ -192,6 +203,13 @@ class ModuleObjects:
         value = node.value
         if node.kind in (graph.MODULE, graph.SCRIPT, graph.LEAF, graph.OPAQUE):
             return {}
+        if node.kind == graph.NAMED and self._has_run(value) and value.__name__ in self.mentioned:
+            # The script may have changed the result, as in `get_settings().rate = 2`.
+            code = getattr(value.__wrapped__, "__code__", None)
+            if code is not None and not (code.co_argcount or code.co_kwonlyargcount or code.co_freevars):
+                result = value()
+                if graph.is_open(type(result)):
+                    return {graph.CONTENTS: [self._number(result, number, graph.CONTENTS)]}
         if node.kind == graph.NAMED and not (isinstance(value, type) and may_be_user_module(value.__module__)):
             return {}
         found = graph.fields_of(value)
@@ -223,7 +241,7 @@ class ModuleObjects:
             content = found.record.signature.split()[1]
             found.modules.add(content)
         elif kind == graph.NAMED:
-            content, is_whole = (value.__module__, value.__qualname__), bool(fields)
+            content, is_whole = (value.__module__, value.__qualname__, self._has_run(value)), bool(fields)
             found.modules.add(value.__module__)
         elif kind == graph.SCRIPT:
             content = value.__qualname__
@@ -231,7 +249,7 @@ class ModuleObjects:
         elif kind == graph.FUNCTION:
             content = self._function(value, found)
         elif kind == graph.OBJECT:
-            if self._is_of_library(node) and not _can_be_pickled(value):
+            if not graph.is_open(type(value)) or (self._is_of_library(node) and not _can_be_pickled(value)):
                 # It is a live resource, such as a pool. Its private parts must stay consistent with each other.
                 fields, is_whole = {step: it for step, it in fields.items() if not str(step).startswith("_")}, False
             else:
@@ -247,6 +265,11 @@ class ModuleObjects:
             kind, found.record.signature, node.parent, node.step, content, fields, is_whole, is_internal
         )
         return found
+
+    def _has_run(self, value: Any) -> bool:
+        """Return whether the value is a cached function of a user module that has a result."""
+        is_cached = type(value) is by_value.CachedFunction and may_be_user_module(value.__module__)
+        return is_cached and value.cache_info().currsize > 0
 
     def _function(self, value: FunctionType, found: Described) -> tuple[str, bytes | None]:
         module = value.__globals__["__name__"]
@@ -310,6 +333,8 @@ def _is_plain_def(function: FunctionType) -> bool:
 def _is_left_alone(holder: Any, step: Step, value: Any) -> bool:
     """Return whether an attribute of a module or class is part of its definition, and not of its state."""
     kind, name = type(value), str(step)
+    if kind.__name__ == "property" and kind.__module__ == "enum":
+        return True
     if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType) or kind.__name__ in _MADE_BY_PYTHON:
         return True
     if issubclass(kind, Executor) or kind.__name__ == "Pool":  # No call uses the pool that runs it.
@@ -317,8 +342,6 @@ def _is_left_alone(holder: Any, step: Step, value: Any) -> bool:
     if issubclass(type(holder), ModuleType):
         is_submodule = issubclass(kind, ModuleType) and graph.signature(value) == f"module {holder.__name__}.{name}"
         return is_submodule or (name.startswith("__") and name.endswith("__")) or not name.isidentifier()
-    if kind is holder and hasattr(holder, "_member_map_"):
-        return True
     inner = getattr(value, _DESCRIPTORS[kind]) if kind in _DESCRIPTORS else value
     if kind in _DESCRIPTORS or (name.startswith("_") and name.endswith("_")):
         # Metaclasses and class decorators keep their books under such names. Only a user can have replaced them.

@@ -19,6 +19,7 @@ from tasksprint.executor.pickling.module_locations import may_be_user_module
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.exemptions import Intent
 from tasksprint.worker.caller_code.module_state import Snapshot
 from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.pickling import blobs
@@ -91,6 +92,7 @@ class ModuleSnapshots:
         """Read the script's code again if there may be more of it."""
         if (version := script_code.fingerprint()) != self._script_version:
             self.script, self._script_version = script_code.read_script(), version
+        self._objects.mentioned = self.script.mentioned
 
     def include(self, modules: Iterable[str]) -> None:
         """Add user modules to the snapshot, along with the parts of libraries that the script names."""
@@ -109,8 +111,14 @@ class ModuleSnapshots:
         steps = {step[0] if isinstance(step, tuple) else step for it in records.values() for step in it.fields}
         main = map(id, list(vars(sys.modules["__main__"]).values()))
         taken = frozenset(self._objects.numbers[each] for each in main if each in self._objects.numbers)
-        written, mentioned = frozenset(self.script.written & steps), frozenset(self.script.mentioned & steps)
-        snapshot = Snapshot(records, written, mentioned, frozenset(self.script.passed), taken)
+        script = self.script
+        written, mentioned, in_functions = (
+            frozenset(it & steps) for it in (script.written, script.mentioned, script.in_functions)
+        )
+        qualified = frozenset(name for name in script.qualified if name.rpartition(".")[2] in steps)
+        snapshot = Snapshot(
+            records, Intent(written, mentioned, qualified, in_functions, frozenset(script.passed)), taken
+        )
         return pickle.dumps(snapshot, blobs.PROTOCOL), self._uploads_of(records.values())
 
     def look_for_changes(self) -> None:
@@ -193,7 +201,7 @@ class ModuleSnapshots:
         value = node.value
         holders: list[Any] = []
         arrays = []
-        if node.kind == graph.ROOT or (node.kind == graph.NAMED and may_be_user_module(value.__module__)):
+        if node.kind == graph.ROOT or (issubclass(type(value), type) and may_be_user_module(value.__module__)):
             namespace = vars(value)
             holders = [namespace] if type(namespace) is dict else gc.get_referents(namespace)
         elif node.kind == graph.OBJECT or (type(value) is set and len(value) <= graph.ITEMS_MAX):

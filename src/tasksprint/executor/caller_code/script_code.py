@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import dis
+import re
 import sys
 import threading
 from collections.abc import Iterator
@@ -25,6 +26,13 @@ from tasksprint.worker.caller_code.object_graph import has_identity
 
 # A library's function with such a name is taken to change the globals that it uses.
 _SETTERS = ("set", "config", "register", "use", "enable", "disable", "add", "update", "init", "load")
+_is_surely_setter = re.compile(r"register|set(?!attr|diff|xor|up|p$|$)|add_").match
+# These setters concern only the script's own process, or `process_settings` or `library_settings` cover them.
+_is_covered = re.compile(
+    r"(sys|os|gc|signal|atexit|faulthandler|resource|threading|multiprocessing|asyncio|logging|socket|decimal|csv|locale"
+    r"|tkinter|pytest|matplotlib|seaborn|sklearn|xarray|joblib|dask|torch|numba|setproctitle)\.|numpy\.set(err|_printoptions)"
+    r"|pandas\.set_option|scipy\.seterr"
+).match
 
 
 class Import(NamedTuple):
@@ -61,6 +69,10 @@ class ScriptCode:
     used_before: dict[str, frozenset[str]] = field(default_factory=dict)
     mentioned: set[str] = field(default_factory=set)
     read: set[str] = field(default_factory=set)
+    in_functions: set[str] = field(default_factory=set)  # The names in the functions that are not running now.
+    qualified: set[str] = field(default_factory=set)  # The globals of modules that it names, as "module.name".
+    changed: set[str] = field(default_factory=set)  # The user modules whose globals it may assign.
+    unrepeated: set[tuple[str, str]] = field(default_factory=set)  # Setters of libraries, with their top-level modules.
     passed: set[str] = field(default_factory=set)  # The modules that it uses as values.
     imports: dict[Import, None] = field(default_factory=dict)
     places: dict[Place, None] = field(default_factory=dict)  # The parts of libraries that the code may change.
@@ -73,7 +85,8 @@ def fingerprint() -> tuple[int, int]:
 
 def read_script() -> ScriptCode:
     found = ScriptCode()
-    for code, namespace in _codes():
+    codes, running = _codes()
+    for code, namespace in codes:
         facts = _facts(code, namespace.get("__package__") or "")
         found.written |= facts.written
         found.mentioned |= facts.mentioned
@@ -81,6 +94,7 @@ def read_script() -> ScriptCode:
         latest = -1
         for each, used in facts.imports:
             found.imports[each] = None
+            found.qualified.add(each.name)
             module = each.module
             if module in sys.modules and may_be_user_module(module):
                 position = list(sys.modules).index(module)
@@ -89,10 +103,21 @@ def read_script() -> ScriptCode:
                 latest = max(latest, position)
         for chain in sorted(facts.chains):
             _follow(chain, namespace, found)
+        for inner in (each for each in bytecode.nested(code) if each not in running and each.co_name != "<module>"):
+            found.in_functions.update(inner.co_names)
+    found.changed = {name for name in list(sys.modules) if _has_data(name, found.written) and may_be_user_module(name)}
+    # A function that is not running may be an initializer or a call.
+    found.unrepeated = {each for each in found.unrepeated if each[1].rpartition(".")[2] not in found.in_functions}
     return found
 
 
-def _codes() -> list[tuple[CodeType, dict[str, Any]]]:
+def _has_data(module: str, names: set[str]) -> bool:
+    attributes = vars(sys.modules[module]) if names and type(sys.modules.get(module)) is ModuleType else {}
+    return any(not callable(attributes[name]) for name in attributes.keys() & names)
+
+
+def _codes() -> tuple[list[tuple[CodeType, dict[str, Any]]], set[CodeType]]:
+    """Return the outermost code objects with their globals, and all that have been started."""
     main = sys.modules["__main__"]
     found: dict[CodeType, dict[str, Any]] = {}
     is_notebook = "get_ipython" in vars(main)
@@ -106,9 +131,10 @@ def _codes() -> list[tuple[CodeType, dict[str, Any]]]:
             if frame.f_globals is vars(main) or (name in sys.modules and may_be_user_module(name)):
                 found[frame.f_code] = frame.f_globals
             frame = frame.f_back
+    running = set(found)
     found |= {each.__code__: vars(main) for each in functions_of(main)}
     inner = {each for code in found for each in bytecode.nested(code) if each is not code}
-    return [(code, namespace) for code, namespace in found.items() if code not in inner]
+    return [(code, namespace) for code, namespace in found.items() if code not in inner], running
 
 
 @lru_cache(4_096)
@@ -181,11 +207,18 @@ def _follow(chain: _Chain, namespace: dict[str, Any], found: ScriptCode) -> None
         else:
             return
         value = attributes.get(name)
+        found.qualified.add(f"{place.module}.{name}")
         is_data = has_identity(type(value)) and not hasattr(type(value), "__get__") and not name.startswith("__")
         if is_library(place.module) and (is_data or (chain.is_assigned and position == len(names))):
             found.places[place] = None
-    if type(value) is FunctionType and value.__name__.startswith(_SETTERS):
-        found.places.update(dict.fromkeys(_changed_by(value)))
+    is_method = bool(names and place.holder)  # It may be inherited, and so not among the attributes.
+    if (is_method or callable(value)) and not issubclass(type(value), type) and chain.names[-1].startswith(_SETTERS):
+        places = list(_changed_by(value)) if type(value) is FunctionType else []
+        found.places.update(dict.fromkeys(places))
+        home = place.module if names else str(getattr(value, "__module__", ""))
+        top, name = home.partition(".")[0], chain.names[-1]
+        if not places and is_library(home) and _is_surely_setter(name) and not _is_covered(f"{top}.{name}"):
+            found.unrepeated.add((top, f"{top}.{name}"))
     elif type(value) is ModuleType and not chain.is_assigned:
         found.passed.add(value.__name__)
 

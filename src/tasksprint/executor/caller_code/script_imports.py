@@ -50,7 +50,9 @@ class ScriptImports:
             found = repeated_imports(snapshots.script, modules.mentions)
             # A user module that is not sent cannot be imported by a call, and so cannot be a host.
             self._repeated = {name: hosts for name, hosts in found.items() if any(map(self._may_be_imported, hosts))}
-            is_growing = modules.update(snapshots.changes.modules | set(filter(may_be_user_module, self._repeated)))
+            is_growing = modules.update(
+                snapshots.changes.modules | snapshots.script.changed | set(filter(may_be_user_module, self._repeated))
+            )
             has_new_code |= is_growing
         self._take_settings()
         self._seen = (script_version, snapshots.version)
@@ -79,4 +81,9 @@ class ScriptImports:
             for name, used in script.used_before.items()
             if name in order
         }
-        return Imports(snapshot, self._snapshots.generation, repeated, late, dict(self._settings), reports_draws)
+        unrepeated: dict[str, list[str]] = {}
+        for module, function in sorted(script.unrepeated) if self._reads_settings else ():
+            unrepeated.setdefault(module, []).append(function)
+        return Imports(
+            snapshot, self._snapshots.generation, repeated, late, dict(self._settings), unrepeated, reports_draws
+        )

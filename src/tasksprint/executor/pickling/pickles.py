@@ -101,7 +101,8 @@ class Shared:
         return f"<data {-self.number} of an Executor>"
 
     def __del__(self) -> None:
-        self.owner.forget(self)
+        if sys is not None and not sys.is_finalizing():  # The Executor has removed its files by then.
+            self.owner.forget(self)
 
     def __reduce__(self) -> Any:
         raise pickle.PicklingError("data from put() can only be passed to calls of the same Executor")

@@ -38,6 +38,7 @@ class Setup(NamedTuple):
     folder: str = ""
     loggers: Mapping[str, tuple[int, bool, bool]] = {}  # Logger name → (level, propagates, has handlers).
     logging_disabled: int = 0
+    custom_loggers: Sequence[str] = ()  # The loggers that have a class of their own.
 
 
 class Context(NamedTuple):

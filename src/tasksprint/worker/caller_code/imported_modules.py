@@ -12,13 +12,13 @@ import pickle
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from functools import cached_property
 from importlib import import_module
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import library_settings, user_code
+from tasksprint.worker.caller_code.exemptions import Exemptions
 from tasksprint.worker.caller_code.import_hook import ImportHook
-from tasksprint.worker.caller_code.module_state import Evidence, ModuleState, Snapshot
+from tasksprint.worker.caller_code.module_state import ModuleState, Snapshot
 from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.pickling import given, notices
@@ -35,33 +35,24 @@ class Imports(NamedTuple):
     # For each module that the script imported after other statements: its earlier imports, and the names used so far.
     late: Mapping[str, tuple[Sequence[str], frozenset[str]]]
     settings: Mapping[str, bytes]  # The pickled settings of each library.
+    unrepeated: Mapping[
+        str, Sequence[str]
+    ]  # For each library, the functions with which the script may have changed it.
     reports_draws: bool  # Whether the script wants to know which calls draw random numbers.
 
 
 class ImportedModules:
-    """`variables` returns the environment variables that differ from the script's, or None if all of them may."""
+    """For `variables`, see `Exemptions`."""
 
     def __init__(self, code: UserCode, variables: Callable[[], Sequence[str] | None]) -> None:
-        self._code, self._variables = code, variables
+        self._code = code
         self._hook = ImportHook(self._importing)
-        evidence = Evidence(
-            lambda name: self._own_values.derived(name),
-            lambda name: self._own_values.assigned(name),
-            code.is_moved_path,
-        )
-        self.state = ModuleState(evidence, given.raw)
-        self.imports = Imports((), 0, (), {}, {}, reports_draws=False)
+        self.state = ModuleState(Exemptions(code, variables), given.raw)
+        self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
         self._repeated: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
         self._user_imports = 0  # The number of user modules whose import is in progress.
         self._module_count = 0  # The size of `sys.modules` when all work was last done.
-
-    @cached_property
-    def _own_values(self) -> Any:
-        from tasksprint.worker.caller_code.own_values import OF_MACHINE, OF_PROCESS, OwnValues
-
-        variables = self._variables()
-        return OwnValues(OF_PROCESS.union(OF_MACHINE if variables is None else variables), self._code.is_pinned)
 
     def apply(self, imports: Imports, read: Callable[[int], bytes]) -> None:
         if imports.snapshot and (imports.snapshot != self.imports.snapshot):
@@ -71,7 +62,7 @@ class ImportedModules:
             self.state.extend(snapshot)
         self.imports, self._module_count = imports, 0
         hosts = {host for _, each in imports.repeated for host in each}
-        self._hook.watch({*self.state.roots, *imports.settings, *hosts})
+        self._hook.watch({*self.state.roots, *imports.settings, *imports.unrepeated, *hosts})
 
     def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
         with self._working():
@@ -100,6 +91,11 @@ class ImportedModules:
                     self._apply_settings(name)
                 for name in filter(is_ready, list(self.state.roots)):
                     self.state.compare(name)
+            for name in filter(is_ready, self.imports.unrepeated):
+                for function in self.imports.unrepeated[name]:
+                    notices.warn(
+                        f"the script's use of {function} does not reach the workers: repeat it in an initializer"
+                    )
 
     @contextmanager
     def _working(self) -> Iterator[None]:
@@ -116,18 +112,18 @@ class ImportedModules:
             if name in self._repeated or name in sys.modules or not present or not all(map(is_ready, present)):
                 continue
             self._repeated.add(name)
-            if self._import(name) is None:
+            if self._import(name, rewinds=True) is None:
                 continue
             for host in filter(is_ready, list(self.state.roots)):  # The import may rely on the script's changes.
                 self.state.compare(host)
-            if error := self._import(name):
+            if error := self._import(name, rewinds=False):
                 notices.warn(
                     f"the script imports {name}, which may extend {present[0]}, but on {os.uname().nodename} this "
                     f"import has failed with {type(error).__name__}: {error}"
                 )
 
-    def _import(self, name: str) -> BaseException | None:
-        with self._keeping_state():
+    def _import(self, name: str, *, rewinds: bool) -> BaseException | None:
+        with self._keeping_state(rewinds=rewinds):
             try:
                 import_module(name)
             except (Exception, SystemExit) as error:
@@ -144,10 +140,10 @@ class ImportedModules:
             notices.warn(text)
 
     @contextmanager
-    def _keeping_state(self) -> Iterator[None]:
+    def _keeping_state(self, *, rewinds: bool) -> Iterator[None]:
         """Undo what the imports in the block do to the state that has been applied, which includes their effects."""
         before = {name: library_settings.read(name) for name in self._settings}
-        with self.state.unchanged():
+        with self.state.unchanged(rewinds=rewinds):
             yield
         for name in self._settings:  # A library that the block has imported gets the script's settings again.
             library_settings.write(name, before.get(name, self._settings[name]))
@@ -158,7 +154,11 @@ class ImportedModules:
         is_outermost = not self._user_imports
         self._user_imports += is_of_user
         try:
-            with self._keeping_state() if is_of_user and is_outermost else nullcontext():
+            with (
+                self._keeping_state(rewinds=name not in self.imports.late)
+                if is_of_user and is_outermost
+                else nullcontext()
+            ):
                 if name in self.imports.late and name not in self._repeated:
                     self._prepare_late_import(*self.imports.late[name])
                 yield

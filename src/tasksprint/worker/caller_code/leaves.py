@@ -42,7 +42,7 @@ def lost_by_pickling(value: Any) -> str:
     from tasksprint.worker.pickling.copy_check import lost_state
 
     with suppress(Exception):
-        if data := by_value.small_pickle(value, CHECKED_BYTES):
+        if not hasattr(value, "__array_finalize__") and (data := by_value.small_pickle(value, CHECKED_BYTES)):
             return next(filter(None, lost_state(value, pickle.loads(data))), "")
     return ""
 

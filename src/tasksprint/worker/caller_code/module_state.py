@@ -22,8 +22,9 @@ from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import leaves, script
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.exemptions import Exemptions, Intent
 from tasksprint.worker.caller_code.object_graph import KEEP, MISSING, Record, Step
-from tasksprint.worker.pickling import blobs, notices, unpickling
+from tasksprint.worker.pickling import blobs, by_value, notices, transient, unpickling
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 DEPTH_MAX = 40  # Deeper objects are filled later, so that a long chain does not exhaust the stack.
@@ -33,20 +34,8 @@ class Snapshot(NamedTuple):
     """The state of the script's modules when a call first needed them."""
 
     records: Mapping[int, Record]
-    # What the script's own code does. It decides the fate of the values that `own_values` finds.
-    written: frozenset[str]  # The attributes and keys that it assigns.
-    mentioned: frozenset[str]
-    passed: frozenset[str]  # The modules that it hands to a function, such as `setattr`.
+    intent: Intent
     taken: frozenset[int]  # The objects that are globals of the script too.
-
-
-class Evidence(NamedTuple):
-    """What `ModuleState` needs to know about this worker."""
-
-    derived: Callable[[str], set[str]]  # See `OwnValues`.
-    assigned: Callable[[str], set[str]]
-    is_moved_path: Callable[[Any, Any], bool]  # Whether a worker's path stands for the script's.
-    warn: Callable[[str], None] = notices.warn
 
 
 class _Unavailable(Exception):
@@ -56,15 +45,21 @@ class _Unavailable(Exception):
 class ModuleState:
     """The worker's objects that stand for the script's, by the numbers of their records."""
 
-    def __init__(self, evidence: Evidence, open_input: Callable[[int], tuple[Any, blobs.Buffers]]) -> None:
-        self._evidence, self._open_input = evidence, open_input
-        self._snapshot = Snapshot({}, frozenset(), frozenset(), frozenset(), frozenset())
+    def __init__(
+        self,
+        exemptions: Exemptions,
+        open_input: Callable[[int], tuple[Any, blobs.Buffers]],
+        warn: Callable[[str], None] = notices.warn,
+    ) -> None:
+        self._exemptions, self._open_input, self._warn = exemptions, open_input, warn
+        self._snapshot = Snapshot({}, Intent(), frozenset())
         self._changes: Mapping[int, Record] = {}
         self.roots: dict[str, list[int]] = {}  # The records of each module's namespace, or of its parts.
         self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
         self._objects: dict[int, Any] = {}
         self._numbers: dict[int, int] = {}  # The inverse of `_objects`, by `id`.
         self._applied: dict[int, Record] = {}  # The version of its record that each object has been compared with.
+        self._originals: dict[int, dict[Step, Any]] = {}  # The fields of each object before its comparison.
         self._failed_imports: dict[str, str] = {}
         self._deferred: list[int] = []
         self._depth = 0
@@ -75,6 +70,7 @@ class ModuleState:
         """Take a snapshot, which may have more records than the last one, or be an older one."""
         known, records = self._snapshot.records, snapshot.records
         self._snapshot = snapshot._replace(records={**records, **known})
+        self._exemptions.intent = snapshot.intent
         for number in sorted(records.keys() - known.keys()):
             if records[number].kind == graph.ROOT:
                 self.roots.setdefault(records[number].content[0], []).append(number)
@@ -93,6 +89,7 @@ class ModuleState:
         earlier, self._changes = self._changes, changes
         for number in earlier.keys() - changes.keys() - self._snapshot.records.keys():
             self._applied.pop(number, None)
+            self._originals.pop(number, None)
             self._numbers.pop(id(self._objects.pop(number, None)), None)
         with self._working():
             for number in sorted((earlier.keys() | changes.keys()) & self._applied.keys()):
@@ -108,7 +105,7 @@ class ModuleState:
                         self._locate(root)
                         self._obtain(root)
                 except Exception as error:  # A call may not need the part that has failed.
-                    self._evidence.warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
+                    self._warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
 
     def globals_among(self, name: str, names: frozenset[str]) -> set[Step]:
         """Return those of the names that are globals of a user module with data."""
@@ -125,7 +122,7 @@ class ModuleState:
         """
         root = self.roots[name][0]
         if steps and root not in self._applied:
-            early = ModuleState(self._evidence._replace(warn=lambda _: None), self._open_input)
+            early = ModuleState(self._exemptions, self._open_input, lambda _: None)
             early.extend(self._snapshot)
             record = self._snapshot.records[root]
             fields = {step: item for step, item in record.fields.items() if step in steps}
@@ -148,24 +145,24 @@ class ModuleState:
                 return Unsendable(f"{self._describe(number)} cannot be sent to the workers: {error}")
 
     @contextmanager
-    def unchanged(self) -> Iterator[None]:
-        """Undo what an import in the block does to the compared objects. The script's state includes its effects."""
-        numbers = [number for number, it in self._applied.items() if it.kind in (graph.ROOT, graph.NAMED, graph.OBJECT)]
-        before = [(self._objects[number], graph.fields_of(self._objects[number])) for number in numbers]
-        copies = [
-            leaves.restorer(self._objects[it]) for it, record in self._applied.items() if record.kind == graph.LEAF
-        ]
-        yield
-        for restore in filter(None, copies):
-            restore()
-        for value, fields in before:
-            now = graph.fields_of(value)
-            changed = [step for step in {**fields, **now} if now.get(step, MISSING) is not fields.get(step, MISSING)]
-            if any(not isinstance(step, str) for step in changed):
-                graph.set_items(value, fields)
-            for step in changed:
-                if isinstance(step, str) and step in fields:
-                    graph.set_field(value, step, fields[step])
+    def unchanged(self, *, rewinds: bool) -> Iterator[None]:
+        """Undo what an import in the block does to the compared objects. The script's state includes its effects.
+
+        With `rewinds`, the import sees those objects as they were before the comparison, as it did in the script.
+        """
+        values = {number: self._objects[number] for number in self._originals.keys() & self._objects.keys()}
+        before = {number: graph.fields_of(value) for number, value in values.items()}
+        are_leaves = (number for number, record in self._applied.items() if record.kind == graph.LEAF)
+        restorers = [leaves.restorer(self._objects.get(number)) for number in are_leaves]
+        for number, value in values.items() if rewinds else ():
+            graph.restore_fields(value, self._originals[number])
+        try:
+            yield
+        finally:
+            for restore in filter(None, restorers):
+                restore()
+            for number, value in values.items():
+                graph.restore_fields(value, before[number])
 
     @contextmanager
     def _working(self) -> Iterator[None]:
@@ -333,7 +330,11 @@ class ModuleState:
             return own
         if lost := leaves.lost_by_pickling(own):
             self._report(number, None, f"its pickle leaves out {lost}")
-        return own if leaves.overwrite(own, copy) else self._bind(number, copy)
+        if leaves.overwrite(own, copy):
+            return own
+        if graph.has_identity(type(own)) and record.parent >= 0 and not self._record(record.parent).is_whole:
+            self._report(number, None, "it cannot be changed in place, so its library may keep using the old one")
+        return self._bind(number, copy)
 
     def _reference(self, value: Any) -> int | None:
         return self._numbers.get(id(value))
@@ -372,7 +373,10 @@ class ModuleState:
         if not record.fields and (record.kind not in (graph.ROOT, graph.OBJECT) or not record.is_whole):
             return
         own = graph.fields_of(value)
-        wanted = record.fields
+        if record.kind != graph.FUNCTION and (own or record.parent >= 0):
+            self._originals.setdefault(number, own)
+        left = self._left_to_worker(number, own) if old is None else set()
+        wanted = {step: item for step, item in record.fields.items() if step not in left}
         if old is not None:
             wanted = {step: it for step, it in wanted.items() if not graph.is_same_atom(it, old.fields.get(step, own))}
             if any(isinstance(step, int) for step in [*wanted, *(old.fields.keys() - record.fields.keys())]):
@@ -385,6 +389,10 @@ class ModuleState:
             }
         finally:
             self._depth -= 1
+        if type(value) is by_value.CachedFunction:
+            if new.get(graph.CONTENTS, MISSING) is not MISSING:
+                graph.prime_cache(value, new[graph.CONTENTS])
+            return
         if record.kind == graph.FUNCTION:  # Its cells cannot be replaced.
             new = {step: each for step, each in new.items() if isinstance(step, str)}
         if any(each is MISSING and isinstance(step, int) for step, each in new.items()):
@@ -438,34 +446,69 @@ class ModuleState:
         try:
             return self._obtain(number)
         except _Unavailable as error:
-            if not self._record(holder).is_internal:
-                self._report(holder, step, f"the script's value cannot be sent, because {error}")
+            self._report(holder, step, f"the script's value cannot be sent, because {error}")
             return own
 
     # --- Values that belong to this process ---
+
+    def _left_to_worker(self, number: int, own: dict[Step, Any]) -> set[str]:
+        """Return the fields that a setup has filled in the script, and that this worker's own run of it will fill."""
+        record, value = self._record(number), self._objects[number]
+
+        def has_run(step: Step) -> bool:
+            item = record.fields.get(step)
+            if type(item) is list and item != KEEP and (part := self._record(item[0])).kind == graph.NAMED:
+                return bool(part.content[2])
+            value = own.get(step, MISSING)
+            if type(value) in (dict, list) and not value and type(item) is list and item != KEEP:
+                return bool(self._record(item[0]).fields) or self._record(item[0]).kind == graph.LEAF
+            return (value is None or value is False) and bool(item) and item != KEEP
+
+        def is_sendable(step: str) -> bool:
+            item = record.fields.get(step)
+            if type(item) is not list or item == KEEP:
+                return True
+            self._find(item[0])
+            return item[0] in self._objects or not self._obstacle(item[0])
+
+        is_of_instance = record.kind == graph.OBJECT
+        if record.kind not in (graph.ROOT, graph.OBJECT) or not any(map(has_run, record.fields)):
+            return set()
+        if not self._is_original(number):
+            return set()
+        module = type(value).__module__ if is_of_instance else record.content[0]
+        left, missed = self._exemptions.left_to_worker(
+            module, is_of_instance=is_of_instance, has_run=has_run, is_sendable=is_sendable
+        )
+        for name in missed:
+            self._warn(
+                f"the script has run the one-time setup in {module}.{name}, and the workers may not have all of its "
+                "effects, or may have them twice: call it in an initializer instead"
+            )
+        return left
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         """Return whether a field that differs from the script's value, `other`, is right as it is."""
         if not is_first or holder < 0:
             return False
-        if self._evidence.is_moved_path(own, other):
+        if self._exemptions.is_moved_path(own, other):
             return True
         root, steps = self._path(holder)
         snapshot, steps = self._snapshot, [*steps, step]
         if self._record(root).kind != graph.ROOT or not self._is_original(holder):
             return False
         module, top = self._record(root).content[0], str(steps[0])
-        if top not in self._evidence.derived(module):
+        if not self._exemptions.is_own(module, top):
             return False
-        if any((each[0] if isinstance(each, tuple) else each) in snapshot.written for each in (top, step)):
+        if any((each[0] if isinstance(each, tuple) else each) in snapshot.intent.written for each in (top, step)):
             return False
         item = self._record(root).fields.get(top)
         if type(item) is list and item[0] in snapshot.taken:
             return False
         is_mutable = len(steps) > 1 or graph.has_identity(type(own))
         is_hidden = self._record(holder).is_internal or leaves.is_generator(own)
-        may_be_changed = is_mutable and (top in snapshot.mentioned or not is_hidden)
-        if may_be_changed or module in snapshot.passed or top in self._evidence.assigned(module):
+        may_be_changed = is_mutable and (top in snapshot.intent.mentioned or not is_hidden)
+        if may_be_changed or self._exemptions.may_be_changed(module, top):
             reason = f"{module} derives {top} from its process or machine, so the script may not have changed it"
             self._report(holder, step, reason)
         return True
@@ -481,10 +524,10 @@ class ModuleState:
         )
 
     def _report(self, number: int, step: Step | None, reason: str) -> None:
+        if self._record(number).is_internal or transient.is_cache(self._describe(number).rpartition(".")[2]):
+            return
         path = self._describe(number) + ("" if step is None else graph.step_text(step))
-        self._evidence.warn(
-            f"{path} is not the same in the workers as in the script: {reason}. Set it in an initializer"
-        )
+        self._warn(f"{path} is not the same in the workers as in the script: {reason}. Set it in an initializer")
 
     def _describe(self, number: int) -> str:
         root, steps = self._path(number)
@@ -496,9 +539,12 @@ class ModuleState:
 def _code_in(module: Any, signature: str) -> CodeType:
     """Find the code of a `def` that this process has not executed, or whose function has been replaced."""
     waiting = [module.__loader__.get_code(module.__name__)]
-    while waiting:
-        code: CodeType = waiting.pop()
+    for code in waiting:
         if f"function {module.__name__}.{code.co_qualname} {code.co_firstlineno}" == signature:
-            return code
+            return code  # type: ignore[no-any-return]
         waiting += (each for each in code.co_consts if isinstance(each, CodeType))
+    # Autoreload gives an old function new code, whose lines may have moved since.
+    for code in waiting:
+        if signature.startswith(f"function {module.__name__}.{code.co_qualname} "):
+            return code  # type: ignore[no-any-return]
     raise _Unavailable("its code is not part of its module")

@@ -11,10 +11,12 @@ calls, so their format must not change.
 from __future__ import annotations
 
 import io
+import threading
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable
 from contextlib import suppress
-from enum import Enum
+from contextvars import ContextVar
+from enum import Enum, EnumType
 from functools import lru_cache
 from types import BuiltinFunctionType, CellType, FunctionType, MemberDescriptorType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple, TypeVar
@@ -36,6 +38,7 @@ ITEMS_MAX = 500  # A longer container of atoms is a leaf.
 ATOM_CHARS = 16 << 10  # A longer string is a leaf.
 # The value of a field is an atom, or a list with the number of a record, or this marker for a field to be left alone.
 KEEP = [-1]
+CONTENTS = "$contents"  # The step to the value of a context variable, or to the result of a cached function.
 ANY = ""  # The signature for which any object can stand.
 MISSING: Any = object()
 _HEAP_TYPE, _IMMUTABLE_TYPE = 1 << 9, 1 << 8
@@ -152,6 +155,12 @@ def fields_of(value: Any) -> dict[Step, Any]:
     if kind is FunctionType:
         found |= {name: getattr(value, name) for name in _FUNCTION_ATTRIBUTES}
         found.update(enumerate(value.__closure__ or ()))
+    if issubclass(kind, EnumType):  # Some versions of Python keep the members elsewhere.
+        found.update(vars(value).get("_member_map_", {}))
+    elif kind is threading.local:
+        found.update(vars(value))
+    elif kind is ContextVar and value.get(MISSING) is not MISSING:
+        found[CONTENTS] = value.get()
     for name, slot in _slots(kind).items():
         with suppress(AttributeError, ValueError):
             found[name] = slot.__get__(value)
@@ -172,6 +181,11 @@ def set_field(value: Any, step: Step, new: Any) -> None:
     if isinstance(step, tuple):
         base = _dict_base(kind)
         base.pop(value, step[0], None) if new is MISSING else base.__setitem__(value, step[0], new)
+    elif kind is threading.local:
+        vars(value).pop(step, None) if new is MISSING else vars(value).update({step: new})
+    elif kind is ContextVar:
+        if new is not MISSING:
+            value.set(new)
     elif issubclass(kind, type):
         type.__delattr__(value, str(step)) if new is MISSING else type.__setattr__(value, str(step), new)
     elif slot := _slots(kind).get(str(step)):
@@ -195,6 +209,29 @@ def set_items(value: Any, fields: dict[Step, Any]) -> None:
             base.__setitem__(value, key, each)
 
 
+def restore_fields(value: Any, fields: dict[Step, Any]) -> None:
+    """Give an object the fields that it had earlier. A module keeps the submodules that it has gained."""
+    now = fields_of(value)
+    changed = [step for step in {**fields, **now} if now.get(step, MISSING) is not fields.get(step, MISSING)]
+    if any(not isinstance(step, str) for step in changed):
+        set_items(value, fields)
+    for step in changed:
+        if isinstance(step, str) and (step in fields or not (step.startswith("__") or type(now[step]) is ModuleType)):
+            with suppress(AttributeError, TypeError):  # An attribute of a class may be read-only.
+                set_field(value, step, fields.get(step, MISSING))
+
+
+def prime_cache(cached: Any, result: Any) -> None:
+    """Make a `functools.cache` function without arguments return `result`, without running its code."""
+    function = cached.__wrapped__
+    code, defaults = function.__code__, function.__defaults__
+    function.__code__, function.__defaults__ = (lambda result: result).__code__, (result,)
+    try:
+        cached()
+    finally:
+        function.__code__, function.__defaults__ = code, defaults
+
+
 def new_empty(kind: type) -> Any:
     """Create an instance of an open class without running any of its code."""
     base: Any = next(each for each in kind.__mro__ if each in _BASES)
@@ -203,7 +240,7 @@ def new_empty(kind: type) -> Any:
 
 def step_text(step: Step) -> str:
     if isinstance(step, str):
-        return "" if step == "cell_contents" else f".{step}"
+        return "" if step in ("cell_contents", CONTENTS) else f".{step}"
     return f"[{step[0]!r:.40}]" if isinstance(step, tuple) else f"[{step}]"
 
 

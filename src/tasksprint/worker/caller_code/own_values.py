@@ -13,7 +13,6 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from importlib.util import resolve_name
-from pathlib import Path
 from typing import NamedTuple
 
 # The names through which code learns something that is different in each process.
@@ -42,8 +41,8 @@ class _Names(NamedTuple):
 class OwnValues:
     """Analyses each user module once. `sources` are the names through which code learns about this process."""
 
-    def __init__(self, sources: frozenset[str], is_user_module: Callable[[str], bool]) -> None:
-        self._sources, self._is_user_module = sources, is_user_module
+    def __init__(self, sources: frozenset[str], parse: Callable[[str], ast.Module]) -> None:
+        self._sources, self._parse = sources, parse
         self._modules: dict[str, _Names] = {}
 
     def derived(self, module: str) -> set[str]:
@@ -56,7 +55,7 @@ class OwnValues:
 
     def _names(self, module: str) -> _Names:
         if module not in self._modules:
-            tree = _parsed(module) if self._is_user_module(module) else ast.Module([], [])
+            tree = self._parse(module)
             assigned = {name for node in ast.walk(tree) if isinstance(node, ast.Global) for name in node.names}
             names = self._modules[module] = _Names(set(), set(), assigned)
             for _ in range(2):  # A function may use one that is defined after it.
@@ -110,12 +109,6 @@ class OwnValues:
             case ast.Constant(str() as word):  # The name of an environment variable.
                 return word.isupper() and word in self._sources
         return False
-
-
-def _parsed(name: str) -> ast.Module:
-    with suppress(OSError, KeyError, AttributeError, SyntaxError, ValueError):
-        return ast.parse(Path(sys.modules[name].__file__ or "").read_bytes())
-    return ast.Module([], [])
 
 
 def _bound(statement: ast.stmt) -> Iterator[str]:

@@ -28,6 +28,7 @@ from tasksprint.limits import FILE_FRESH_MS, MIB, REHASHED_BYTES_PER_MS
 from tasksprint.sdk.machine_faults import is_disk_error
 
 UNPACKED = ".tasksprint-code"  # The directory for unpacked archives, relative to the job's working directory.
+_OF_FUNCTION = 1  # CO_OPTIMIZED, the flag that tells the code of a function from that of a class.
 
 
 class Module(NamedTuple):
@@ -98,6 +99,14 @@ class UserCode:
 
     def is_pinned(self, name: str) -> bool:
         return name in self._modules
+
+    def is_used_by_a_function(self, name: str) -> bool:
+        """Return whether the code of a function in one of the modules has this name in it."""
+        waiting = [marshal.loads(each.code) for each in self._modules.values() if name.encode() in each.code]
+        top_level = len(waiting)
+        for code in waiting:
+            waiting += (each for each in code.co_consts if isinstance(each, CodeType))
+        return any(name in code.co_names and code.co_flags & _OF_FUNCTION for code in waiting[top_level:])
 
     def is_moved_path(self, own: Any, original: Any) -> bool:
         """Return whether a value is a path among the unpacked files, and the script's value is the same path there."""
