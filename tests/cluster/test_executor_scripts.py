@@ -244,8 +244,10 @@ def test_a_setter_of_a_library_is_reported_and_a_logger_keeps_its_class(tmp_path
         "logging.setLoggerClass(logging.Logger)\n"
     )
     text = """
-        import calendar, talk, tasksprint
+        import calendar, operator, talk, tasksprint
         calendar.setfirstweekday(6)
+        rows = [0]
+        operator.setitem(rows, 0, 1)
         talk.log.setLevel(15)
         with tasksprint.Executor(1) as ex:
             print(ex.submit(lambda: (type(talk.log).__name__, talk.log.level, calendar.isleap(4))).result())

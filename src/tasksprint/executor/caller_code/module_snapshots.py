@@ -19,9 +19,8 @@ from tasksprint.executor.pickling.module_locations import may_be_user_module
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.exemptions import Intent
-from tasksprint.worker.caller_code.module_state import Snapshot
 from tasksprint.worker.caller_code.object_graph import Record
+from tasksprint.worker.caller_code.records import Intent, Snapshot
 from tasksprint.worker.pickling import blobs
 
 # Most leaves are the same in the worker, so their pickles are sent in vain. Beyond this total, only their digests are
@@ -117,7 +116,7 @@ class ModuleSnapshots:
         )
         qualified = frozenset(name for name in script.qualified if name.rpartition(".")[2] in steps)
         snapshot = Snapshot(
-            records, Intent(written, mentioned, qualified, in_functions, frozenset(script.passed)), taken
+            records, Intent(written, mentioned, qualified, in_functions, frozenset(script.passed), taken)
         )
         return pickle.dumps(snapshot, blobs.PROTOCOL), self._uploads_of(records.values())
 

@@ -7,6 +7,7 @@ needed for libraries, which are too large to be compared as a whole. Only the pa
 from __future__ import annotations
 
 import ast
+import builtins
 import dis
 import re
 import sys
@@ -15,6 +16,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
+from itertools import pairwise
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
@@ -50,6 +52,8 @@ class _Chain(NamedTuple):
 
     names: tuple[str, ...]
     is_assigned: bool
+    is_statement: bool = False  # Whether it is called, and the result is dropped.
+    subject: str = ""  # The variable that is the first argument of that call.
 
 
 @dataclass(slots=True)
@@ -153,6 +157,11 @@ def _facts(outer: CodeType, package: str) -> _Facts:
         steps = bytecode.steps_of(code)
         chain: tuple[str, ...] = ()
         used: set[str] = set()
+        statements = {
+            _start(call)
+            for call, after in pairwise(steps)
+            if call.opname.startswith("CALL") and after.opname == "POP_TOP"
+        }
         for place, step in enumerate(steps):
             if chain and step.opname in ("LOAD_ATTR", "LOAD_METHOD"):
                 chain += (step.argval,)
@@ -168,13 +177,21 @@ def _facts(outer: CodeType, package: str) -> _Facts:
                 facts.imports += ((each, frozenset(used)) for each in _imports(steps, place, package))
             if chain and step.opname == "COPY" and place + 1 < len(steps) and steps[place + 1].opname == "LOAD_ATTR":
                 facts.chains.add(_Chain((*chain, steps[place + 1].argval), is_assigned=True))  # As in `a.b += 1`.
-            if chain:
-                facts.chains.add(_Chain((*chain, step.argval) if is_store else chain, is_store))
+            if chain and is_store:
+                facts.chains.add(_Chain((*chain, step.argval), is_assigned=True))
+            elif chain:
+                subject = next((it.argval for it in steps[place : place + 2] if it.opname != "PUSH_NULL"), "")
+                is_statement = _start(steps[place - len(chain)]) in statements
+                facts.chains.add(_Chain(chain, False, is_statement, subject if isinstance(subject, str) else ""))
             is_variable = step.opname.startswith(("LOAD_GLOBAL", "LOAD_NAME", "LOAD_FAST", "LOAD_DEREF"))
             chain = ((step.argval[-1] if isinstance(step.argval, tuple) else step.argval),) if is_variable else ()
             facts.read.update(chain)
             used.update(chain)
     return facts
+
+
+def _start(step: dis.Instruction) -> object:
+    return step.positions and (step.positions.lineno, step.positions.col_offset)
 
 
 def _imports(steps: list[dis.Instruction], place: int, package: str) -> Iterator[Import]:
@@ -217,7 +234,13 @@ def _follow(chain: _Chain, namespace: dict[str, Any], found: ScriptCode) -> None
         found.places.update(dict.fromkeys(places))
         home = place.module if names else str(getattr(value, "__module__", ""))
         top, name = home.partition(".")[0], chain.names[-1]
-        if not places and is_library(home) and _is_surely_setter(name) and not _is_covered(f"{top}.{name}"):
+        # A function that computes a value, or that changes an object of the script, leaves its library as it is.
+        subject = namespace.get(
+            chain.subject, vars(builtins).get(chain.subject, [] if chain.subject in found.read else None)
+        )
+        is_for_library = chain.is_statement and (callable(subject) or not has_identity(type(subject)))
+        is_setter = _is_surely_setter(name) and (is_for_library or name.startswith("register"))
+        if not places and is_library(home) and is_setter and not _is_covered(f"{top}.{name}"):
             found.unrepeated.add((top, f"{top}.{name}"))
     elif type(value) is ModuleType and not chain.is_assigned:
         found.passed.add(value.__name__)

@@ -8,61 +8,96 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache, cached_property
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
+from tasksprint.worker.caller_code import leaves
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.object_graph import Step
+from tasksprint.worker.caller_code.records import Records
 from tasksprint.worker.caller_code.user_code import UserCode
-
-
-class Intent(NamedTuple):
-    """What the script's own code does. This is part of stored calls."""
-
-    written: frozenset[str] = frozenset()  # The attributes and keys that it assigns.
-    mentioned: frozenset[str] = frozenset()
-    qualified: frozenset[str] = frozenset()  # The globals of modules that it names, as "module.name".
-    in_functions: frozenset[str] = frozenset()  # The names in those of its functions that may run in a worker.
-    passed: frozenset[str] = frozenset()  # The modules that it hands to a function, such as `setattr`.
+from tasksprint.worker.pickling import notices
+from tasksprint.worker.pickling.transient import is_cache
 
 
 class Exemptions:
     """The source of a module is read, and the code that reads it is imported, only once there is a difference."""
 
-    def __init__(self, code: UserCode, variables: Callable[[], Sequence[str] | None]) -> None:
+    def __init__(self, records: Records, code: UserCode, variables: Callable[[], Sequence[str] | None]) -> None:
         """`variables` returns the environment variables that differ from the script's, or None if all of them may."""
-        self.intent = Intent()
-        self.is_moved_path = code.is_moved_path
+        self.records, self.is_muted = records, False
         self._code, self._variables = code, variables
         self._tree, self._setups = cache(self._parse), cache(self._find_setups)
 
-    def is_own(self, module: str, name: str) -> bool:
-        """Return whether a module derives this global from its process or machine."""
-        return name in self._own_values.derived(module)
+    def report(self, number: int, step: Step | None, reason: str) -> None:
+        """Warn that an object, or one of its fields, stays different."""
+        record = self.records[number]
+        path = self.records.describe(number)
+        if not record.is_internal and not (record.kind == graph.OBJECT and is_cache(path.rpartition(".")[2])):
+            path += "" if step is None else graph.step_text(step)
+            self.warn(f"{path} is not the same in the workers as in the script: {reason}. Set it in an initializer")
 
-    def may_be_changed(self, module: str, name: str) -> bool:
-        """Return whether a global may have been assigned although the script's code does not name it."""
-        return module in self.intent.passed or name in self._own_values.assigned(module)
+    def warn(self, text: str) -> None:
+        if not self.is_muted:
+            notices.warn(text)
+
+    def keeps_own(self, holder: int, step: Step, own: Any, other: Any, is_original: Callable[[int], bool]) -> bool:
+        """Return whether a field whose value differs from the script's, `other`, is right for this process."""
+        if self._code.is_moved_path(own, other):
+            return True
+        records, intent = self.records, self.records.snapshot.intent
+        root, steps = records.path(holder)
+        if records[root].kind != graph.ROOT:
+            return False
+        module, top = records[root].content[0], str([*steps, step][0])
+        if top not in self._own_values.derived(module) or not is_original(holder):
+            return False
+        if {top, step[0] if isinstance(step, tuple) else step} & intent.written or records.part(
+            root, top
+        ) in intent.taken:
+            return False
+        is_hidden = records[holder].is_internal or leaves.is_generator(own)
+        is_mutable = (steps or graph.has_identity(type(own))) and (top in intent.mentioned or not is_hidden)
+        if is_mutable or module in intent.passed or top in self._own_values.assigned(module):
+            reason = f"{module} derives {top} from its process or machine, so the script may not have changed it"
+            self.report(holder, step, reason)
+        return True
+
+    def has_run(self, number: int, own: dict[Step, Any], step: Step) -> bool:
+        """Return whether a field looks like the flag of a setup that the script has run, and this process has not."""
+        value, part = own.get(step, graph.MISSING), self.records.part(number, step)
+        if part is None:
+            item = self.records[number].fields.get(step)
+            return (value is None or value is False) and bool(item) and item != graph.KEEP
+        record = self.records[part]
+        if record.kind == graph.NAMED:
+            return bool(record.content[2])
+        is_filled = bool(record.fields) or record.kind == graph.LEAF
+        return value is None or value is False or (type(value) in (dict, list) and not value and is_filled)
 
     def left_to_worker(
-        self, module: str, *, is_of_instance: bool, has_run: Callable[[str], bool], is_sendable: Callable[[str], bool]
-    ) -> tuple[set[str], list[str]]:
-        """Return the names that this worker's own setups will fill, and the setups that it will miss."""
+        self, number: int, module: str, own: dict[Step, Any], is_sendable: Callable[[str], bool]
+    ) -> set[str]:
+        """Return the fields that a setup has filled in the script, and that this worker's own run of it will fill."""
         left: set[str] = set()
-        missed = []
+        intent, is_of_instance = self.records.snapshot.intent, self.records[number].kind == graph.OBJECT
         for setup in self._setups(module):
-            if setup.is_of_instance != is_of_instance or not has_run(setup.flag):
+            name = setup.function
+            if setup.is_of_instance != is_of_instance or not self.has_run(number, own, setup.flag):
                 continue
             has_other_effects = setup.has_other_effects or not all(map(is_sendable, setup.results))
-            if not has_other_effects and setup.flag != setup.function:
+            if not has_other_effects and setup.flag != name:
                 continue
-            intent, name = self.intent, setup.function
             is_lazy = setup.returns or name in intent.in_functions or self._code.is_used_by_a_function(name)
             named = {it for it in setup.results if is_of_instance or f"{module}.{it}" in intent.qualified}
             is_changed = named & intent.written or (not is_of_instance and named - intent.in_functions)
-            is_steered = is_changed or (setup.has_parameters and name in intent.mentioned)
-            if is_lazy and not is_steered:
+            if is_lazy and not is_changed and not (setup.has_parameters and name in intent.mentioned):
                 left |= setup.results
             elif has_other_effects or (is_lazy and setup.results):
-                missed.append(name)
-        return left, missed
+                self.warn(
+                    f"the script has run the one-time setup in {module}.{name}, and the workers may not have all of "
+                    "its effects, or may have them twice: call it in an initializer instead"
+                )
+        return left
 
     @cached_property
     def _own_values(self) -> Any:

@@ -18,8 +18,9 @@ from typing import Any, NamedTuple
 from tasksprint.worker.caller_code import library_settings, user_code
 from tasksprint.worker.caller_code.exemptions import Exemptions
 from tasksprint.worker.caller_code.import_hook import ImportHook
-from tasksprint.worker.caller_code.module_state import ModuleState, Snapshot
+from tasksprint.worker.caller_code.module_state import ModuleState
 from tasksprint.worker.caller_code.object_graph import Record
+from tasksprint.worker.caller_code.records import Records, Snapshot
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.pickling import given, notices
 
@@ -35,9 +36,8 @@ class Imports(NamedTuple):
     # For each module that the script imported after other statements: its earlier imports, and the names used so far.
     late: Mapping[str, tuple[Sequence[str], frozenset[str]]]
     settings: Mapping[str, bytes]  # The pickled settings of each library.
-    unrepeated: Mapping[
-        str, Sequence[str]
-    ]  # For each library, the functions with which the script may have changed it.
+    # For each library, the functions with which the script may have changed it.
+    unrepeated: Mapping[str, Sequence[str]]
     reports_draws: bool  # Whether the script wants to know which calls draw random numbers.
 
 
@@ -47,7 +47,8 @@ class ImportedModules:
     def __init__(self, code: UserCode, variables: Callable[[], Sequence[str] | None]) -> None:
         self._code = code
         self._hook = ImportHook(self._importing)
-        self.state = ModuleState(Exemptions(code, variables), given.raw)
+        self._records = Records()
+        self._state = ModuleState(Exemptions(self._records, code, variables), given.raw)
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
         self._repeated: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
@@ -59,21 +60,21 @@ class ImportedModules:
             snapshot: Snapshot = pickle.loads(
                 b"".join(read(it) if isinstance(it, int) else it for it in imports.snapshot)
             )
-            self.state.extend(snapshot)
+            self._state.extend(snapshot)
         self.imports, self._module_count = imports, 0
         hosts = {host for _, each in imports.repeated for host in each}
-        self._hook.watch({*self.state.roots, *imports.settings, *imports.unrepeated, *hosts})
+        self._hook.watch({*self._records.roots, *imports.settings, *imports.unrepeated, *hosts})
 
     def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
         with self._working():
-            self.state.change(changes, is_frozen=is_frozen)
+            self._state.change(changes, is_frozen=is_frozen)
 
     def value(self, number: int) -> Any:
         """Return the object that a global of the script refers to."""
         if not self._user_imports:
-            self.state.import_owner(number)
+            self._state.import_owner(number)
         with self._working():
-            return self.state.value(number)
+            return self._state.value(number)
 
     def catch_up(self, just_imported: str = "") -> None:
         """Do the work for all modules that have been imported since the last time."""
@@ -89,8 +90,8 @@ class ImportedModules:
                 self._repeat_imports(is_ready)
                 for name in filter(is_ready, self.imports.settings.keys() - self._settings.keys()):
                     self._apply_settings(name)
-                for name in filter(is_ready, list(self.state.roots)):
-                    self.state.compare(name)
+                for name in filter(is_ready, list(self._records.roots)):
+                    self._state.compare(name)
             for name in filter(is_ready, self.imports.unrepeated):
                 for function in self.imports.unrepeated[name]:
                     notices.warn(
@@ -114,8 +115,8 @@ class ImportedModules:
             self._repeated.add(name)
             if self._import(name, rewinds=True) is None:
                 continue
-            for host in filter(is_ready, list(self.state.roots)):  # The import may rely on the script's changes.
-                self.state.compare(host)
+            for host in filter(is_ready, list(self._records.roots)):  # The import may rely on the script's changes.
+                self._state.compare(host)
             if error := self._import(name, rewinds=False):
                 notices.warn(
                     f"the script imports {name}, which may extend {present[0]}, but on {os.uname().nodename} this "
@@ -143,7 +144,7 @@ class ImportedModules:
     def _keeping_state(self, *, rewinds: bool) -> Iterator[None]:
         """Undo what the imports in the block do to the state that has been applied, which includes their effects."""
         before = {name: library_settings.read(name) for name in self._settings}
-        with self.state.unchanged(rewinds=rewinds):
+        with self._state.unchanged(rewinds=rewinds):
             yield
         for name in self._settings:  # A library that the block has imported gets the script's settings again.
             library_settings.write(name, before.get(name, self._settings[name]))
@@ -173,12 +174,12 @@ class ImportedModules:
 
     def _prepare_late_import(self, earlier: Sequence[str], used: frozenset[str]) -> None:
         """Set the globals that the script may have changed before it imported a module that reads them."""
-        changed = {name: steps for name in earlier if (steps := self.state.globals_among(name, used))}
+        changed = {name: steps for name in earlier if (steps := self._records.data_among(name, used))}
         for name in earlier if changed else ():
             with suppress(Exception):
                 import_module(name)
         for name in filter(_is_complete, changed):
-            self.state.assign_early(name, changed[name])
+            self._state.assign_early(name, changed[name])
 
 
 def _is_complete(name: str) -> bool:

@@ -14,28 +14,21 @@ import io
 import marshal
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from importlib import import_module
 from types import CodeType, FunctionType, ModuleType
-from typing import Any, NamedTuple
+from typing import Any
 
 from tasksprint.worker.caller_code import leaves, script
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.exemptions import Exemptions, Intent
+from tasksprint.worker.caller_code.exemptions import Exemptions
 from tasksprint.worker.caller_code.object_graph import KEEP, MISSING, Record, Step
-from tasksprint.worker.pickling import blobs, by_value, notices, transient, unpickling
+from tasksprint.worker.caller_code.records import Snapshot
+from tasksprint.worker.pickling import blobs, by_value, unpickling
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 DEPTH_MAX = 40  # Deeper objects are filled later, so that a long chain does not exhaust the stack.
-
-
-class Snapshot(NamedTuple):
-    """The state of the script's modules when a call first needed them."""
-
-    records: Mapping[int, Record]
-    intent: Intent
-    taken: frozenset[int]  # The objects that are globals of the script too.
 
 
 class _Unavailable(Exception):
@@ -45,21 +38,14 @@ class _Unavailable(Exception):
 class ModuleState:
     """The worker's objects that stand for the script's, by the numbers of their records."""
 
-    def __init__(
-        self,
-        exemptions: Exemptions,
-        open_input: Callable[[int], tuple[Any, blobs.Buffers]],
-        warn: Callable[[str], None] = notices.warn,
-    ) -> None:
-        self._exemptions, self._open_input, self._warn = exemptions, open_input, warn
-        self._snapshot = Snapshot({}, Intent(), frozenset())
-        self._changes: Mapping[int, Record] = {}
-        self.roots: dict[str, list[int]] = {}  # The records of each module's namespace, or of its parts.
+    def __init__(self, exemptions: Exemptions, open_input: Callable[[int], tuple[Any, blobs.Buffers]]) -> None:
+        self._exemptions, self._records, self._open_input = exemptions, exemptions.records, open_input
         self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
         self._objects: dict[int, Any] = {}
         self._numbers: dict[int, int] = {}  # The inverse of `_objects`, by `id`.
         self._applied: dict[int, Record] = {}  # The version of its record that each object has been compared with.
         self._originals: dict[int, dict[Step, Any]] = {}  # The fields of each object before its comparison.
+        self._buildable: set[int] = set()
         self._failed_imports: dict[str, str] = {}
         self._deferred: list[int] = []
         self._depth = 0
@@ -67,15 +53,12 @@ class ModuleState:
     # --- Updates from the script ---
 
     def extend(self, snapshot: Snapshot) -> None:
-        """Take a snapshot, which may have more records than the last one, or be an older one."""
-        known, records = self._snapshot.records, snapshot.records
-        self._snapshot = snapshot._replace(records={**records, **known})
-        self._exemptions.intent = snapshot.intent
-        for number in sorted(records.keys() - known.keys()):
-            if records[number].kind == graph.ROOT:
-                self.roots.setdefault(records[number].content[0], []).append(number)
-            elif records[number].parent >= 0:
-                self._unlocated[self._path(number)[0]].append(number)
+        self._look_for(self._records.extend(snapshot))
+
+    def _look_for(self, numbers: Iterable[int]) -> None:
+        for number in numbers:
+            if self._records[number].parent >= 0:
+                self._unlocated[self._records.path(number)[0]].append(number)
 
     def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
         """Apply the records that differ from the snapshot, and take back earlier changes that are not among them.
@@ -83,11 +66,12 @@ class ModuleState:
         If `is_frozen` is true, as in an actor's process, only new objects are added.
         """
         if is_frozen:
-            new = {number: each for number, each in changes.items() if number not in self._snapshot.records}
-            self._changes = {**new, **self._changes}
+            new = {number: each for number, each in changes.items() if number not in self._records.snapshot.records}
+            self._records.changes = {**new, **self._records.changes}
             return
-        earlier, self._changes = self._changes, changes
-        for number in earlier.keys() - changes.keys() - self._snapshot.records.keys():
+        earlier, self._records.changes = self._records.changes, changes
+        self._buildable.clear()
+        for number in earlier.keys() - changes.keys() - self._records.snapshot.records.keys():
             self._applied.pop(number, None)
             self._originals.pop(number, None)
             self._numbers.pop(id(self._objects.pop(number, None)), None)
@@ -98,40 +82,40 @@ class ModuleState:
 
     def compare(self, name: str) -> None:
         """Compare a module that has been imported with the script's, unless that has been done."""
-        for root in self.roots.get(name, ()) if name in sys.modules else ():
+        for root in self._records.roots.get(name, ()) if name in sys.modules else ():
             if root not in self._applied or root in self._unlocated:
                 try:
                     with self._working(), suppress(_Unavailable):
                         self._locate(root)
                         self._obtain(root)
                 except Exception as error:  # A call may not need the part that has failed.
-                    self._warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
-
-    def globals_among(self, name: str, names: frozenset[str]) -> set[Step]:
-        """Return those of the names that are globals of a user module with data."""
-        fields = self._record(self.roots[name][0]).fields if name in self.roots else {}
-        records = {step: self._record(it[0]) for step, it in fields.items() if type(it) is list and it != KEEP}
-        return {
-            step for step in fields if step in names and (step not in records or records[step].kind >= graph.OBJECT)
-        }
+                    self._exemptions.warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
 
     def assign_early(self, name: str, steps: set[Step]) -> None:
         """Set some globals of a module for an import that is about to read them.
 
         The real comparison comes after that import, so this one leaves no trace in this object.
         """
-        root = self.roots[name][0]
-        if steps and root not in self._applied:
-            early = ModuleState(self._exemptions, self._open_input, lambda _: None)
-            early.extend(self._snapshot)
-            record = self._snapshot.records[root]
-            fields = {step: item for step, item in record.fields.items() if step in steps}
-            early._changes = {root: record._replace(fields=fields, is_whole=False)}
+        root = self._records.roots[name][0]
+        if root in self._applied:
+            return
+        early, changes, record = (
+            ModuleState(self._exemptions, self._open_input),
+            self._records.changes,
+            self._records[root],
+        )
+        early._look_for(sorted(self._records.snapshot.records))
+        fields = {step: item for step, item in record.fields.items() if step in steps}
+        self._records.changes = {**changes, root: record._replace(fields=fields, is_whole=False)}
+        self._exemptions.is_muted = True
+        try:
             early.compare(name)
+        finally:
+            self._records.changes, self._exemptions.is_muted = changes, False
 
     def import_owner(self, number: int) -> None:
         """Import the module that owns an object, if that is possible."""
-        root = self._record(self._path(number)[0])
+        root = self._records[self._records.path(number)[0]]
         if root.kind == graph.ROOT:
             with suppress(_Unavailable):
                 self._import(root.content[0])
@@ -142,7 +126,7 @@ class ModuleState:
             try:
                 return self._obtain(number)
             except _Unavailable as error:
-                return Unsendable(f"{self._describe(number)} cannot be sent to the workers: {error}")
+                return Unsendable(f"{self._records.describe(number)} cannot be sent to the workers: {error}")
 
     @contextmanager
     def unchanged(self, *, rewinds: bool) -> Iterator[None]:
@@ -172,23 +156,12 @@ class ModuleState:
 
     # --- Finding and building objects ---
 
-    def _record(self, number: int) -> Record:
-        return self._changes.get(number) or self._snapshot.records[number]
-
-    def _path(self, number: int) -> tuple[int, list[Step]]:
-        """Return the object from which a record was first reached, which is usually a module, and the steps."""
-        steps = []
-        while (record := self._record(number)).parent >= 0:
-            number = record.parent
-            steps.append(record.step)
-        return number, steps[::-1]
-
     def _locate(self, root: int) -> None:
         if root not in self._objects:
             self._bind(root, self._build(root))
         fields: dict[int, dict[Step, Any]] = {}
         for number in self._unlocated.pop(root, ()):
-            record = self._snapshot.records[number]
+            record = self._records.snapshot.records[number]
             if record.parent in self._objects and number not in self._objects:
                 if record.parent not in fields:
                     fields[record.parent] = graph.fields_of(self._objects[record.parent])
@@ -201,7 +174,7 @@ class ModuleState:
         if number in self._objects:
             self._numbers.pop(id(self._objects[number]), None)
         self._objects[number] = value
-        if graph.has_identity(type(value)) and self._record(number).kind not in (graph.NAMED, graph.SCRIPT):
+        if graph.has_identity(type(value)) and self._records[number].kind not in (graph.NAMED, graph.SCRIPT):
             self._numbers[id(value)] = number
         return value
 
@@ -217,7 +190,7 @@ class ModuleState:
 
     def _find(self, number: int) -> None:
         """Locate an object, if its module can be imported."""
-        if number not in self._objects and (root := self._path(number)[0]) in self._unlocated:
+        if number not in self._objects and (root := self._records.path(number)[0]) in self._unlocated:
             with suppress(_Unavailable):
                 self._locate(root)
                 self._obtain(root)
@@ -229,7 +202,7 @@ class ModuleState:
             if number not in self._objects:
                 raise _Unavailable("it contains itself")
             return self._objects[number]
-        record = self._applied[number] = self._record(number)
+        record = self._applied[number] = self._records[number]
         try:
             if record.kind == graph.LEAF:
                 return self._leaf(number, is_first=True)
@@ -247,7 +220,7 @@ class ModuleState:
         return self._objects[number]
 
     def _build(self, number: int) -> Any:
-        record = self._record(number)
+        record = self._records[number]
         content = record.content
         if record.kind == graph.MODULE:
             return self._import(content)
@@ -281,9 +254,9 @@ class ModuleState:
             number = waiting.pop()
             if number != start:
                 self._find(number)
-            if number in self._objects:
+            if number in self._objects or number in self._buildable:
                 continue
-            record = self._record(number)
+            record = self._records[number]
             if record.kind == graph.OPAQUE:
                 return str(record.content)
             if record.kind == graph.OBJECT and record.content is None:
@@ -293,6 +266,7 @@ class ModuleState:
             parts = {item[0] for item in record.fields.values() if type(item) is list and item != KEEP} - seen
             seen |= parts
             waiting += parts
+        self._buildable |= seen
         return ""
 
     def _tuple(self, number: int) -> Any:
@@ -300,7 +274,7 @@ class ModuleState:
         fields = graph.fields_of(own) if own is not None else {}
         items = [
             self._chosen(number, step, item, fields.get(step, MISSING), is_first=own is not None)
-            for step, item in self._record(number).fields.items()
+            for step, item in self._records[number].fields.items()
         ]
         if any(each is MISSING for each in items):
             raise _Unavailable(self._obstacle(number) or "one of its items cannot be rebuilt")
@@ -308,7 +282,7 @@ class ModuleState:
         return own if is_same else self._bind(number, tuple(items))
 
     def _leaf(self, number: int, *, is_first: bool) -> Any:
-        record, own = self._record(number), self._objects.get(number, MISSING)
+        record, own = self._records[number], self._objects.get(number, MISSING)
         digest, data = record.content
         if is_first and own is not MISSING and leaves.digest(own, self._reference) == digest:
             return own
@@ -320,7 +294,7 @@ class ModuleState:
             if own is MISSING:
                 raise
             if not self._keeps_own(record.parent, record.step, own, None, is_first=is_first):
-                self._report(number, None, f"it cannot be sent, because {error}")
+                self._exemptions.report(number, None, f"it cannot be sent, because {error}")
             return own
         if own is MISSING:
             return self._bind(number, copy)
@@ -329,11 +303,13 @@ class ModuleState:
         ):
             return own
         if lost := leaves.lost_by_pickling(own):
-            self._report(number, None, f"its pickle leaves out {lost}")
+            self._exemptions.report(number, None, f"its pickle leaves out {lost}")
         if leaves.overwrite(own, copy):
             return own
-        if graph.has_identity(type(own)) and record.parent >= 0 and not self._record(record.parent).is_whole:
-            self._report(number, None, "it cannot be changed in place, so its library may keep using the old one")
+        if graph.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
+            self._exemptions.report(
+                number, None, "it cannot be changed in place, so its library may keep using the old one"
+            )
         return self._bind(number, copy)
 
     def _reference(self, value: Any) -> int | None:
@@ -353,12 +329,12 @@ class ModuleState:
     # --- Setting fields ---
 
     def _update(self, number: int) -> None:
-        old, new = self._applied[number], self._record(number)
+        old, new = self._applied[number], self._records[number]
         if graph.is_same_record(old, new):
             return
         self._applied[number], before = new, self._objects[number]
         if new.kind == graph.OPAQUE:
-            self._report(number, None, f"it cannot be sent, because {new.content}")
+            self._exemptions.report(number, None, f"it cannot be sent, because {new.content}")
         elif new.kind != graph.LEAF:
             self._fill(number, old)
         elif (after := self._leaf(number, is_first=False)) is not before:
@@ -417,7 +393,7 @@ class ModuleState:
                     graph.set_field(value, step, each)
 
     def _is_deleted(self, number: int, step: Step, own: Any, *, is_first: bool) -> bool:
-        record = self._record(number)
+        record = self._records[number]
         if not is_first or (record.kind == graph.OBJECT and record.is_whole):
             return not self._keeps_own(number, step, own, MISSING, is_first=is_first)
         # Python and the import system add names to modules and classes.
@@ -432,7 +408,7 @@ class ModuleState:
         if item == KEEP:
             return own
         number = item[0]
-        record = self._record(number)
+        record = self._records[number]
         if record.kind in (graph.MODULE, graph.NAMED) and own is not MISSING and number not in self._objects:
             if graph.signature(own) == record.signature:
                 self._bind(number, own)
@@ -446,94 +422,37 @@ class ModuleState:
         try:
             return self._obtain(number)
         except _Unavailable as error:
-            self._report(holder, step, f"the script's value cannot be sent, because {error}")
+            self._exemptions.report(holder, step, f"the script's value cannot be sent, because {error}")
             return own
 
     # --- Values that belong to this process ---
 
     def _left_to_worker(self, number: int, own: dict[Step, Any]) -> set[str]:
-        """Return the fields that a setup has filled in the script, and that this worker's own run of it will fill."""
-        record, value = self._record(number), self._objects[number]
-
-        def has_run(step: Step) -> bool:
-            item = record.fields.get(step)
-            if type(item) is list and item != KEEP and (part := self._record(item[0])).kind == graph.NAMED:
-                return bool(part.content[2])
-            value = own.get(step, MISSING)
-            if type(value) in (dict, list) and not value and type(item) is list and item != KEEP:
-                return bool(self._record(item[0]).fields) or self._record(item[0]).kind == graph.LEAF
-            return (value is None or value is False) and bool(item) and item != KEEP
+        record = self._records[number]
 
         def is_sendable(step: str) -> bool:
-            item = record.fields.get(step)
-            if type(item) is not list or item == KEEP:
+            if (part := self._records.part(number, step)) is None:
                 return True
-            self._find(item[0])
-            return item[0] in self._objects or not self._obstacle(item[0])
+            self._find(part)
+            return part in self._objects or not self._obstacle(part)
 
-        is_of_instance = record.kind == graph.OBJECT
-        if record.kind not in (graph.ROOT, graph.OBJECT) or not any(map(has_run, record.fields)):
+        if record.kind not in (graph.ROOT, graph.OBJECT):
             return set()
-        if not self._is_original(number):
+        if not any(self._exemptions.has_run(number, own, step) for step in record.fields if isinstance(step, str)):
             return set()
-        module = type(value).__module__ if is_of_instance else record.content[0]
-        left, missed = self._exemptions.left_to_worker(
-            module, is_of_instance=is_of_instance, has_run=has_run, is_sendable=is_sendable
-        )
-        for name in missed:
-            self._warn(
-                f"the script has run the one-time setup in {module}.{name}, and the workers may not have all of its "
-                "effects, or may have them twice: call it in an initializer instead"
-            )
-        return left
+        module = type(self._objects[number]).__module__ if record.kind == graph.OBJECT else record.content[0]
+        return self._exemptions.left_to_worker(number, module, own, is_sendable) if self._is_original(number) else set()
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
-        """Return whether a field that differs from the script's value, `other`, is right as it is."""
-        if not is_first or holder < 0:
-            return False
-        if self._exemptions.is_moved_path(own, other):
-            return True
-        root, steps = self._path(holder)
-        snapshot, steps = self._snapshot, [*steps, step]
-        if self._record(root).kind != graph.ROOT or not self._is_original(holder):
-            return False
-        module, top = self._record(root).content[0], str(steps[0])
-        if not self._exemptions.is_own(module, top):
-            return False
-        if any((each[0] if isinstance(each, tuple) else each) in snapshot.intent.written for each in (top, step)):
-            return False
-        item = self._record(root).fields.get(top)
-        if type(item) is list and item[0] in snapshot.taken:
-            return False
-        is_mutable = len(steps) > 1 or graph.has_identity(type(own))
-        is_hidden = self._record(holder).is_internal or leaves.is_generator(own)
-        may_be_changed = is_mutable and (top in snapshot.intent.mentioned or not is_hidden)
-        if may_be_changed or self._exemptions.may_be_changed(module, top):
-            reason = f"{module} derives {top} from its process or machine, so the script may not have changed it"
-            self._report(holder, step, reason)
-        return True
+        return is_first and holder >= 0 and self._exemptions.keeps_own(holder, step, own, other, self._is_original)
 
     def _is_original(self, number: int) -> bool:
         """Return whether an object was made by this process's import, and not built from its record."""
-        record = self._record(number)
-        parent = self._objects.get(record.parent, MISSING)
-        if record.parent < 0 or parent is MISSING:
-            return record.kind == graph.ROOT
-        return graph.fields_of(parent).get(record.step) is self._objects.get(number) and self._is_original(
-            record.parent
-        )
-
-    def _report(self, number: int, step: Step | None, reason: str) -> None:
-        if self._record(number).is_internal or transient.is_cache(self._describe(number).rpartition(".")[2]):
-            return
-        path = self._describe(number) + ("" if step is None else graph.step_text(step))
-        self._warn(f"{path} is not the same in the workers as in the script: {reason}. Set it in an initializer")
-
-    def _describe(self, number: int) -> str:
-        root, steps = self._path(number)
-        record = self._record(root)
-        start = ".".join(filter(None, record.content)) if record.kind == graph.ROOT else f"<{record.signature}>"
-        return start + "".join(map(graph.step_text, steps))
+        while (record := self._records[number]).parent in self._originals:
+            if self._originals[record.parent].get(record.step, MISSING) is not self._objects.get(number):
+                return False
+            number = record.parent
+        return record.kind == graph.ROOT or record.parent in self._objects
 
 
 def _code_in(module: Any, signature: str) -> CodeType:
