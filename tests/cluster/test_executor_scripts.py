@@ -255,3 +255,15 @@ def test_a_setter_of_a_library_is_reported_and_a_logger_keeps_its_class(tmp_path
     done = script(tmp_path, text)
     assert done.stdout == "('Own', 15, True)\n"
     assert done.stderr.count("Warning") == done.stderr.count("calendar.setfirstweekday does not reach the workers") == 1
+
+
+def test_a_mapreduce_job_sees_the_changes_to_a_module(cluster, tmp_path):
+    (tmp_path / "weights.py").write_text("FACTOR = 2 * 3\ndef weigh(line): return [(line, FACTOR)]")
+    (tmp_path / "input.txt").write_text("a\n")
+    text = """
+        import sys, tasksprint, weights
+        weights.FACTOR = 7
+        with tasksprint.Executor(sys.argv[1]) as ex:
+            print(ex.mapreduce("input.txt", map=weights.weigh))
+    """
+    assert script(tmp_path, text, cluster.address, **cluster.variables).stdout == "[('a', 7)]\n"

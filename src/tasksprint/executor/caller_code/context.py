@@ -13,6 +13,7 @@ import pickle
 import secrets
 import sys
 import threading
+import zlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
@@ -256,11 +257,11 @@ def standalone_source(modules: set[str]) -> str:
     packages = [Archive(_digest(data), _origins(user_modules.packages[name]), (data,)) for name, data in packed.items()]
     packages += _metadata(user_modules.packages)
     described = imports.described([data] if (data := snapshots.snapshot()[0]) else [], reports_draws=False)
-    text = base64.b64encode(pickle.dumps((user_modules.pinned, packages, described)))
+    text = base64.b64encode(zlib.compress(pickle.dumps((user_modules.pinned, packages, described)), 1))
     return (
-        "import base64, pickle\n"
+        "import base64, pickle, zlib\n"
         f"import {install.__module__} as imported_modules\n"  # This is the module's stored name.
-        f"imported_modules.install(*pickle.loads(base64.b64decode({text!r})))\n"
+        f"imported_modules.install(*pickle.loads(zlib.decompress(base64.b64decode({text!r}))))\n"
     )
 
 

@@ -26,6 +26,7 @@ from tasksprint.worker.pickling import blobs
 # Most leaves are the same in the worker, so their pickles are sent in vain. Beyond this total, only their digests are
 # sent, unless the script's code names them. A worker then warns if its own value is different.
 LEAF_BYTES = 3 * MIB
+EMBEDDED_LEAF_BYTES = MIB  # The same total for a MapReduce job, whose file must hold everything.
 MENTIONED_BYTES = 64 * MIB  # The limit for a leaf that the script names but does not assign.
 
 
@@ -180,14 +181,18 @@ class ModuleSnapshots:
     def _sent(self, number: int, data: bytes, buffers: blobs.Buffers, is_wanted: bool) -> Any:
         """Return the pickle of a leaf as its record holds it."""
         size = len(data) + sum(buffer.nbytes for buffer in buffers)
-        if size <= KIB or (not is_wanted and self._leaf_bytes + size <= LEAF_BYTES):
+        if size <= KIB or (
+            not is_wanted and self._leaf_bytes + size <= (LEAF_BYTES if self._owner else EMBEDDED_LEAF_BYTES)
+        ):
             self._leaf_bytes += 0 if is_wanted else size
             return data, [bytes(buffer) for buffer in buffers]
         nodes = self._objects.nodes
         while nodes[number].parent in nodes and nodes[nodes[number].parent].kind != graph.ROOT:
             number = nodes[number].parent
         name = nodes[number].step
-        is_wanted |= name in self.script.written or (name in self.script.mentioned and size <= MENTIONED_BYTES)
+        is_wanted |= name in self.script.written or (
+            name in self.script.mentioned and size <= MENTIONED_BYTES and bool(self._owner)
+        )
         if not is_wanted:
             return None
         if self._owner is None or blobs.is_small(data, buffers):
