@@ -261,6 +261,83 @@ def test_killed_workers_do_not_change_the_results(executor, shared):
     assert sorted(os.listdir(shared)) == ["40", "75"]
 
 
+def test_crashes_of_different_tasks_do_not_add_up(executor, shared, monkeypatch):
+    def crash_once(number):
+        if 20 <= number < 25 and not (shared / str(number)).exists():
+            (shared / str(number)).touch()
+            os.kill(os.getpid(), signal.SIGKILL)
+        return number
+
+    stop_early(monkeypatch, 100)
+    graph = {("x", number): (int,) for number in range(30)}
+    graph = {key: (crash_once, rank) for key, rank in dask.order.order(graph).items()}
+    assert sorted(executor(graph, list(graph))) == list(range(30))
+
+
+@pytest.mark.parametrize("place", ["result", "constant", "argument", "closure", "default", "method", "iterator"])
+def test_a_delayed_call_does_not_see_what_another_has_modified(executor, bundles, monkeypatch, place):
+    class Log(list):
+        def add(self, number):
+            self.append(number)
+            return len(self)
+
+    log, add = Log(), dask.delayed(Log.add)
+    made, constant = dask.delayed(Log)(), dask.delayed(log, name="log", traverse=False)
+    ones = dask.delayed(iter)([1])
+    call = {
+        "result": made.add,
+        "constant": lambda number: add(constant, number),
+        "argument": lambda number: add(log, number),
+        "closure": dask.delayed(lambda number: log.add(number)),
+        "default": dask.delayed(lambda number, log=log: log.add(number)),
+        "method": dask.delayed(log.add),
+        "iterator": lambda _: dask.delayed(sum)(ones),
+    }[place]
+    stop_early(monkeypatch, 100)
+    assert dask.compute(*map(call, range(30))) == (1,) * 30
+    assert any(bundle.stops for bundle, _ in bundles)
+
+
+def test_a_function_that_modifies_a_chunk_changes_no_other_collection(monkeypatch):
+    def increment(chunk, index=...):
+        chunk[index] += 1
+        return chunk
+
+    stop_early(monkeypatch, 100)
+    array = da.arange(120, chunks=4) * 2
+    changed = [each.map_blocks(increment, dtype=int) for each in (array, array[::-1])]
+    expected = numpy.arange(120) * 2
+    numpy.testing.assert_equal(dask.compute(array, *changed), (expected, expected + 1, expected[::-1] + 1))
+    records = db.range(60, npartitions=30).map(lambda number: [number])
+    totals = records.map(increment, 0).pluck(0).sum(), records.pluck(0).sum(), records.map(list.pop).sum()
+    assert dask.compute(*totals) == (1830, 1770, 1770)
+    assert records.fold(operator.iadd, operator.add, initial=[]).compute() == list(range(60))
+
+
+def test_dasks_own_operations_need_no_copies():
+    from tasksprint.executor.dask.graph import materialize
+    from tasksprint.worker.integrations.dask_copies import Inspector
+
+    array, frame = da.random.default_rng(0).random((8, 8), chunks=4), dd.from_pandas(table(60), npartitions=3)
+    means = frame.groupby("key").value.mean().optimize()
+    for collection in ((array - array.mean(0)).rechunk(2).std(), array @ array.T, means):
+        graph = materialize(collection.__dask_graph__())
+        assert [key for key, task in graph.items() if Inspector().may_modify(key, task)] == []
+
+
+def test_copies_keep_the_global_generators_sentinels_and_memory_maps(tmp_path):
+    from tasksprint.worker.integrations.dask_copies import Original
+
+    def countdown(number):
+        return number and countdown(number - 1)
+
+    mapped, sentinel = numpy.memmap(tmp_path / "mapped", "u1", "w+", shape=4), object()
+    copied = Original([mapped, sentinel, random.random, numpy.random.rand, countdown], is_argument=True).copy()
+    assert copied[0] is mapped and copied[1] is sentinel and copied[2] == random.random
+    assert copied[3].__self__ is numpy.random.rand.__self__
+    assert copied[4] is not countdown and copied[4](3) == 0
+
+
 def test_bundles_that_stopped_early_are_recomputed_when_their_client_dies(tmp_path, bundles, monkeypatch):
     stop_early(monkeypatch, 0)
     graph, keys = generate(3, "tangle", 40)

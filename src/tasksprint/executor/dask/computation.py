@@ -196,6 +196,10 @@ class Computation:
         except Exception:
             if flight.was_ahead and _lacked_input(flight.future):
                 count, values = 0, {}
+            elif len(plan.stops) > 1 and _has_crashed(flight.future):
+                # Different tasks may have used up the bundle's retries, but each chain is entitled to its own.
+                self._rules.separate(plan.keys)
+                count, values = 0, {}
             elif self._request.reruns_failures:
                 count, values = 1, {0: self._rerun_here(plan)}
             else:
@@ -240,6 +244,11 @@ def _with_alias_targets(tasks: Graph, keys: set[Key]) -> set[Key]:
         while isinstance(node := tasks.get(key), Alias):
             found.add(key := node.target)
     return found
+
+
+def _has_crashed(future: Future[Any]) -> bool:
+    assert isinstance(future, Call)
+    return future.end is not None and split_failure(future.end.error)[0] == "crash"
 
 
 def _lacked_input(future: Future[Any]) -> bool:

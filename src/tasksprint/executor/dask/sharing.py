@@ -39,6 +39,7 @@ class TaskRules:
         self._tasks, self._annotations, self._most = tasks, annotations, most
         self._caller, self._results, self._data = caller, results, data
         self._findings: dict[Key, Findings] = {}
+        self._separated: set[Key] = set()
 
     def annotations(self, key: Key) -> tuple[float, Requirements]:
         return self._annotations.of(key, self._tasks[key])
@@ -53,7 +54,12 @@ class TaskRules:
         if requirements.retries:
             return Sharing.NONE
         # The values that a bundle holds for its other tasks would count against a task's memory limit.
-        return Sharing.CHAIN if requirements.memory and self._most is Sharing.ANY else self._most
+        is_alone = requirements.memory or key in self._separated
+        return Sharing.CHAIN if is_alone and self._most is Sharing.ANY else self._most
+
+    def separate(self, keys: Iterable[Key]) -> None:
+        """From now on, give each chain of these tasks a call of its own."""
+        self._separated.update(keys)
 
     def directories(self, keys: Iterable[Key]) -> dict[str, int]:
         """Return the inode number of each local directory that these planned tasks use."""

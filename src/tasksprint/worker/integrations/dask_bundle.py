@@ -3,6 +3,8 @@
 Each stored value is a piece of the call's result, named after the position of its task. A bundle that passes its
 deadline stops, and also stores the values that its remaining tasks would have read.
 
+A chain of tasks that may modify its inputs gets copies of them (see `dask_copies`).
+
 A lost result is recomputed from the same arguments, and its readers expect the same pieces. But that run cannot know
 where the first one stopped. So it has no deadline, and stores every value that any stop would have stored.
 """
@@ -21,9 +23,11 @@ from typing import Any
 from dask.sizeof import sizeof
 
 from tasksprint.worker import result_pieces
+from tasksprint.worker.integrations.dask_copies import Inspector, Original, is_stateless
+from tasksprint.worker.integrations.dask_exchange import gather, receive
 from tasksprint.worker.integrations.dask_task import check_directories
 from tasksprint.worker.integrations.task_seeds import derive, reseed
-from tasksprint.worker.pickling import given
+from tasksprint.worker.pickling import blobs, given
 
 Key = Any
 # What a bundle returns: the seconds and the result's bytes for each task that ran, and the fetched values by position.
@@ -55,22 +59,16 @@ class Bundle:
     def compute(self) -> Report:
         check_directories(self.directories)
         is_rerun = given.work.is_rerun
-        values, self.inputs = self.inputs, {}
-        readers = Counter(key for _, task in self.tasks for key in task.dependencies)
+        values, self.inputs = _Values(self.inputs, self.tasks), {}
         report: Report = [], [], {}
         seconds, sizes, fetched = report
         began_s = monotonic()
         deadline_s = math.inf if is_rerun else began_s + self.limit_s
-        for position, (key, task) in enumerate(self.tasks):
+        for position, (key, task) in enumerate(self._prepared_tasks(values)):
             if self.seed is not None:
                 reseed(derive(self.seed, key))
-            value = task({each: values[each] for each in task.dependencies})
-            for each in task.dependencies:
-                readers[each] -= 1
-                if not readers[each]:
-                    del values[each]
-            if readers[key]:
-                values[key] = value
+            value = task({each: values.take(each) for each in task.dependencies})
+            values.add(key, value)
             if position in self.fetched:
                 fetched[position] = value
             took_s = monotonic() - began_s
@@ -83,9 +81,34 @@ class Bundle:
             sizes.append(size if self.is_measured else 0)
             began_s = monotonic()
             if began_s > deadline_s and position in self.stops:
-                self._store_unread(position, values)
+                self._store_unread(position, values.by_key)
                 break
         return report
+
+    def _prepared_tasks(self, values: _Values) -> Iterator[tuple[Key, Any]]:
+        """Yield the tasks. Before each chain that may modify what others see, copy its tasks and its inputs."""
+        chains, inspector = list(self._chains()), Inspector()
+        for chain in chains:
+            values.copies.clear()
+            if len(chains) > 1 and any(inspector.may_modify(key, task) for key, task in chain):
+                values.copy({each for _, task in chain for each in task.dependencies})
+                if not all(is_stateless(task) for _, task in chain):
+                    yield from Original(chain, is_argument=True).copy()
+                    continue
+            yield from chain
+
+    def _chains(self) -> Iterator[list[tuple[Key, Any]]]:
+        """Divide the tasks into runs whose inner values nothing else sees.
+
+        A task that merges a partition of a shuffle ends a run too, since its inputs also hold the other partitions.
+        """
+        start = 0
+        for end, (_, task) in enumerate(self.tasks, 1):
+            function = getattr(task, "func", None)
+            is_seen = end - 1 in self.stops or end - 1 in self.fetched or end == len(self.tasks)
+            if is_seen or function is gather or function is receive:
+                yield self.tasks[start:end]
+                start = end
 
     def _store_unread(self, last: int, values: dict[Key, Any]) -> None:
         for position, (key, _) in enumerate(self.tasks[: last + 1]):
@@ -103,6 +126,38 @@ class Bundle:
             if position not in self.read_once or not isinstance(value, Iterator):
                 raise
         return pieces.add(piece_key(position), list(value))
+
+
+class _Values:
+    """The values that the remaining tasks of a bundle will read."""
+
+    def __init__(self, inputs: dict[Key, Any], tasks: list[tuple[Key, Any]]) -> None:
+        self.by_key = inputs
+        self.copies: dict[Key, Any] = {}  # What the current chain reads instead.
+        self._readers = Counter(key for _, task in tasks for key in task.dependencies)
+        self._arguments = set(inputs)
+        self._originals: dict[Key, Original] = {}
+
+    def add(self, key: Key, value: Any) -> None:
+        if self._readers[key]:
+            self.by_key[key] = value
+
+    def copy(self, keys: set[Key]) -> None:
+        """Make copies of those of the values that exist already."""
+        for key in keys:
+            if key in self.by_key and type(self.by_key[key]) not in blobs.SIMPLE:
+                if key not in self._originals:
+                    self._originals[key] = Original(self.by_key[key], is_argument=key in self._arguments)
+                self.copies[key] = self._originals[key].copy()
+
+    def take(self, key: Key) -> Any:
+        """Return a value for one of its readers, and drop it after the last."""
+        value = self.copies.get(key, self.by_key[key])
+        self._readers[key] -= 1
+        if not self._readers[key]:
+            for held in (self.by_key, self.copies, self._originals):
+                held.pop(key, None)
+        return value
 
 
 def _size_of(value: Any) -> int:
