@@ -10,6 +10,7 @@ import numpy
 import psutil
 import pytest
 from tests.cluster.actors.classes import Counter, Locked, machine, notes
+from tests.cluster.actors.real_kinds import Kind
 from tests.waiting import wait_until
 
 from tasksprint import ActorFailed, CallFailed, CallKilled, CallTimeout, Executor
@@ -175,3 +176,11 @@ def test_a_name_finds_its_actor_until_that_is_killed(ex):
     with pytest.raises(LookupError, match="there is no actor with the name 'orders'"):
         ex.get_actor("orders")
     assert ex.named_actor("orders", Locked, 100).add(1).result() == 101
+
+
+def test_a_pool_that_other_calls_have_used_ends_without_a_warning(caplog):
+    with Executor(1) as local:
+        pool = local.options(cores=0).actor_pool(2, Kind)
+        assert local.submit(lambda handle: handle.pid().result(), pool).result()
+        wait_until(lambda: len({future.result() for future in [pool.pid(), pool.pid()]}) == 2)
+    assert "the pool continues" not in caplog.text

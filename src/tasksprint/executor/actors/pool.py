@@ -74,7 +74,9 @@ class PoolQueue:
         self.put_back(calls)
         if not self.members:
             self.stop(member.error)
-        elif self.error is None and not member.is_dropped and any(other.is_ready for other in self.members):
+            return
+        is_ending = self.error is not None or member.is_dropped or self.residents.open_calls.broken
+        if not is_ending and any(other.is_ready for other in self.members):
             _logger.warning("%s; the pool continues with %d actors", member.error, len(self.members))
 
     def send_soon(self) -> None:
