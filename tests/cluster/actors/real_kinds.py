@@ -3,12 +3,17 @@
 Each class says whether it can be saved. Those that cannot are rebuilt by a replay, and `cause` is part of the reason.
 """
 
+import contextvars
+import inspect
+import itertools
 import os
 import threading
 
 import tasksprint
 
 HISTORY, SETTINGS, MODEL = [], {"rates": [1]}, None
+NOTHING, TICKETS = object(), itertools.repeat(1, 100)
+LOCAL, DEPTH = threading.local(), contextvars.ContextVar("depth")
 
 
 class Kind:
@@ -53,6 +58,77 @@ class DefaultArgument(Kind):
     def change(self, seen=[]):  # noqa: B006
         seen.append(1)
         return len(seen)
+
+
+class ThreadLocal(Kind):
+    cause = "real_kinds.LOCAL"
+
+    def __init__(self):
+        LOCAL.count = 0
+
+    def change(self):
+        LOCAL.count += 1
+        return LOCAL.count
+
+
+class LocalLock(Kind):
+    """Keeps only what is not state in a thread's variables."""
+
+    def change(self):
+        return vars(LOCAL).setdefault("lock", threading.Lock()).locked()
+
+
+class ContextVariable(Kind):
+    cause = "real_kinds.DEPTH"
+
+    def __init__(self):
+        DEPTH.set(0)
+
+    def change(self):
+        DEPTH.set(DEPTH.get() + 1)
+        return DEPTH.get()
+
+
+class Sentinels(Kind):
+    UNSET = object()
+
+    def __init__(self):
+        self.held = [NOTHING, self.UNSET, inspect._sentinel, TICKETS]
+
+    def change(self):
+        return [
+            one is other
+            for one, other in zip(self.held, (NOTHING, self.UNSET, inspect._sentinel, TICKETS), strict=True)
+        ]
+
+
+class ByAddress(Kind):
+    cause = "the attribute ByAddress.positions"
+
+    def __init__(self):
+        self.rows = [[], []]
+        self.positions = {id(row): position for position, row in enumerate(self.rows)}
+
+    def change(self):
+        return self.positions.get(id(self.rows[1]))
+
+
+class LockedArrays(Kind):
+    needs = "numpy"
+
+    def __init__(self):
+        import numpy
+
+        self.arrays = [numpy.zeros(3), numpy.zeros(9)[::2], numpy.array([None]), numpy.zeros(100_000)]
+        for array in self.arrays:
+            array.flags.writeable = False
+
+    def change(self):
+        found = [array.flags.writeable for array in self.arrays]
+        for array in self.arrays:
+            array.flags.writeable = True
+            array.flags.writeable = False
+        return found
 
 
 class LateThread(Kind):
@@ -237,6 +313,7 @@ class Swimmer(Pole):
 
 ALL = [
     *(ModuleGlobal, ClassAttribute, DefaultArgument, LateThread, HeldGlobal, SetUpAgain, Forgetful),
+    *(ThreadLocal, LocalLock, ContextVariable, Sentinels, ByAddress, LockedArrays),
     *(Trainer, Recurrent, TensorAndArray, Classifiers, Distributions, Table, Pole, Swimmer),
 ]
 

@@ -13,9 +13,10 @@ import gc
 import io
 import pickle
 import sys
-from collections import OrderedDict, defaultdict, deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Mapping
 from concurrent.futures import Future
+from contextlib import suppress
 from enum import Enum
 from functools import lru_cache
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
@@ -23,11 +24,13 @@ from typing import Any, NamedTuple
 
 from tasksprint.sdk.seeding import torch_seeds
 from tasksprint.worker.actors import array_views, tensors
-from tasksprint.worker.actors.outside_state import Route
+from tasksprint.worker.actors.outside_state import Route, is_library
 from tasksprint.worker.caller_code.script import NAMED, ResultPickler
-from tasksprint.worker.pickling import blobs, copy_check
+from tasksprint.worker.pickling import blobs, copy_check, transient
 
+_ADDRESS_MIN = 1 << 20  # A smaller integer is not the `id` of an object.
 _OWN_PICKLING = ("__getstate__", "__setstate__", "__reduce__", "__reduce_ex__")
+_KEYED = frozenset([dict, set, OrderedDict, defaultdict, Counter])
 _WHOLE = (object, complex, FunctionType, BuiltinFunctionType, ModuleType, OrderedDict, defaultdict, deque)
 # For each type of dictionary view, the method that creates it.
 _DICT_VIEWS = {
@@ -109,11 +112,16 @@ class _StatePickler(ResultPickler):
         self._torch = torch_seeds.module and tensors.TorchReducer(torch_seeds.module)
         self._lenders: set[int] = set()  # The `id` of each object, such as a bytearray, whose memory an array uses.
         self._cells: dict[int, bool] = {}  # For the `id` of each closure cell: whether its function assigns it.
+        self._indexes: list[tuple[str, Any]] = []  # The attributes whose keys may be addresses, and their names.
 
     def state_of(self, value: Any) -> State:
         self.dump(value)
         if self._lenders and not self._lenders.isdisjoint(self.memo.copy()):
             raise NotSaveable("it holds a buffer, and an array that uses the memory of that buffer")
+        addresses = self.memo.copy().keys() if self._indexes else set()
+        for name, index in self._indexes:
+            if not addresses.isdisjoint(index):
+                raise NotSaveable(f"the attribute {name} finds objects by their id(), which changes in a copy")
         is_plain = not self._has_foreign_memory and all(map(_is_pickled_whole, self._kinds))
         output = self._output
         return State(output.getvalue(), output.collector.buffers, False, is_plain, self._kinds, self._finalized)
@@ -132,8 +140,7 @@ class _StatePickler(ResultPickler):
         if issubclass(kind, io.TextIOWrapper) and value not in (sys.stdout, sys.stderr):
             raise NotSaveable("it holds an open file")  # cloudpickle would copy the file's current contents.
         if kind is object:
-            name = next((name for name, each in vars(sys.modules["__main__"]).items() if each is value), "")
-            return (global_named, (name,)) if name else NotImplemented
+            return _reduce_sentinel(value)
         if kind in _DICT_VIEWS:
             return _DICT_VIEWS[kind], tuple(gc.get_referents(value))
         if issubclass(kind, self._ndarray):
@@ -141,8 +148,10 @@ class _StatePickler(ResultPickler):
         if issubclass(kind, self._block) and hasattr(value, "refs") and value.refs.has_reference():
             # pandas would copy this memory before a write. A loaded frame would not, so it must not share it.
             return value.copy(deep=True).__reduce_ex__(blobs.PROTOCOL)
-        if kind.__dictoffset__ and not issubclass(kind, NAMED) and self._shares_its_dict(value):
-            return _reduce_with_same_dict(value)
+        if kind.__dictoffset__ and not issubclass(kind, NAMED) and has_default_pickling(kind):
+            self._note_indexes(value)
+            if self._shares_its_dict(value):
+                return _reduce_with_same_dict(value)
         reduced = super().reducer_override(value)
         if kind is FunctionType and value.__closure__ and reduced is not NotImplemented and len(reduced) > 2:
             self._check_closure(value)
@@ -153,7 +162,7 @@ class _StatePickler(ResultPickler):
         if value.flags.writeable and getattr(root, "mode", "") in ("r+", "w+"):
             raise NotSaveable("it holds a writable numpy.memmap")
         if value.dtype.hasobject or root.dtype.hasobject or not root.flags.forc or not root.flags.writeable:
-            return super().reducer_override(value)
+            return self._whole_array(value)
         self._has_foreign_memory |= root.base is not None
         if isinstance(root.base, memoryview):
             self._lenders.add(id(root.base.obj))
@@ -163,7 +172,20 @@ class _StatePickler(ResultPickler):
                 raise NotSaveable(f"it holds a {type(value).__name__} that shares memory with another array")
             if value is not root:
                 return array_views.reduce_view(value, root)
-        return super().reducer_override(value)
+        return self._whole_array(value)
+
+    def _whole_array(self, value: Any) -> Any:
+        if value.flags.writeable or type(value) is not self._ndarray:
+            return super().reducer_override(value)
+        # The copy is read-only too, but owns writable memory, so that the actor can change the flag again.
+        return sys.modules["numpy"].asarray, (value.copy(order="A"),), False, None, None, self._ndarray.setflags
+
+    def _note_indexes(self, value: Any) -> None:
+        with suppress(AttributeError):
+            for name, each in object.__getattribute__(value, "__dict__").items():
+                first = next(iter(each), None) if type(each) in _KEYED else None
+                if type(first) is int and first > _ADDRESS_MIN and not transient.is_cache(name):
+                    self._indexes.append((f"{type(value).__qualname__}.{name}", each))
 
     def _shares_its_dict(self, value: Any) -> bool:
         """Return whether something else may refer to the object's `__dict__`, as after `self.__dict__ = self`."""
@@ -172,7 +194,7 @@ class _StatePickler(ResultPickler):
         except AttributeError:
             return False
         # The object itself and the argument of getrefcount are two references.
-        return references > 2 and has_default_pickling(type(value)) and type(value) not in self.dispatch_table
+        return references > 2 and type(value) not in self.dispatch_table
 
     def _check_closure(self, function: FunctionType) -> None:
         """Refuse functions that share a variable which one of them assigns, since each would get its own copy."""
@@ -188,6 +210,22 @@ class _ReferringPickler(_StatePickler):
 
     def persistent_id(self, value: Any) -> Route | None:
         return self.references.get(id(value))
+
+
+def _reduce_sentinel(value: object) -> Any:
+    """Reduce a plain `object()`, which has nothing but its identity, to the global that holds it, if there is one."""
+    if name := next((name for name, each in vars(sys.modules["__main__"]).items() if each is value), ""):
+        return global_named, (name,)
+    module, name = _sentinels_of_libraries(len(sys.modules)).get(id(value), (None, ""))
+    return (getattr, (module, name)) if module and vars(module).get(name) is value else NotImplemented
+
+
+@lru_cache(1)
+def _sentinels_of_libraries(_module_count: int) -> dict[int, tuple[ModuleType, str]]:
+    """Return a module and a name for the `id` of each sentinel. They are looked up again after an import."""
+    modules = [each for each in list(sys.modules.values()) if type(each) is ModuleType and is_library(each)]
+    globals_ = ((module, name, each) for module in modules for name, each in list(vars(module).items()))
+    return {id(each): (module, name) for module, name, each in globals_ if type(each) is object}
 
 
 def _reduce_loop(value: Any) -> Any:
@@ -213,6 +251,7 @@ def _is_pickled_whole(kind: type) -> bool:
     return is_python and has_default_pickling(kind) and not is_registered
 
 
+@lru_cache(1024)
 def has_default_pickling(kind: type) -> bool:
     return all(getattr(kind, name, None) is getattr(object, name, None) for name in _OWN_PICKLING)
 

@@ -10,7 +10,9 @@ from __future__ import annotations
 
 import marshal
 import sys
+import threading
 from collections.abc import Iterable, Mapping, Set
+from contextvars import ContextVar
 from types import BuiltinFunctionType, CellType, FunctionType, GeneratorType, ModuleType
 from typing import Any
 
@@ -120,6 +122,10 @@ class ExactTraversal(_Traversal):
 
     def _parts(self, value: Any, depth: int) -> Iterable[Any]:
         kind: type = type(value)
+        if issubclass(kind, threading.local):
+            return [self.digest(_state_in(value), depth)]
+        if kind is ContextVar:
+            return [self.digest(value.get(None), depth)]
         is_generator = kind.__name__ in ("Random", "RandomState", "MT19937")
         if transient.is_handle(kind) or (is_generator and by_value.reduce_generator(value) is not NotImplemented):
             return []
@@ -148,3 +154,9 @@ class ExactTraversal(_Traversal):
             derived = transient.derived(kind)
             state = {name: each for name, each in state.items() if name not in derived and not transient.is_cache(name)}
         return [self.digest([arguments, state, list(items or ()), list(pairs or ())], depth)]
+
+
+def _state_in(local: threading.local) -> dict[str, Any]:
+    """Return the current thread's variables, apart from the caches and connections that it creates on demand."""
+    items = vars(local).items()
+    return {name: each for name, each in items if not (transient.is_cache(name) or transient.is_handle(type(each)))}

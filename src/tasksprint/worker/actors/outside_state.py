@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import sys
 import threading
-from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from enum import Enum
@@ -22,6 +21,7 @@ from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.actors.fingerprints import ExactTraversal
+from tasksprint.worker.caller_code.object_graph import has_identity
 from tasksprint.worker.pickling import blobs, transient
 
 MISSING: Any = object()
@@ -72,7 +72,6 @@ class Content(NamedTuple):
     digest: bytes
 
 
-_MUTABLE = (dict, list, set, bytearray, deque)
 _NOTHING = Content(MISSING, b"")
 
 
@@ -171,7 +170,9 @@ class OutsideState:
             module = owner.__module__ if isinstance(owner, type) else owner.__name__
             for name, value in list(vars(owner).items()):
                 kind: Any = type(value)
-                if not _is_watched(name) or issubclass(kind, ModuleType) or transient.is_handle(kind):
+                if not _is_watched(name) or issubclass(kind, ModuleType):
+                    continue
+                if transient.is_handle(kind) and not issubclass(kind, threading.local):
                     continue
                 found[Place(owner, name)] = content_of(value, traversal)
                 is_own_class = issubclass(kind, type) and value.__module__ == module and not issubclass(value, Enum)
@@ -204,13 +205,14 @@ class OutsideState:
 
 
 def _routes(values: Mapping[Place, Any]) -> dict[int, Route]:
-    """Return the shortest route to each container, array and instance in the values."""
+    """Return the shortest route to each object in the values that a copy could not stand for."""
     found: dict[int, Route] = {}
     parts = [(place.route, value) for place, value in values.items()]
     for route, value in parts:
         kind: Any = type(value)
         is_instance = kind.__dictoffset__ and not issubclass(kind, (type, FunctionType, ModuleType, Enum))
-        if id(value) in found or not (is_instance or kind in _MUTABLE or kind is tuple or kind.__name__ == "ndarray"):
+        is_unique = has_identity(kind) and not hasattr(kind, "__get__")  # `follow` would not return a descriptor.
+        if id(value) in found or not (is_instance or is_unique or kind is tuple):
             continue
         if kind is not tuple:  # Equal constants may be one object.
             found[id(value)] = route
@@ -222,6 +224,13 @@ def _routes(values: Mapping[Place, Any]) -> dict[int, Route]:
             inner = ((name, each) for name, each in getattr(value, "__dict__", {}).items() if _is_watched(name))
         parts += [((*route, key), each) for key, each in islice(inner, max(ROUTES_MAX - len(parts), 0))]
     return found
+
+
+def is_library(module: ModuleType) -> bool:
+    """Return whether a module is not the user's, and can be imported by its name."""
+    fields = vars(module)
+    is_importable = fields.get("__spec__") is not None and sys.modules.get(module.__name__) is module
+    return is_importable and module.__name__ != "__main__" and not _is_users(fields.get("__file__"))
 
 
 def _is_users_class(kind: type) -> bool:
