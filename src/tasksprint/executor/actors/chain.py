@@ -21,9 +21,9 @@ from pickle import PicklingError
 from typing import Any, NamedTuple, Protocol
 
 from tasksprint.executor import outcomes
+from tasksprint.executor.actors import answers
 from tasksprint.executor.actors.batching import Batcher, may_differ
 from tasksprint.executor.actors.definition import Definition
-from tasksprint.executor.actors.held_outcome import Encoded, decoded
 from tasksprint.executor.actors.method_call import MethodCall, Restart
 from tasksprint.executor.actors.resident import Resident, SentStep, Services
 from tasksprint.executor.actors.saving import SavedStates, SaveSchedule
@@ -436,7 +436,7 @@ class ActorChain(Resident):
         self._states.history.append((step.task, step.requests))
 
     def _created(self, step: SentStep, end: End) -> None:
-        kind, value = self._decode(step, step.value, "its constructor")
+        kind, value = answers.decode(step, step.value, "its constructor")
         if kind != blobs.VALUE:
             self.is_ready = False
             self.fail(f"its constructor raised {type(value).__name__}: {value}", value)
@@ -455,39 +455,11 @@ class ActorChain(Resident):
             self._answer(step, set(unfinished))
 
     def _answer(self, step: SentStep, unfinished: Container[MethodCall] = ()) -> None:
-        calls = step.calls
-        if step.op == steps.CHANGE and calls:
+        if step.op == steps.CHANGE and step.calls:
             self._states.answered = step.task
             if self._states.problem:
                 self._warn("unsaved", f"{self} cannot be saved: {self._states.problem}. {UNSAVED_ADVICE}")
-        if len(calls) == 1:
-            if calls[0] not in unfinished:
-                self._resolve(step, calls[0], step.value)
-            return
-        kind, found = self._decode(step, step.value, self)
-        for call, outcome in zip(calls, found if kind == blobs.VALUE else [None] * len(calls), strict=True):
-            if call in unfinished:
-                continue
-            if kind != blobs.VALUE:
-                self.residents.reject(call, found)
-            elif type(outcome) is tuple:
-                self._resolve(step, call, outcome)
-            else:
-                self.residents.open_calls.resolve(call, outcome)
-
-    def _resolve(self, step: SentStep, call: MethodCall, encoded: Encoded | None) -> None:
-        kind, value = self._decode(step, encoded, call)
-        if kind != blobs.VALUE or type(value) not in blobs.SIMPLE:
-            call.encoded = encoded
-        (self.residents.open_calls.resolve if kind == blobs.VALUE else self.residents.reject)(call, value)
-
-    def _decode(self, step: SentStep, encoded: Encoded | None, what: object) -> tuple[str, Any]:
-        if encoded is None:
-            return blobs.ERROR, outcomes.CallFailed(f"{what} has ended, but its result is lost: {step.fetch_error}")
-        try:
-            return decoded(encoded)
-        except BaseException as fault:  # Unpickling runs user code, which may raise anything.
-            return blobs.ERROR, outcomes.unloadable(what, fault)
+        answers.give(self, step, unfinished)
 
     def _saved(self, step: SentStep, end: End) -> None:
         times, held_answers = json.loads(end.values["took_s"]), self._schedule.holds_answers
