@@ -14,6 +14,7 @@ import tasksprint
 HISTORY, SETTINGS, MODEL = [], {"rates": [1]}, None
 NOTHING, TICKETS = object(), itertools.repeat(1, 100)
 LOCAL, DEPTH = threading.local(), contextvars.ContextVar("depth")
+NEXT_NUMBER = (lambda numbers: lambda: next(numbers))(iter(range(9)))
 
 
 class Kind:
@@ -100,6 +101,14 @@ class Sentinels(Kind):
             one is other
             for one, other in zip(self.held, (NOTHING, self.UNSET, inspect._sentinel, TICKETS), strict=True)
         ]
+
+
+class HeldClosure(Kind):
+    def __init__(self):
+        self.next_number = NEXT_NUMBER
+
+    def change(self):
+        return self.next_number is NEXT_NUMBER
 
 
 class ByAddress(Kind):
@@ -313,7 +322,7 @@ class Swimmer(Pole):
 
 ALL = [
     *(ModuleGlobal, ClassAttribute, DefaultArgument, LateThread, HeldGlobal, SetUpAgain, Forgetful),
-    *(ThreadLocal, LocalLock, ContextVariable, Sentinels, ByAddress, LockedArrays),
+    *(ThreadLocal, LocalLock, ContextVariable, Sentinels, HeldClosure, ByAddress, LockedArrays),
     *(Trainer, Recurrent, TensorAndArray, Classifiers, Distributions, Table, Pole, Swimmer),
 ]
 

@@ -135,3 +135,28 @@ def test_an_explicit_seed_makes_torch_reproducible_unless_the_user_has_seeded_it
         [sys.executable, "-c", SEEDS], capture_output=True, text=True, timeout=2 * TIMEOUT_S, check=False
     )
     assert done.stdout == "True 5 True True\n", done.stderr
+
+
+def test_a_restart_converts_the_state_of_a_class_that_cannot_be_imported(local):
+    def version(factor):
+        class Account(real_kinds.Kind):
+            def __init__(self):
+                self.euros, self.itself = 3, self
+
+            def read(self):
+                return {**vars(self), "itself": self.itself is self}
+
+            if factor is not None:
+
+                def __setstate__(self, state):
+                    self.cents, self.itself = state.get("cents") or state["euros"] * 100 // factor, state["itself"]
+
+        return Account
+
+    account = local.named_actor("account", version(None))
+    with pytest.raises(tasksprint.CallFailed, match="ZeroDivisionError"):
+        local.restart(account, version(0))
+    assert account.read().result() == {"euros": 3, "itself": True}
+    local.restart(account, version(1))
+    os.kill(account.pid().result(), signal.SIGKILL)
+    assert account.read().result() == {"cents": 300, "itself": True}

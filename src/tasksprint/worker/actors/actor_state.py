@@ -25,6 +25,7 @@ from typing import Any, NamedTuple
 from tasksprint.sdk.seeding import torch_seeds
 from tasksprint.worker.actors import array_views, tensors
 from tasksprint.worker.actors.outside_state import Route, is_library
+from tasksprint.worker.caller_code.object_graph import once_per_class
 from tasksprint.worker.caller_code.script import NAMED, ResultPickler
 from tasksprint.worker.pickling import blobs, copy_check, transient
 
@@ -251,7 +252,7 @@ def _is_pickled_whole(kind: type) -> bool:
     return is_python and has_default_pickling(kind) and not is_registered
 
 
-@lru_cache(1024)
+@once_per_class
 def has_default_pickling(kind: type) -> bool:
     return all(getattr(kind, name, None) is getattr(object, name, None) for name in _OWN_PICKLING)
 
@@ -275,6 +276,26 @@ def use_as_dict(value: Any, state: tuple[dict[str, Any], dict[str, Any]]) -> Non
     attributes, slots = state
     for name, each in {"__dict__": attributes, **slots}.items():
         object.__setattr__(value, name, each)
+
+
+def change_class(value: Any, kind: type) -> None:
+    """Give a loaded object another class, whose `__setstate__` gets the state unless the same code already has."""
+    converts = hasattr(kind, "__setstate__") and _setstate_code(kind) != _setstate_code(type(value))
+    state = value.__getstate__() if converts else None
+    value.__class__ = kind
+    if state is not None:
+        attributes = getattr(value, "__dict__", {})
+        if state is attributes:
+            state = dict(attributes)
+        elif type(state) is tuple:  # The default state of an object with slots.
+            state = tuple(dict(part) if part is attributes else part for part in state)
+        attributes.clear()
+        value.__setstate__(state)
+
+
+def _setstate_code(kind: type) -> object:
+    code = getattr(getattr(kind, "__setstate__", None), "__code__", None)
+    return code and (code.co_code, code.co_consts, code.co_names)
 
 
 def global_named(name: str) -> Any:

@@ -176,7 +176,7 @@ class ActorNode:
             if "new_class" in step:  # A class that cannot be imported is part of the state.
                 kind = self._node.worker.load(step["new_class"])
                 if isinstance(kind, type) and type(self._object) is not kind:
-                    self._object.__class__ = kind
+                    actor_state.change_class(self._object, kind)
             self._is_async |= _has_async_methods(type(self._object))
         except Exception as error:
             if self._node.blames_machine(error):

@@ -122,7 +122,7 @@ class ExactTraversal(_Traversal):
 
     def _parts(self, value: Any, depth: int) -> Iterable[Any]:
         kind: type = type(value)
-        if issubclass(kind, threading.local):
+        if isinstance(value, threading.local):
             return [self.digest(_state_in(value), depth)]
         if kind is ContextVar:
             return [self.digest(value.get(None), depth)]
@@ -158,5 +158,5 @@ class ExactTraversal(_Traversal):
 
 def _state_in(local: threading.local) -> dict[str, Any]:
     """Return the current thread's variables, apart from the caches and connections that it creates on demand."""
-    items = vars(local).items()
-    return {name: each for name, each in items if not (transient.is_cache(name) or transient.is_handle(type(each)))}
+    kinds: dict[str, type] = {name: type(each) for name, each in vars(local).items() if not transient.is_cache(name)}
+    return {name: vars(local)[name] for name, kind in kinds.items() if not transient.is_handle(kind)}

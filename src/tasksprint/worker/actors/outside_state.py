@@ -212,7 +212,8 @@ def _routes(values: Mapping[Place, Any]) -> dict[int, Route]:
         kind: Any = type(value)
         is_instance = kind.__dictoffset__ and not issubclass(kind, (type, FunctionType, ModuleType, Enum))
         is_unique = has_identity(kind) and not hasattr(kind, "__get__")  # `follow` would not return a descriptor.
-        if id(value) in found or not (is_instance or is_unique or kind is tuple):
+        is_closure = kind is FunctionType and len(route) == 2 and "<locals>" in value.__qualname__
+        if id(value) in found or not (is_instance or is_unique or is_closure or kind is tuple):
             continue
         if kind is not tuple:  # Equal constants may be one object.
             found[id(value)] = route
