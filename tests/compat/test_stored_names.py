@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import json
 import pkgutil
+import re
 import shutil
 from contextlib import suppress
 from pathlib import Path
@@ -68,7 +69,8 @@ def moved(tmp_path_factory):
     for path in source.rglob("*.py"):
         text = path.read_text()
         for old, new in renamed.items():
-            text = text.replace(old, f"{old}={new}" if path.name == "stored_names.py" and "." not in old else new)
+            entry = f"{old}={new}" if path.name == "stored_names.py" and "." not in old else new
+            text = re.sub(rf"\b{re.escape(old)}", entry, text)
         if path == source / "__init__.py":
             text = text.replace('"worker.', '"moved_calls.').replace('"executor.', '"moved_executor.')
         path.write_text(text)
