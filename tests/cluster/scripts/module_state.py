@@ -242,6 +242,15 @@ def check_cached_settings_members_and_context_variables_arrive(ex):
         assert ex.submit(hidden.look).result() == (5, 8000, "km", 2)
 
 
+def check_weak_registries_and_virtual_subclasses_arrive(ex):
+    text = "import abc, weakref\nKNOWN = weakref.WeakValueDictionary()\nclass Matter(abc.ABC): ...\n"
+    kinds = module("kinds", text + "def look(): return {key: isinstance(it, Matter) for key, it in KNOWN.items()}")
+    kinds.KNOWN["iron"] = iron = Element("Fe")
+    kinds.Matter.register(type(iron))
+    with warned():
+        assert ex.submit(kinds.look).result() == {"iron": True}
+
+
 def check_a_long_chain_of_objects_arrives(ex):
     chain = module("chain", "class Link: ...\nfirst = None\ndef length(it): return it and 1 + length(it.rest) or 0")
     for _ in range(400):

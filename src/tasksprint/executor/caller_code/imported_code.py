@@ -15,6 +15,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import cache
 from importlib.machinery import SourceFileLoader
 from importlib.util import MAGIC_NUMBER, cache_from_source
 from types import CodeType, FunctionType, ModuleType
@@ -87,9 +88,14 @@ def _cached(file: str, source: SourceFile | None) -> tuple[CodeType | None, bool
 
 def _is_recent(source: SourceFile | None) -> bool:
     """Return whether the file may have changed since this process started."""
+    return source is None or source.stat.st_ctime > _started_s() - 2
+
+
+@cache
+def _started_s() -> float:
     import psutil
 
-    return source is None or source.stat.st_ctime > psutil.Process().create_time() - 2
+    return float(psutil.Process().create_time())
 
 
 def _is_unedited(module: ModuleType, file: str, source: SourceFile, code: CodeType) -> bool:

@@ -17,6 +17,7 @@ from enum import Enum
 from functools import cached_property
 from types import CellType, FunctionType, GenericAlias, ModuleType, UnionType
 from typing import Any
+from weakref import WeakValueDictionary
 
 from tasksprint.executor.caller_code.library_objects import Place, is_library, library_objects
 from tasksprint.executor.pickling import bytecode
@@ -159,7 +160,7 @@ class ModuleObjects:
         if node.kind == graph.FUNCTION:
             return is_library(node.value.__globals__.get("__name__", ""))
         is_plain = (
-            kind.__module__ in ("builtins", "collections", "types", "_thread", "_contextvars")
+            kind.__module__ in ("builtins", "collections", "types", "_thread", "_contextvars", "weakref")
             or kind.__name__ == "Namespace"
         )
         return node.kind == graph.OBJECT and not is_plain and is_library(kind.__module__)
@@ -177,7 +178,8 @@ class ModuleObjects:
         if is_long or (self._counts[node.root] > OBJECTS_PER_MODULE and kind is not CellType):
             return graph.LEAF
         is_member = issubclass(kind, Enum) and holder.value is kind
-        if kind in (ContextVar, threading.local) or is_member:  # These can only be changed in place.
+        is_registry = kind is WeakValueDictionary and not node.is_internal
+        if kind in (ContextVar, threading.local) or is_member or is_registry:  # These can only be changed in place.
             return graph.OBJECT
         if kind is tuple:
             return graph.TUPLE
@@ -249,7 +251,11 @@ class ModuleObjects:
         elif kind == graph.FUNCTION:
             content = self._function(value, found)
         elif kind == graph.OBJECT:
-            if not graph.is_open(type(value)) or (self._is_of_library(node) and not _can_be_pickled(value)):
+            if (
+                not graph.is_open(type(value))
+                or type(value) is WeakValueDictionary
+                or (self._is_of_library(node) and not _can_be_pickled(value))
+            ):
                 # It is a live resource, such as a pool. Its private parts must stay consistent with each other.
                 fields, is_whole = {step: it for step, it in fields.items() if not str(step).startswith("_")}, False
             else:

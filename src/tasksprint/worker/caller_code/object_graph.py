@@ -10,8 +10,10 @@ calls, so their format must not change.
 
 from __future__ import annotations
 
+import abc
 import io
 import threading
+from abc import ABCMeta
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable
 from contextlib import suppress
@@ -20,6 +22,7 @@ from enum import Enum, EnumType
 from functools import lru_cache
 from types import BuiltinFunctionType, CellType, FunctionType, MemberDescriptorType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple, TypeVar
+from weakref import WeakValueDictionary
 
 from tasksprint.worker.pickling import blobs, by_value
 
@@ -39,6 +42,7 @@ ATOM_CHARS = 16 << 10  # A longer string is a leaf.
 # The value of a field is an atom, or a list with the number of a record, or this marker for a field to be left alone.
 KEEP = [-1]
 CONTENTS = "$contents"  # The step to the value of a context variable, or to the result of a cached function.
+_REGISTERED = "$registered "  # The start of the step to a virtual subclass of an abstract class.
 ANY = ""  # The signature for which any object can stand.
 MISSING: Any = object()
 _HEAP_TYPE, _IMMUTABLE_TYPE = 1 << 9, 1 << 8
@@ -151,7 +155,12 @@ def _name_of(kind: type) -> str:
 def fields_of(value: Any) -> dict[Step, Any]:
     """Return the attributes and items of an object, without running any code of its class."""
     kind = type(value)
+    if kind is WeakValueDictionary:
+        return {(key,): each for key, each in value.items() if is_atom(key)}
     found: dict[Step, Any] = dict(_own_dict(value))
+    if issubclass(kind, ABCMeta):
+        registered = filter(None, (each() for each in abc._get_dump(value)[0]))  # type: ignore[attr-defined]
+        found |= {_REGISTERED + signature(each): each for each in sorted(registered, key=signature)}
     if kind is FunctionType:
         found |= {name: getattr(value, name) for name in _FUNCTION_ATTRIBUTES}
         found.update(enumerate(value.__closure__ or ()))
@@ -178,7 +187,10 @@ def fields_of(value: Any) -> dict[Step, Any]:
 def set_field(value: Any, step: Step, new: Any) -> None:
     """Set an attribute or a key, or delete it if `new` is MISSING."""
     kind = type(value)
-    if isinstance(step, tuple):
+    if isinstance(step, str) and step.startswith(_REGISTERED):
+        if new is not MISSING:
+            value.register(new)
+    elif isinstance(step, tuple):
         base = _dict_base(kind)
         base.pop(value, step[0], None) if new is MISSING else base.__setitem__(value, step[0], new)
     elif kind is threading.local:
@@ -201,7 +213,7 @@ def set_items(value: Any, fields: dict[Step, Any]) -> None:
     in_order = [each for step, each in fields.items() if isinstance(step, int)]
     if issubclass(type(value), list):
         list.__setitem__(value, slice(None), in_order)
-    elif issubclass(type(value), dict):
+    elif issubclass(type(value), dict | WeakValueDictionary):
         base = _dict_base(type(value))
         base.clear(value)
         keyed = [(step[0], each) for step, each in fields.items() if isinstance(step, tuple)]
@@ -245,7 +257,7 @@ def step_text(step: Step) -> str:
 
 
 def _dict_base(kind: type) -> Any:
-    return OrderedDict if issubclass(kind, OrderedDict) else dict
+    return kind if kind is WeakValueDictionary else OrderedDict if issubclass(kind, OrderedDict) else dict
 
 
 def _own_dict(value: Any) -> Any:
