@@ -15,6 +15,7 @@ from dask._task_spec import Alias
 from dask.order import order
 from dask.sizeof import sizeof
 
+from tasksprint.executor.dask import call_numbers
 from tasksprint.executor.dask.annotations import Annotations
 from tasksprint.executor.dask.bundles import Layout, Plan, Sharing
 from tasksprint.executor.dask.calls import UPLOAD_BYTES, GraphCall, GraphCalls, RemoteResult
@@ -78,6 +79,8 @@ class Computation:
         self._rules = rules = TaskRules(tasks, request.annotations, most, self._caller, self._results, data)
         ranks, costs = order(request.graph), Costs(tasks)
         self._layout = Layout(tasks, state.dependents, ranks, request.splits, costs, rules.annotations, rules.sharing)
+        has_chains = most is not Sharing.NONE
+        self._calls.skip(call_numbers.count(self._layout, request.wanted, rules.needs_no_call, has_chains=has_chains))
         # A profiler times each task from `pretask` to `posttask`, so the task must not wait in a queue meanwhile.
         self._planner = Planner(
             self._layout, rules.needs_no_call, sends_ahead=not is_watched, queues_calls=not state.has_posttask
