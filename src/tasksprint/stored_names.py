@@ -65,6 +65,7 @@ TABLE = [
     ("apps.calls.worker", "tasksprint.worker.process", "InitializerFailed MissingModule"),
     ("apps.calls.node", "tasksprint.worker.process", "MissingModule"),
     ("worker.caller_code.imported_modules", "tasksprint.worker.caller_code.imported_modules", "Imports install"),
+    ("worker.caller_code.imported_modules", "tasksprint.worker.caller_code.imported_modules", "understood"),
     ("worker.caller_code.object_graph", "tasksprint.worker.caller_code.object_graph", "Record"),
     ("worker.caller_code.records", "tasksprint.worker.caller_code.records", "Intent Snapshot"),
     ("worker.pickling.notices", "tasksprint.worker.pickling.notices", "received"),

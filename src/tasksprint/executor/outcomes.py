@@ -55,6 +55,8 @@ def exception(raised: tuple[bytes, str, str]) -> BaseException:
         error = CallFailed(f"the function raised an exception that cannot be rebuilt here{reason}: {what}")
     if type(error) is BrokenProcessPool and vars(error).pop(FAILS_ONE_CALL, False):
         error.__class__ = CallFailed
+    if isinstance(error, ModuleNotFoundError) and error.name == "tasksprint.worker":
+        error = CallFailed("the call has reached only clients of release 0.3, which cannot run it: upgrade the cluster")
     assert isinstance(error, BaseException)
     chain = [error]
     while (cause := chain[-1].__cause__) is not None and not any(cause is each for each in chain):

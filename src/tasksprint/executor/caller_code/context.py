@@ -29,7 +29,7 @@ from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
 from tasksprint.sdk.task_options import whole_number
 from tasksprint.worker import coverage_measurement
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
-from tasksprint.worker.caller_code.imported_modules import install
+from tasksprint.worker.caller_code.imported_modules import install, understood
 from tasksprint.worker.caller_code.user_code import Archive
 
 # If the pickled context (the modules, files and settings for the workers) is at most this large, it is embedded in
@@ -93,6 +93,16 @@ class SentContext:
 
     blob: Blob
     given: dict[int, Any] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class _ForCurrentNodes:
+    """Unpickles as the context. A node of release 0.3 lacks the first module in it, and so passes the call on."""
+
+    context: Context
+
+    def __reduce__(self) -> Any:
+        return understood, (self.context,)
 
 
 class Contexts:
@@ -201,7 +211,7 @@ class Contexts:
         given: dict[int, Any] = {number: self._parts[number] for number in parts if isinstance(number, int)} | uploads
         for each in self._of_initializer():
             given |= each.given
-        made = plain(context)
+        made = plain(_ForCurrentNodes(context))
         if self._owner.is_temporary:
             return SentContext(self._owner.write(made), given)
         if len(made.data) <= INLINE_BYTES:

@@ -186,6 +186,11 @@ def _is_complete(name: str) -> bool:
     return not getattr(getattr(sys.modules.get(name), "__spec__", None), "_initializing", False)
 
 
+def understood(context: Any) -> Any:
+    """Return the context. A node that lacks this function cannot apply it."""
+    return context
+
+
 def install(modules: Mapping[str, Module], archives: Sequence[Archive], imports: Imports) -> None:
     """Make the caller's modules importable in a job that does not use an Executor, such as MapReduce.
 
