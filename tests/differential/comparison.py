@@ -33,7 +33,9 @@ def differences(program, folder, cluster, timeout_s=TIMEOUT_S):
     def outcomes(where):
         options = {"cwd": folder, "env": os.environ | cluster.variables, "timeout": timeout_s}
         done = subprocess.run([sys.executable, script, where], capture_output=True, text=True, check=False, **options)
-        assert done.returncode == 0, f"{script} {where}:\n{done.stderr}"
+        assert done.returncode == 0 and "in the workers as in the script" not in done.stderr, (
+            f"{script} {where}:\n{done.stderr}"
+        )
         return json.loads(done.stdout)
 
     expected = outcomes("pool")

@@ -333,7 +333,7 @@ def in_ranges(executor, function, values):
 
 
 def run(executor, how, function, make, count):
-    is_pool = isinstance(executor, concurrent.futures.ProcessPoolExecutor)
+    is_pool = type(executor) is concurrent.futures.ProcessPoolExecutor
     if how == "put":
         shared = make(0) if is_pool else executor.put(make(0))
         return [outcome(executor.submit(function, shared).result) for _ in range(min(count, 3))]

@@ -54,6 +54,8 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
 
 @graph.once_per_class
 def _may_lose(kind: type) -> bool:
+    if hasattr(kind, "__get__"):  # A method or property is part of a class's definition.
+        return False
     return graph.has_own_pickling(kind) if graph.is_open(kind) else kind.__name__ not in _FAITHFUL
 
 
