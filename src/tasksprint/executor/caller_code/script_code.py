@@ -106,7 +106,8 @@ def read_script() -> ScriptCode:
                     found.used_before[module] = used
                 latest = max(latest, position)
         for chain in sorted(facts.chains):
-            _follow(chain, namespace, found)
+            with suppress(Exception):  # A proxy may raise anything when it is inspected.
+                _follow(chain, namespace, found)
         for inner in (each for each in bytecode.nested(code) if each not in running and each.co_name != "<module>"):
             found.in_functions.update(inner.co_names)
     found.changed = {name for name in list(sys.modules) if _has_data(name, found.written) and may_be_user_module(name)}
@@ -213,9 +214,11 @@ def _follow(chain: _Chain, namespace: dict[str, Any], found: ScriptCode) -> None
     value: Any = namespace[first] if first in namespace else sys.modules.get(first)
     if has_identity(type(value)) and type(value) is not FunctionType and (owner := library_objects.place_of(value)):
         found.places[owner] = None
+    place = Place("", "", "")
     for position, name in enumerate(names, 1):
         if name == "__dict__":
-            break
+            found.passed.update([value.__name__] if type(value) is ModuleType else [])
+            return
         if issubclass(type(value), ModuleType):
             attributes = object.__getattribute__(value, "__dict__")  # This does not load a lazily imported module.
             place = Place(attributes.get("__name__", ""), "", name)
