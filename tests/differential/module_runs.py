@@ -71,7 +71,8 @@ def differences(seed, folder, library, address, client):
     program = module_programs.generate(seed)
     script = program.write(folder)
     expected = outcomes(script, library, where="fork")
-    if expected != outcomes(script, library, where="spawn"):
+    # The text of the error is not the same if the initializer fails.
+    if "BrokenProcessPool" in expected[0] or expected != outcomes(script, library, where="spawn"):
         return None
     environment = {"PYTHONPATH": str(library)} if program.uses_library else {}
     found = []
