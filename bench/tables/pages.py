@@ -14,6 +14,8 @@ from pathlib import Path
 
 import psutil
 
+import tasksprint
+
 PAGES = ("README.md", "docs/benchmarks.md")
 BLOCK = re.compile(r"(<!-- measured: (?P<name>[\w-]+) -->\n)(?P<text>.*?)(<!-- end -->\n)", re.DOTALL)
 LINE_CHARS = 120
@@ -46,8 +48,8 @@ def markdown(rows: Rows) -> str:
 
 def caption(packages: Iterable[str], *, was_busy: bool) -> str:
     """Say when, where and with what a table was measured."""
-    versions = [f"Python {platform.python_version()}"]
-    versions += [f"{name} {version}" for name in ("TaskSprint", *packages) if (version := installed(name))]
+    versions = [f"Python {platform.python_version()}", f"TaskSprint {tasksprint.__version__}"]
+    versions += [f"{name} {version}" for name in packages if (version := installed(name))]
     cores, memory_gib = len(os.sched_getaffinity(0)), psutil.virtual_memory().total / 2**30
     machine = f"{cores} cores ({_processor()}) and {memory_gib:.0f} GiB of memory"
     text = f"Measured on {today()} on {machine}, with {', '.join(versions)}."
