@@ -21,6 +21,6 @@ def test_a_generated_program_has_the_outcomes_of_a_process_pool(cluster, tmp_pat
 
 
 def test_programs_of_several_modules_have_the_outcomes_of_fork_and_spawn():
-    command = [sys.executable, "-m", "tests.differential.module_runs", "--from-seed", "1", "--seeds", "8"]
+    command = [sys.executable, "-m", "tests.differential.module_runs", "--from-seed", "2002", "--seeds", "8"]
     done = subprocess.run(command, cwd=PROJECT, capture_output=True, text=True, check=False, timeout=280)
     assert (done.returncode, "8 programs equal" in done.stdout) == (0, True), done.stdout + done.stderr

@@ -73,7 +73,6 @@ class ScriptImports:
             self._settings[name] = by_value.small_pickle(settings, SETTINGS_BYTES)
 
     def described(self, snapshot: Sequence[bytes | int], *, reports_draws: bool) -> Imports:
-        repeated = [(name, sorted(hosts)) for name, hosts in self._repeated.items()]
         script, order = self._snapshots.script, [name for name in list(sys.modules) if name in self._modules.pinned]
         direct = {each.module for each in script.imports}
         late = {
@@ -81,6 +80,11 @@ class ScriptImports:
             for name, used in script.used_before.items()
             if name in order
         }
+        repeated: list[tuple[str, list[str]]] = []
+        for name, hosts in self._repeated.items():
+            # The modules that the script imported before this one must not see its effects.
+            earlier = [each for each in order[: order.index(name)] if each in direct] if name in order else []
+            repeated += [(each, sorted(hosts)) for each in [*earlier, name]]
         unrepeated: dict[str, list[str]] = {}
         for module, function in sorted(script.unrepeated) if self._reads_settings else ():
             unrepeated.setdefault(module, []).append(function)
