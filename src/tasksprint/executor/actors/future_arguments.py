@@ -128,16 +128,19 @@ class FutureArguments:
                     self._unfinished[each] = copy
             given[number] = self._copies[each]
 
-    def on_result(self, call: Call[Any], piece: Path | bytearray | bytes, fetched: Piece | None = None) -> None:
-        """Keep the result that has arrived for an ordinary call, if a step is waiting for it."""
+    def on_result(self, call: Call[Any], piece: Piece, data: memoryview | None) -> None:
+        """Keep the result that has arrived for an ordinary call, if a step is waiting for it.
+
+        `data` is the contents of the result's file, or None if the piece is JSON text.
+        """
         if not self._unfinished or (copy := self._unfinished.get(call)) is None:
             return
-        if isinstance(piece, Path):
+        if piece.path is not None:
             with contextlib.suppress(OSError):  # The result is then fetched again.
-                os.link(piece, path := self._new_path())
-                copy.encoded = SpoolFile(path, fetched)
+                os.link(piece.path, path := self._new_path())
+                copy.encoded = SpoolFile(path, piece)
         else:
-            copy.encoded = bytes(piece) if isinstance(piece, bytearray) else piece[1:-1].decode()
+            copy.encoded = piece.read()[1:-1].decode() if data is None else bytes(data)
 
     def _complete(self, call: Call[Any], copy: HeldOutcome) -> None:
         """Resolve the copy of a call that has ended. A result that was not kept and may have changed is fetched."""

@@ -9,7 +9,6 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 from functools import partial
-from pathlib import Path
 from typing import Any, Protocol
 
 from tasksprint.executor import outcomes
@@ -42,7 +41,7 @@ class Arguments(Protocol):
 
     def on_task(self, call: Call[Any]) -> None: ...
 
-    def on_result(self, call: Call[Any], piece: Path | bytes | bytearray, fetched: Piece) -> None: ...
+    def on_result(self, call: Call[Any], piece: Piece, data: memoryview | None) -> None: ...
 
 
 class CallRunner:
@@ -222,7 +221,7 @@ class CallRunner:
 
     def _settle(self, call: Call[Any], piece: Piece, data: memoryview | None) -> None:
         """Load a call's result from the contents of its file (`data`) or from JSON text, and resolve its future."""
-        self._arguments.on_result(call, piece.path or (piece.read() if data is None else bytearray(data)), piece)
+        self._arguments.on_result(call, piece, data)
         try:
             kind, value = blobs.read_text(piece.read()[1:-1].decode()) if data is None else blobs.loads(data)
             outcome = value if kind == blobs.VALUE else outcomes.exception(value)
