@@ -80,7 +80,7 @@ class Preparation:
                 raise ValueError(f"environment: {name!r} is not a valid name, or its value has a null byte")
         self.requirements = list(map(os.fspath, requirements))
         self.files = archives.checked_paths(files)
-        self.seeds_torch = False
+        self.seeds_torch = False  # Whether the workers seed torch's generator for each call.
         self.reports_draws = False  # Whether the workers report the calls that draw random numbers.
 
 
@@ -139,7 +139,7 @@ class Contexts:
             self._files = [self._archive(archives.of_files(preparation.files), {})]
 
     def serve_library(self) -> None:
-        """Prepare the workers as joblib and Dask do, which also seed their tasks themselves."""
+        """Prepare the workers for joblib or Dask, whose tasks inherit no process state and have their own seeds."""
         self.inherits_process_state = self._preparation.reports_draws = False
 
     def initialize_with(self, initializer: Pickled, table: GlobalsTable) -> None:
@@ -151,7 +151,7 @@ class Contexts:
             if self._setup is None:
                 modules = modules.union(*(each.modules for each in self._of_initializer()))
                 self._setup = self._first_setup()
-                self._imports.read_settings(self.inherits_process_state)
+                self._imports.sends_settings = self.inherits_process_state
             self._is_outdated |= self._imports.update(modules)
             if self._owner.is_local and (sys.path != self._path or _authkey() != self._authkey):
                 self._path, self._authkey, self._is_outdated = list(sys.path), _authkey(), True
@@ -188,14 +188,14 @@ class Contexts:
             return setup
         first, now = self._first_environment, dict(os.environ)
         changes = {name: now.get(name) for name in first.keys() | now.keys() if first.get(name) != now.get(name)}
-        measured = coverage_measurement.settings()
+        loggers, measured = _loggers(), coverage_measurement.settings()
         measuring = [(coverage_measurement.__name__, "start", (measured,), dict[str, Any]())] if measured else []
         return setup._replace(
             process_settings=[*setup.process_settings, *measuring],
             environment={**changes, **setup.environment},
             folder=os.getcwd(),
-            loggers=_loggers(),
-            custom_loggers=[name for name in _loggers() if type(logging.getLogger(name)).__module__ != "logging"],
+            loggers=loggers,
+            custom_loggers=[name for name in loggers if type(logging.getLogger(name)).__module__ != "logging"],
             logging_disabled=logging.root.manager.disable,
         )
 

@@ -19,10 +19,6 @@ CHECKED_BYTES = 4 << 20
 _FAITHFUL = frozenset(["ndarray", "set", "bytearray", "deque", "function", "cell", "partial", "lock", "RLock"])
 
 
-class _Unchecked(Exception):
-    pass
-
-
 def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
     """Return the path to some state that the copy of one of the parts of `root` lacks, or None."""
     left_objects, left_bytes = CHECKED_OBJECTS, CHECKED_BYTES
@@ -35,7 +31,7 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
         from tasksprint.worker.pickling.copy_check import lost_state
 
         left_objects -= 1
-        stream = _Bounded(left_bytes)
+        stream = by_value.BoundedStream(left_bytes)
         pickler = _Pickler(stream)
         try:
             pickler.dump(part)
@@ -59,17 +55,6 @@ def _may_lose(kind: type) -> bool:
     return graph.has_own_pickling(kind) if graph.is_open(kind) else kind.__name__ not in _FAITHFUL
 
 
-class _Bounded(io.BytesIO):
-    def __init__(self, limit_bytes: int) -> None:
-        super().__init__()
-        self._limit_bytes = limit_bytes
-
-    def write(self, data: Any) -> int:
-        if self.tell() + memoryview(data).nbytes > self._limit_bytes:
-            raise _Unchecked
-        return super().write(data)
-
-
 class _Pickler(by_value.Pickler):
     """Makes a copy for this process, which has the same functions and classes."""
 
@@ -83,7 +68,7 @@ class _Pickler(by_value.Pickler):
             return None
         # Dropping the copy must not release a resource of the original, such as a temporary directory.
         if hasattr(kind, "__del__") and kind.__module__.partition(".")[0] not in sys.stdlib_module_names:
-            raise _Unchecked
+            raise pickle.PicklingError("the object has a finalizer")
         if not issubclass(kind, script.NAMED) and not graph.is_of_executor(kind):
             return None
         self.kept.append(value)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import warnings
 from collections.abc import Sequence
+from typing import Any
 
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.caller_code.repeated_imports import Repeated, repeated_imports
@@ -25,13 +26,9 @@ class ScriptImports:
         self._modules, self._snapshots = modules, snapshots
         self._repeated: Repeated = {}
         self._settings: dict[str, bytes] = {}
-        self._reads_settings = False
+        self.sends_settings = False  # Whether the workers get the settings of libraries.
         self._reloads = 0
         self._seen: tuple[object, int] = (None, -1)  # The script's code and the snapshot's version at the last update.
-
-    def read_settings(self, is_wanted: bool) -> None:
-        """Take the settings of each library from now on, when the first call after its import is submitted."""
-        self._reads_settings = is_wanted
 
     def update(self, needed: set[str]) -> bool:
         """Add the modules that a call needs, and return whether the workers need a new context."""
@@ -62,32 +59,35 @@ class ScriptImports:
         return name in self._modules.pinned or not may_be_user_module(name)
 
     def _take_settings(self) -> None:
-        names = (library_settings.MODULES & sys.modules.keys()) - self._settings.keys() if self._reads_settings else ()
+        names = (library_settings.MODULES & sys.modules.keys()) - self._settings.keys() if self.sends_settings else ()
         for name in sorted(names):
             settings = library_settings.read(name)
-            if not by_value.small_pickle(settings, SETTINGS_BYTES):
-                for key in [key for key, each in settings.items() if not by_value.small_pickle(each, SETTINGS_BYTES)]:
-                    del settings[key]
-                    text = f"the setting {key!r} of {name} cannot be pickled, so it does not reach the workers"
-                    warnings.warn(text, RuntimeWarning, stacklevel=1)
-            self._settings[name] = by_value.small_pickle(settings, SETTINGS_BYTES)
+            self._settings[name] = by_value.small_pickle(settings, SETTINGS_BYTES) or _picklable_part(name, settings)
 
     def described(self, snapshot: Sequence[bytes | int], *, reports_draws: bool) -> Imports:
         script, order = self._snapshots.script, [name for name in list(sys.modules) if name in self._modules.pinned]
         direct = {each.module for each in script.imports}
-        late = {
-            name: ([each for each in order[: order.index(name)] if each in direct], used)
-            for name, used in script.used_before.items()
-            if name in order
-        }
-        repeated: list[tuple[str, list[str]]] = []
-        for name, hosts in self._repeated.items():
-            # The modules that the script imported before this one must not see its effects.
-            earlier = [each for each in order[: order.index(name)] if each in direct] if name in order else []
-            repeated += [(each, sorted(hosts)) for each in [*earlier, name]]
+
+        def imported_before(name: str) -> list[str]:
+            return [each for each in order[: order.index(name)] if each in direct] if name in order else []
+
+        late = {name: (imported_before(name), used) for name, used in script.used_before.items() if name in order}
+        # The modules that the script imported before a repeated one come first, because they must not see its effects.
+        repeated = [
+            (each, sorted(hosts)) for name, hosts in self._repeated.items() for each in [*imported_before(name), name]
+        ]
         unrepeated: dict[str, list[str]] = {}
-        for module, function in sorted(script.unrepeated) if self._reads_settings else ():
+        for module, function in sorted(script.unrepeated) if self.sends_settings else ():
             unrepeated.setdefault(module, []).append(function)
         return Imports(
             snapshot, self._snapshots.generation, repeated, late, dict(self._settings), unrepeated, reports_draws
         )
+
+
+def _picklable_part(library: str, settings: dict[Any, Any]) -> bytes:
+    """Return a pickle of the settings that can be pickled, and warn about the others."""
+    picklable = {key: each for key, each in settings.items() if by_value.small_pickle(each, SETTINGS_BYTES)}
+    for key in (key for key in settings if key not in picklable):
+        text = f"the setting {key!r} of {library} cannot be pickled, so it does not reach the workers"
+        warnings.warn(text, RuntimeWarning, stacklevel=1)
+    return by_value.small_pickle(picklable, SETTINGS_BYTES)

@@ -58,10 +58,7 @@ class _Parts:
                 self._spans.append((*array_views.span(old), array_views.span(new)[0], path))
         elif issubclass(kind, self._tensor):
             self._visit_tensor(old, new, path)
-        elif (
-            kind.__name__ in ("Random", "RandomState", "MT19937")
-            and by_value.reduce_generator(old) is not NotImplemented
-        ):
+        elif by_value.reduce_generator(old) is not NotImplemented:
             self.problem = f"self{path_text(path)} is a global random generator, but is pickled as a copy"
         elif kind in (list, dict, set, bytearray) or (kind.__dictoffset__ and kind.__hash__ is object.__hash__):
             first, first_path = self._copies.setdefault(id(old), (new, path))

@@ -95,7 +95,12 @@ class _Traversal:
         if isinstance(reduced, str):
             return [reduced.encode()]
         arguments, state, items, pairs = (*reduced[1:5], None, None, None)[:4]
+        state = self._relevant(state, type(value))
         return [self.digest([arguments, state, list(items or ()), list(pairs or ())], depth)]
+
+    def _relevant(self, state: Any, kind: type) -> Any:
+        """Return the part of an object's pickled state that counts."""
+        return state
 
     def _array_parts(self, value: Any, depth: int) -> Iterable[Any]:
         """Return the contents of an array, or of a table or tensor that can be converted to one."""
@@ -118,7 +123,10 @@ class _Traversal:
 
 
 class ExactTraversal(_Traversal):
-    """Reads more of a value, to show whether it has changed. The digests of results are stored, and cannot follow."""
+    """Reads more of a value than the base class, to show whether the value has changed.
+
+    The base class cannot do the same, because its digests are stored with results and must stay as they are.
+    """
 
     def _parts(self, value: Any, depth: int) -> Iterable[Any]:
         kind: type = type(value)
@@ -126,8 +134,7 @@ class ExactTraversal(_Traversal):
             return [self.digest(_state_in(value), depth)]
         if kind is ContextVar:
             return [self.digest(value.get(None), depth)]
-        is_generator = kind.__name__ in ("Random", "RandomState", "MT19937")
-        if transient.is_handle(kind) or (is_generator and by_value.reduce_generator(value) is not NotImplemented):
+        if transient.is_handle(kind) or by_value.reduce_generator(value) is not NotImplemented:
             return []
         if kind is dict and _FLAT.issuperset(map(type, value)) and _FLAT.issuperset(map(type, value.values())):
             return [marshal.dumps(value, _MARSHAL_VERSION)]
@@ -146,14 +153,13 @@ class ExactTraversal(_Traversal):
         kind: type = type(value)
         if kind.__name__ == "Generator" and value is getattr(sys.modules.get("torch"), "default_generator", None):
             return []
-        reduced = value.__reduce_ex__(4)
-        if isinstance(reduced, str):
-            return [reduced.encode()]
-        arguments, state, items, pairs = (*reduced[1:5], None, None, None)[:4]
-        if type(state) is dict:
-            derived = transient.derived(kind)
-            state = {name: each for name, each in state.items() if name not in derived and not transient.is_cache(name)}
-        return [self.digest([arguments, state, list(items or ()), list(pairs or ())], depth)]
+        return super()._reduced_parts(value, depth)
+
+    def _relevant(self, state: Any, kind: type) -> Any:
+        if type(state) is not dict:
+            return state
+        derived = transient.derived(kind)
+        return {name: each for name, each in state.items() if name not in derived and not transient.is_cache(name)}
 
 
 def _state_in(local: threading.local) -> dict[str, Any]:

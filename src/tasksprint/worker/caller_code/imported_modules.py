@@ -20,7 +20,7 @@ from tasksprint.worker.caller_code.exemptions import Exemptions
 from tasksprint.worker.caller_code.import_hook import ImportHook
 from tasksprint.worker.caller_code.module_state import ModuleState
 from tasksprint.worker.caller_code.object_graph import Record
-from tasksprint.worker.caller_code.records import Records, Snapshot
+from tasksprint.worker.caller_code.records import Records
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.pickling import given, notices
 
@@ -42,9 +42,10 @@ class Imports(NamedTuple):
 
 
 class ImportedModules:
-    """For `variables`, see `Exemptions`."""
+    """Gives each module that this process imports the state that it has in the script."""
 
     def __init__(self, code: UserCode, variables: Callable[[], Sequence[str] | None]) -> None:
+        """`variables` returns the environment variables that differ from the script's, or None if all of them may."""
         self._code = code
         self._hook = ImportHook(self._importing)
         self._records = Records()
@@ -56,11 +57,8 @@ class ImportedModules:
         self._module_count = 0  # The size of `sys.modules` when all work was last done.
 
     def apply(self, imports: Imports, read: Callable[[int], bytes]) -> None:
-        if imports.snapshot and (imports.snapshot != self.imports.snapshot):
-            snapshot: Snapshot = pickle.loads(
-                b"".join(read(it) if isinstance(it, int) else it for it in imports.snapshot)
-            )
-            self._state.extend(snapshot)
+        if imports.snapshot and imports.snapshot != self.imports.snapshot:
+            self._state.extend(pickle.load(user_code.joined(imports.snapshot, read)))
         self.imports, self._module_count = imports, 0
         hosts = {host for _, each in imports.repeated for host in each}
         self._hook.watch({*self._records.roots, *imports.settings, *imports.unrepeated, *hosts})

@@ -175,7 +175,7 @@ class UserCode:
         size, is_damaged = 0, False
         for archive in self._unpacked:
             unpacked_ns = os.stat(os.path.join(self._folder, archive.digest)).st_ctime_ns
-            with ZipFile(_joined(archive, read)) as files:
+            with ZipFile(joined(archive.parts, read)) as files:
                 for member in (each for each in files.infolist() if not each.is_dir()):
                     path, size, found = os.path.join(self._tree, member.filename), size + member.file_size, 0
                     try:
@@ -200,7 +200,7 @@ class UserCode:
         target = os.path.join(self._folder, archive.digest)
         if os.path.isdir(target):
             return False
-        with ZipFile(_joined(archive, read)) as files:
+        with ZipFile(joined(archive.parts, read)) as files:
             roots = [os.path.dirname(path) for path in archive.origins]
             if roots and all(_is_visible(roots, name, files.read(name)) for name in files.namelist()):
                 return True
@@ -244,8 +244,9 @@ def install(modules: Mapping[str, Module], archives: Sequence[Archive]) -> UserC
     return code
 
 
-def _joined(archive: Archive, read: Callable[[int], bytes]) -> io.BytesIO:
-    return io.BytesIO(b"".join(read(part) if isinstance(part, int) else part for part in archive.parts))
+def joined(parts: Iterable[bytes | int], read: Callable[[int], bytes]) -> io.BytesIO:
+    """Return a stream of the parts. A part that is a number is an input of the call, which `read` returns."""
+    return io.BytesIO(b"".join(read(part) if isinstance(part, int) else part for part in parts))
 
 
 def _replace(path: str, content: bytes, mode: int, changed_ns: int) -> None:

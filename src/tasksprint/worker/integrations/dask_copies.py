@@ -18,6 +18,7 @@ from typing import Any
 from dask._task_spec import Alias, Dict, Task, TaskRef
 from dask.utils import Dispatch, methodcaller
 
+from tasksprint.worker.caller_code.script import fill_cell
 from tasksprint.worker.pickling import blobs, by_value
 
 # The packages of which the tasks of Dask's collections consist.
@@ -157,7 +158,7 @@ class _Pickler(by_value.Pickler):
             state = value.__defaults__, value.__kwdefaults__, vars(value)
             return _new_function, (self._keep(value), value.__closure__), state, None, None, _fill_function
         if kind is CellType:  # A function can be in its own closure, so the cell is filled after it is made.
-            return CellType, (), (value.cell_contents,), None, None, _fill_cell
+            return CellType, (), [value.cell_contents], None, None, fill_cell
         if kind is _Reference:
             return _kept, (value.index,)
         is_array = kind.__module__ == "numpy" and kind.__name__ in ("ndarray", "memmap")
@@ -212,7 +213,3 @@ def _new_function(model: FunctionType, closure: tuple[CellType, ...] | None) -> 
 
 def _fill_function(function: FunctionType, state: tuple[Any, Any, Any]) -> None:
     function.__defaults__, function.__kwdefaults__, function.__dict__ = state
-
-
-def _fill_cell(cell: CellType, state: tuple[Any]) -> None:
-    (cell.cell_contents,) = state

@@ -309,20 +309,22 @@ def fill_new_class(value: type, state: dict[str, Any]) -> None:
         fill_class(value, state)
 
 
-class _TooLarge(Exception):
-    pass
+class BoundedStream(io.BytesIO):
+    """A stream that raises OverflowError instead of growing beyond a limit."""
+
+    def __init__(self, limit_bytes: int) -> None:
+        super().__init__()
+        self._limit_bytes = limit_bytes
+
+    def write(self, data: Any) -> int:
+        if self.tell() + memoryview(data).nbytes > self._limit_bytes:
+            raise OverflowError(f"the pickle has more than {self._limit_bytes} bytes")
+        return super().write(data)
 
 
 def small_pickle(value: Any, limit_bytes: int) -> bytes:
     """Return a self-contained pickle of the value, or `b""` if pickling fails or exceeds the limit."""
-
-    class Bounded(io.BytesIO):
-        def write(self, data: Any) -> int:
-            if self.tell() + memoryview(data).nbytes > limit_bytes:
-                raise _TooLarge
-            return super().write(data)
-
-    with suppress(Exception), Bounded() as stream:
+    with suppress(Exception), BoundedStream(limit_bytes) as stream:
         Pickler(stream).dump(value)
         return stream.getvalue()
     return b""

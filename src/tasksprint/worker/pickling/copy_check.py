@@ -32,7 +32,7 @@ from types import (
 )
 from typing import Any, NamedTuple, cast
 
-from tasksprint.worker.pickling import transient
+from tasksprint.worker.pickling import blobs, transient
 
 BUDGET_OBJECTS = 20_000
 BYTES_PER_OBJECT = 4_096  # Comparing this much memory costs about as much as visiting one object,
@@ -43,7 +43,6 @@ CHUNK_BYTES = 1 << 20
 # A descriptor may compute a new object whose descriptors do the same, without end. This many in a row are followed.
 COMPUTED_DEPTH = 4
 
-_SCALARS = frozenset([int, float, complex, bool, str, bytes, type(None)])
 _CONTAINERS = (dict, list, tuple, deque, set, frozenset)
 _VIEWS: Any = tuple(type(view(dict[int, int]())) for view in (dict.keys, dict.values, dict.items))
 _SHOW_ALL = (GeneratorType, GetSetDescriptorType, MemberDescriptorType)  # Their descriptors show all their state.
@@ -145,7 +144,7 @@ def _is_native_property(value: Any) -> bool:
 
 
 def _is_flat(values: Iterable[Any]) -> bool:
-    return _SCALARS.issuperset(map(type, values))
+    return blobs.SIMPLE.issuperset(map(type, values))
 
 
 def _read(descriptor: Any, value: Any) -> Any:
@@ -165,7 +164,7 @@ def _attributes(value: Any) -> dict[Any, Any]:
 
 def _is_blank(value: Any) -> bool:
     kind = type(value)
-    return value is _MISSING or ((kind in _SCALARS or kind in _CONTAINERS or kind is OrderedDict) and not value)
+    return value is _MISSING or ((kind in blobs.SIMPLE or kind in _CONTAINERS or kind is OrderedDict) and not value)
 
 
 def _is_from(kind: type, module: str, name: str) -> bool:
@@ -175,7 +174,7 @@ def _is_from(kind: type, module: str, name: str) -> bool:
 def _summary(value: Any, depth: int = 3) -> str:
     """Return a text by which a member of a set can be matched with its copy."""
     kind: type = type(value)
-    if kind in _SCALARS:
+    if kind in blobs.SIMPLE:
         return repr(value)
     parts = value if issubclass(kind, tuple) else [*_attributes(value).values()]
     parts = [*islice(parts, SCALARS_PER_OBJECT), *(_read(each, value) for each in _layout(kind).slots.values())]
@@ -209,7 +208,7 @@ class _Walk:
             return
         kind = type(old)
         self.budget -= 1
-        if type(kind) is type and kind in _SCALARS:
+        if type(kind) is type and kind in blobs.SIMPLE:
             if kind is not type(new) or (old != new and (old == old or new == new)):
                 self.lost.append(path)
         elif self.budget >= 0 and (key := (id(old), id(new))) not in self._seen:
