@@ -61,8 +61,8 @@ class Executor(futures.ProcessPoolExecutor):
             integer is taken as `max_workers`.
         name: Makes the calls outlive this process. A later Executor with the same name gets their results.
         max_workers: How many calls run at a time. The default is the number of cores, or of the cluster's slots.
-        seed: The seed from which the random seeds of all calls are derived. None chooses a new one, which the
-            attribute `seed` tells.
+        seed: The seed from which the random seeds of all calls are derived. None chooses a new one, which you can read
+            from the attribute `seed`.
         initializer: A function that each worker process calls before its first call.
         initargs: The arguments for `initializer`.
         max_tasks_per_child: The number of calls after which a worker process is replaced.
@@ -112,11 +112,12 @@ class Executor(futures.ProcessPoolExecutor):
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be a callable")
         preparation = Preparation(environment, requirements, files, max_tasks_per_child)
-        preparation.reports_draws = type(seed) is DefaultSeed and not name
-        preparation.seeds_torch = type(seed) is not DefaultSeed
-        if seed is None and name:
-            raise ValueError("seed=None cannot be used with a name, because a later script must use the same seed")
-        seed = secrets.randbits(63) if seed is None else int(seed) if type(seed) is DefaultSeed else seed
+        preparation.reports_draws = isinstance(seed, DefaultSeed) and not name
+        preparation.seeds_torch = not isinstance(seed, DefaultSeed)
+        if seed is None:
+            if name:
+                raise ValueError("seed=None cannot be used with a name, because a later script must use the same seed")
+            seed = secrets.randbits(63)
         self._max_workers = max_workers or available_cores()
         self._unread = map_iterator.UnreadMaps()
         if address is None:

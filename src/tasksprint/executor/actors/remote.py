@@ -56,7 +56,7 @@ def handle(key: str, kind: str, methods: tuple[str, ...] | None) -> Any:
 
 def check_method(kind: str, methods: Any, name: str) -> None:
     """Raise AttributeError unless a handle offers the method."""
-    if name.startswith(("_ts_", "__")):
+    if name.startswith("__"):
         raise AttributeError(name)
     if name.startswith("_") if methods is None else name not in methods:
         raise AttributeError(

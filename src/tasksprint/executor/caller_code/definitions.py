@@ -23,7 +23,7 @@ from tasksprint.worker.caller_code.object_graph import has_identity
 from tasksprint.worker.pickling import blobs, by_value
 from tasksprint.worker.pickling.unsendable import Unsendable
 
-PATHS_MAX = 10  # Finding the way to a part is slow, so it is done only for this many parts of a global.
+PATHS_MAX = 10  # Finding the path to a part is slow, so it is done only for this many parts of a global.
 Parts = dict[int, tuple[int, Any]]  # For the `id` of each object in a pickle, its position there and the object.
 
 
@@ -39,7 +39,7 @@ class Subject:
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
     references: Mapping[int, Any] | None = None
     parts: Parts = field(default_factory=dict)
-    described: int = 0
+    described: int = 0  # The number of parts that `describe` has been asked about.
     memo: Any = None  # The memo of the latest pickler.
 
     def fingerprint(self) -> Pickled:

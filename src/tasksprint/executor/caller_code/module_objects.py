@@ -36,7 +36,7 @@ _MADE_BY_PYTHON = ("member_descriptor", "getset_descriptor", "_tuplegetter", "_a
 
 
 @dataclass(slots=True)
-class Node:
+class NumberedObject:
     """One object, and where it was first found."""
 
     value: Any
@@ -65,7 +65,7 @@ class ModuleObjects:
 
     def __init__(self, *, has_script: bool) -> None:
         """Without `has_script`, the workers have no copy of the script's globals, so its functions are copied."""
-        self.nodes: dict[int, Node] = {}
+        self.nodes: dict[int, NumberedObject] = {}
         self.numbers: dict[Hashable, int] = {}  # By `id`, or by `id` and root for what no module owns.
         self.mentioned: set[str] = set()  # The names in the script's code.
         self._has_script = has_script
@@ -79,7 +79,7 @@ class ModuleObjects:
     def root(self, name: str) -> int:
         """Return the number of a user module's namespace."""
         if name not in self._roots or self.nodes[self._roots[name]].value is not sys.modules[name]:
-            self._roots[name] = self._add(Node(sys.modules[name], graph.ROOT, -1, name, self._next))
+            self._roots[name] = self._add(NumberedObject(sys.modules[name], graph.ROOT, -1, name, self._next))
         return self._roots[name]
 
     def root_at(self, place: Place) -> int | None:
@@ -90,7 +90,9 @@ class ModuleObjects:
                 holder = vars(holder).get(name) if holder is not None else None
             if holder is None:
                 return None
-            self._roots[place[:3]] = self._add(Node(holder, graph.ROOT, -1, "", self._next, place.is_internal, place))
+            self._roots[place[:3]] = self._add(
+                NumberedObject(holder, graph.ROOT, -1, "", self._next, place.is_internal, place)
+            )
         return self._roots[place[:3]]
 
     def explore(self) -> None:
@@ -120,7 +122,7 @@ class ModuleObjects:
             return None
         return self._number(value, root, place.name)
 
-    def _add(self, node: Node) -> int:
+    def _add(self, node: NumberedObject) -> int:
         number, self._next = self._next, self._next + 1
         self.nodes[number] = node
         if node.kind != graph.ROOT:
@@ -143,7 +145,7 @@ class ModuleObjects:
             parent, step = self.root(value.__module__), value.__qualname__
             holder = self.nodes[parent]
         is_internal = holder.is_internal or self._is_of_library(holder)
-        node = Node(value, graph.LEAF, parent, step, holder.root, is_internal)
+        node = NumberedObject(value, graph.LEAF, parent, step, holder.root, is_internal)
         with suppress(Exception):  # A proxy may raise anything. As a leaf, it is left to `pickle`.
             node.kind = self._kind(node, holder)
         # Unrelated modules may hold the same constant or function of a library. Neither must depend on the other.
@@ -154,7 +156,7 @@ class ModuleObjects:
             self._in_leaves.update(dict.fromkeys(map(id, _objects_in(value)), number))
         return number
 
-    def _is_of_library(self, node: Node) -> bool:
+    def _is_of_library(self, node: NumberedObject) -> bool:
         """Return whether an object is a library's function, or an instance of a library's class that has methods."""
         kind = type(node.value)
         if node.kind == graph.FUNCTION:
@@ -165,7 +167,7 @@ class ModuleObjects:
         )
         return node.kind == graph.OBJECT and not is_plain and is_library(kind.__module__)
 
-    def _kind(self, node: Node, holder: Node) -> int:
+    def _kind(self, node: NumberedObject, holder: NumberedObject) -> int:
         value, kind = node.value, type(node.value)
         if issubclass(kind, ModuleType):
             return graph.MODULE if sys.modules.get(graph.signature(value).split()[1]) is value else graph.LEAF
@@ -187,7 +189,7 @@ class ModuleObjects:
             return graph.LEAF
         # The inside of a library's object is left to its own pickling.
         is_foreign = any(is_library(each.__module__) for each in graph.pickling_owners(kind))
-        is_nested = node.is_internal and self._is_of_library(Node(value, graph.OBJECT, -1, "", -1))
+        is_nested = node.is_internal and self._is_of_library(NumberedObject(value, graph.OBJECT, -1, "", -1))
         return graph.LEAF if is_foreign or is_nested else graph.OBJECT
 
     def _kind_of_named(self, value: Any) -> int:
@@ -329,7 +331,7 @@ def _is_library_name(function: FunctionType) -> bool:
 
 
 def _is_plain_def(function: FunctionType) -> bool:
-    """Return whether the code of the function's module tells all about the function, except for its cells."""
+    """Return whether the code of the function's module describes the function completely, except for its cells."""
     code, namespace = function.__code__, function.__globals__
     is_own = function.__module__ == namespace.get("__name__") != "__main__" and may_be_user_module(function.__module__)
     is_in_file = os.path.basename(code.co_filename) == os.path.basename(namespace.get("__file__") or "")
@@ -350,7 +352,8 @@ def _is_left_alone(holder: Any, step: Step, value: Any) -> bool:
         return is_submodule or (name.startswith("__") and name.endswith("__")) or not name.isidentifier()
     inner = getattr(value, _DESCRIPTORS[kind]) if kind in _DESCRIPTORS else value
     if kind in _DESCRIPTORS or (name.startswith("_") and name.endswith("_")):
-        # Metaclasses and class decorators keep their books under such names. Only a user can have replaced them.
+        # Metaclasses and class decorators store their own data under such names.
+        # It counts as state only if the user has replaced it by a function from another module.
         home = inner.__globals__.get("__name__", "") if type(inner) is FunctionType else holder.__module__
         return home == holder.__module__ or not (home == "__main__" or (home in sys.modules and not is_library(home)))
     return False

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from tasksprint.executor.caller_code import script_code, watches
-from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects, Node
+from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects, NumberedObject
 from tasksprint.executor.pickling.module_locations import may_be_user_module
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
@@ -23,7 +23,7 @@ from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.caller_code.records import Intent, Snapshot
 from tasksprint.worker.pickling import blobs
 
-# Most leaves are the same in the worker, so their pickles are sent in vain. Beyond this total, only their digests are
+# Most leaves are the same in the worker, so it does not need their pickles. Beyond this total, only their digests are
 # sent, unless the script's code names them. A worker then warns if its own value is different.
 LEAF_BYTES = 3 * MIB
 EMBEDDED_LEAF_BYTES = MIB  # The same total for a MapReduce job, whose file must hold everything.
@@ -49,9 +49,11 @@ class ModuleSnapshots:
         self._linked: dict[str, list[int]] = {}  # The objects that each global of the script refers to.
         self._uploads: dict[int, Shared] = {}  # By the number of the upload.
         self._watches = watches.Watches()
-        self._needs = Pickled(b"", [])  # The modules and globals that the snapshot refers to.
+        # The user modules and the script's globals to which the snapshot refers.
+        self._base_modules: set[str] = set()
+        self._base_names: set[str] = set()
         self._leaf_bytes, self._covered = 0, set[str]()
-        # The changes as a pickle, or with empty data. It has what the snapshot needs too.
+        # The pickled changes, with empty data if there are none. Its modules and names include those of the snapshot.
         self.changes = Pickled(b"", [])
         self.version = 0  # It grows when the snapshot does.
 
@@ -128,15 +130,15 @@ class ModuleSnapshots:
     # --- Records ---
 
     def _extend(self, starts: Iterable[int]) -> bool:
-        """Add objects and all that they refer to to the snapshot. Return whether any was new."""
+        """Add objects to the snapshot, with everything that they refer to. Return whether any was new."""
         waiting, size = list(starts), len(self._base)
         for number in waiting:  # Breadth first, so that the limits are spent near the modules' globals.
             if number not in self._base and number in self._objects.nodes:
                 is_new = number not in self._changes
                 found = self._base[number] = self._described(number, None) if is_new else self._changes.pop(number)
                 waiting += [*found.parts, found.record.parent]
-                self._needs.modules |= found.modules
-                self._needs.names |= found.names
+                self._base_modules |= found.modules
+                self._base_names |= found.names
         self.version += len(self._base) > size
         return len(self._base) > size
 
@@ -201,7 +203,7 @@ class ModuleSnapshots:
         self._uploads[shared.number] = shared
         return shared.number
 
-    def _watch(self, number: int, node: Node) -> None:
+    def _watch(self, number: int, node: NumberedObject) -> None:
         value = node.value
         holders: list[Any] = []
         arrays = []
@@ -233,8 +235,8 @@ class ModuleSnapshots:
             self._uploads = self._uploads_of(each.record for each in [*self._base.values(), *self._changes.values()])
         made = plain(records) if records else Pickled(b"", [])
         made.given = self._uploads_of(records.values())
-        made.modules = self._needs.modules.union(*(each.modules for each in self._changes.values()))
-        made.names = self._needs.names.union(*(each.names for each in self._changes.values()))
+        made.modules = self._base_modules.union(*(each.modules for each in self._changes.values()))
+        made.names = self._base_names.union(*(each.names for each in self._changes.values()))
         self.changes = made
 
     def _uploads_of(self, records: Iterable[Record]) -> dict[int, Shared]:
@@ -243,7 +245,7 @@ class ModuleSnapshots:
 
 
 def _is_current(sent: Record, new: Record) -> bool:
-    """Return whether a record that was sent still tells all about its object."""
+    """Return whether a record that was sent still describes its object completely."""
     if sent.kind == new.kind == graph.LEAF:
         return sent.content[0] == new.content[0] and sent.content[1] is not None
     return graph.is_same_record(sent, new)

@@ -1,4 +1,4 @@
-"""Finds the way from an object to one of its parts, for a message."""
+"""Finds the path from an object to one of its parts, for a message."""
 
 from __future__ import annotations
 

@@ -32,7 +32,7 @@ Repeated = dict[str, set[str]]  # The hosts of each import, in the script's orde
 
 
 def repeated_imports(script: ScriptCode, is_mentioned: Callable[[str], bool]) -> Repeated:
-    """`is_mentioned` tells whether the code of the calls' modules uses a name."""
+    """Return the imports to repeat. `is_mentioned` returns whether the code of the calls' modules uses a name."""
     found: Repeated = {}
     waiting = [(each, each.bound not in script.read) for each in script.imports]
     read: set[str] = set()
@@ -52,7 +52,9 @@ def repeated_imports(script: ScriptCode, is_mentioned: Callable[[str], bool]) ->
             read.add(name)
             acted_on, imports = _read_module(name, id(sys.modules[name]))
             hosts |= acted_on
-            waiting += [*imports, *([(Import(name.rpartition(".")[0], "", is_renamed=True), False)] * (name != top))]
+            waiting += imports
+            if name != top:  # Importing a module runs its package too.
+                waiting.append((Import(name.rpartition(".")[0], "", is_renamed=True), False))
         if hosts := hosts - {name, "tasksprint", "__main__"}:
             found.setdefault(name, set()).update(hosts)
     order = {name: place for place, name in enumerate(list(sys.modules))}
@@ -79,7 +81,7 @@ def _hosts_of_library(top: str, *, is_for_effect: bool) -> set[str]:
 
 
 def _modules_of_values(module: Any) -> Iterator[str]:
-    for value in list(object.__getattribute__(module, "__dict__").values()) if type(module) is ModuleType else ():
+    for value in list(vars(module).values()) if type(module) is ModuleType else ():
         if type(value) is ModuleType:
             yield vars(value).get("__name__", "")
         elif type(value) is FunctionType or issubclass(type(value), type):
@@ -88,7 +90,10 @@ def _modules_of_values(module: Any) -> Iterator[str]:
 
 @lru_cache(1_024)
 def _read_module(name: str, identity: int) -> tuple[set[str], list[tuple[Import, bool]]]:
-    """Return the modules on which a user module's import acts, and its imports with whether each is unused."""
+    """Return the modules on which a user module's import acts, and its imports with whether each is unused.
+
+    `identity` is only part of the cache key, so that a new module of the same name is read again.
+    """
     module = sys.modules[name]
     source = read_source(getattr(module, "__file__", None) or "")
     try:
@@ -97,7 +102,7 @@ def _read_module(name: str, identity: int) -> tuple[set[str], list[tuple[Import,
         return set(), []
     statements = list(_top_level(tree.body))
     imports = [each for statement in statements for each in _imports(statement, module.__package__ or "")]
-    origins = {each.bound: each.name for each in imports}
+    origins = {each.bound: each.module for each in imports}
     functions = {each.name: each for each in statements if isinstance(each, ast.FunctionDef)}
     hosts = set()
     for target, is_assigned in _targets(statements, functions):
@@ -109,8 +114,7 @@ def _read_module(name: str, identity: int) -> tuple[set[str], list[tuple[Import,
     return hosts, [(each, each.bound not in used) for each in imports]
 
 
-def _host(origin: str, *, is_assigned: bool = False) -> str:
-    module = origin if origin in sys.modules else origin.rpartition(".")[0]
+def _host(module: str, *, is_assigned: bool = False) -> str:
     top = module.partition(".")[0]
     if top in sys.stdlib_module_names:
         return top if top in _REGISTRIES or (is_assigned and top != "sys") else ""

@@ -59,7 +59,6 @@ class _Chain(NamedTuple):
 @dataclass(slots=True)
 class _Facts:
     written: set[str] = field(default_factory=set)
-    mentioned: set[str] = field(default_factory=set)
     read: set[str] = field(default_factory=set)  # The variables that are read.
     chains: set[_Chain] = field(default_factory=set)
     # Each import, and the attributes that the same code has used before it.
@@ -93,7 +92,7 @@ def read_script() -> ScriptCode:
     for code, namespace in codes:
         facts = _facts(code, namespace.get("__package__") or "")
         found.written |= facts.written
-        found.mentioned |= facts.mentioned
+        found.mentioned |= bytecode.names_in(code)
         found.read |= facts.read
         latest = -1
         for each, used in facts.imports:
@@ -154,7 +153,6 @@ def _compiled(text: str) -> CodeType | None:
 def _facts(outer: CodeType, package: str) -> _Facts:
     facts = _Facts()
     for code in bytecode.nested(outer):
-        facts.mentioned.update(code.co_names)
         steps = bytecode.steps_of(code)
         chain: tuple[str, ...] = ()
         used: set[str] = set()
@@ -196,13 +194,12 @@ def _start(step: dis.Instruction) -> object:
 
 
 def _imports(steps: list[dis.Instruction], place: int, package: str) -> Iterator[Import]:
-    level, taken, name = (step.argval for step in steps[place - 2 : place + 1])
-    module = ".".join(filter(None, [package.rsplit(".", level - 1)[0] if level else "", name]))
+    module, taken = bytecode.import_at(steps, place, package)
     stores = (step.argval for step in steps[place:] if step.opname.startswith("STORE_"))
     if not taken:
         bound = next(stores, "")
         yield Import(module, bound, bound != module.partition(".")[0])
-    for each in taken or ():
+    for each in taken:
         yield (
             Import(module, "*", is_renamed=True) if each == "*" else Import(f"{module}.{each}", next(stores, ""), True)
         )
@@ -233,20 +230,27 @@ def _follow(chain: _Chain, namespace: dict[str, Any], found: ScriptCode) -> None
             found.places[place] = None
     is_method = bool(names and place.holder)  # It may be inherited, and so not among the attributes.
     if (is_method or callable(value)) and not issubclass(type(value), type) and chain.names[-1].startswith(_SETTERS):
-        places = list(_changed_by(value)) if type(value) is FunctionType else []
-        found.places.update(dict.fromkeys(places))
         home = place.module if names else str(getattr(value, "__module__", ""))
         top, name = home.partition(".")[0], chain.names[-1]
-        # A function that computes a value, or that changes an object of the script, leaves its library as it is.
-        subject = namespace.get(
-            chain.subject, vars(builtins).get(chain.subject, [] if chain.subject in found.read else None)
-        )
-        is_for_library = chain.is_statement and (callable(subject) or not has_identity(type(subject)))
-        is_setter = _is_surely_setter(name) and (is_for_library or name.startswith("register"))
-        if not places and is_library(home) and is_setter and not _is_covered(f"{top}.{name}"):
+        if type(value) is FunctionType and (places := list(_changed_by(value))):
+            found.places.update(dict.fromkeys(places))
+        elif is_library(home) and not _is_covered(f"{top}.{name}") and _changes_library(chain, namespace, found.read):
             found.unrepeated.add((top, f"{top}.{name}"))
     elif type(value) is ModuleType and not chain.is_assigned:
         found.passed.add(value.__name__)
+
+
+def _changes_library(call: _Chain, namespace: dict[str, Any], variables: set[str]) -> bool:
+    """Return False if a library's function only computes a value, or changes the object that it is given."""
+    name = call.names[-1]
+    if name.startswith("register"):  # It may be a decorator, whose result is used.
+        return True
+    if not (_is_surely_setter(name) and call.is_statement):
+        return False
+    for scope in (namespace, vars(builtins)):
+        if call.subject in scope:
+            return callable(scope[call.subject]) or not has_identity(type(scope[call.subject]))
+    return call.subject not in variables  # The value of a local variable is unknown.
 
 
 def _changed_by(function: FunctionType) -> Iterator[Place]:

@@ -1,6 +1,6 @@
 """Collects the script's globals that a call needs into a table of pickled definitions.
 
-Each object is sent as part of only one thing. If a module owns it, a definition refers to the module's object. If an
+Each object is sent only once. If a module owns it, a definition refers to the module's object. If an
 earlier definition has it, that one is its *lender*, and a later definition refers to the lender's copy. The two are
 then loaded together. `worker.caller_code.script` loads the table in the worker process.
 """
@@ -53,7 +53,7 @@ class _Global:
     parts: dict[int, int] = field(default_factory=dict)  # The position of each object that it can lend, by `id`.
     shared: set[int] = field(default_factory=set)  # The `id` of each inner part that is lent or borrowed.
     lenders: dict[str, _Global] = field(default_factory=dict)
-    generation: int = 0  # That of the modules' records, if it refers to any.
+    generation: int = 0  # The generation of the modules' records to which it refers, or 0 if there are none.
     is_partial: bool = False  # Whether it has placeholders.
     class_ref: weakref.ref[type] | None = None  # The value, if it is a class.
 
@@ -119,7 +119,8 @@ class ScriptGlobals:
         changes = self._snapshots.changes
         if self._changes[0] is not changes:
             made = travelling(replace(changes, names=set()), self._owner)
-            self._changes = changes, self._replace(script.CHANGES, _Global(b"", changes.digest(), made))
+            digest = changes.digest()
+            self._changes = changes, self._replace(script.CHANGES, _Global(digest, digest, made))
         return self._changes[1]
 
     def _table(self, needed: Checked, optional: Checked) -> GlobalsTable:
@@ -142,7 +143,7 @@ class ScriptGlobals:
             made.modules |= found.pickled.modules
             made.maps_files |= found.pickled.maps_files
             if "." not in name:  # The digest of its class covers an attribute.
-                digest.update(name.encode() + (found.digest or (found.version if found is not _DELETED else b"")))
+                digest.update(name.encode() + found.digest)
         classes = {name for name, found in needed.items() if found.class_ref is not None}
         table = GlobalsTable(made, digest.hexdigest(), classes, travelling(made, self._owner).blob)
         if is_current:
@@ -211,14 +212,19 @@ class ScriptGlobals:
         try:
             found = checked[name] = self._current(subject, known, checked, is_optional=is_optional)
         except pickle.PicklingError as error:
-            made = plain(_Placeholder(str(error)))
-            is_same = known is not None and known.identity == id(value) and known.digest == made.digest()
-            new = _Global(made.digest(), self._version(made.digest()), made, is_partial=True)
-            found = checked[name] = known if known is not None and is_same else new
+            found = checked[name] = self._placeholder(value, known, error)
         finally:
             self._in_progress.discard(name)
         found.identity, found.stamp = id(value), stamp
         return self._replace(name, found)
+
+    def _placeholder(self, value: Any, known: _Global | None, error: pickle.PicklingError) -> _Global:
+        """Return the definition of a global of which no part can be pickled."""
+        made = plain(_Placeholder(str(error)))
+        digest = made.digest()
+        if known is not None and known.identity == id(value) and known.digest == digest:
+            return known
+        return _Global(digest, self._version(digest), made, is_partial=True)
 
     def _subject(self, name: str, value: Any) -> Subject:
         version = 0

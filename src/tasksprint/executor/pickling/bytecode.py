@@ -66,12 +66,18 @@ def imports(code: CodeType, package: str) -> frozenset[str]:
         if dis.opmap["IMPORT_NAME"] not in each.co_code[::2]:
             continue
         steps = steps_of(each)
-        for level, taken, step in zip(steps, steps[1:], steps[2:], strict=False):
+        for place, step in enumerate(steps):
             if step.opname == "IMPORT_NAME":
-                start = package.rsplit(".", level.argval - 1)[0] if level.argval else ""
-                module = ".".join(filter(None, [start, step.argval]))
-                found |= {module, *(f"{module}.{name}" for name in taken.argval or () if name != "*")}
+                module, taken = import_at(steps, place, package)
+                found |= {module, *(f"{module}.{name}" for name in taken if name != "*")}
     return frozenset(filter(None, found))
+
+
+def import_at(steps: list[dis.Instruction], place: int, package: str) -> tuple[str, tuple[str, ...]]:
+    """Return the module that the IMPORT_NAME at `place` imports, and the names that the statement takes from it."""
+    level, taken, name = (step.argval for step in steps[place - 2 : place + 1])
+    start = package.rsplit(".", level - 1)[0] if level else ""
+    return ".".join(filter(None, [start, name])), taken or ()
 
 
 def steps_of(code: CodeType) -> list[dis.Instruction]:
