@@ -16,6 +16,7 @@ from typing import Any
 
 _SEED_SALT = 0x9E3779B97F4A7C15  # Mixed into the seed, so that `random` and `self.random` give different numbers.
 _WATCHED = ("random", "numpy.random", "torch")
+_BLOCK_WORDS = 624  # The number of words that a Mersenne Twister generates at a time.
 
 
 class TorchSeeds:
@@ -63,7 +64,6 @@ class TorchSeeds:
 
 
 torch_seeds = TorchSeeds()
-_BLOCK_WORDS = 624
 
 
 def watch(current: Callable[[], int]) -> list[Callable[[int], None]]:

@@ -20,7 +20,10 @@ from tasksprint.worker.pickling.transient import is_cache
 
 
 class Exemptions:
-    """The source of a module is read, and the code that reads it is imported, only once there is a difference."""
+    """Decides which differences from the script's modules a worker keeps, and warns about them.
+
+    A module's source is parsed only after a difference has been found.
+    """
 
     def __init__(self, records: Records, code: UserCode, variables: Callable[[], Sequence[str] | None]) -> None:
         """`variables` returns the environment variables that differ from the script's, or None if all of them may."""
@@ -51,9 +54,8 @@ class Exemptions:
         module, top = records[root].content[0], str([*steps, step][0])
         if top not in self._own_values.derived(module) or not is_original(holder):
             return False
-        if {top, step[0] if isinstance(step, tuple) else step} & intent.written or records.part(
-            root, top
-        ) in intent.taken:
+        name = step[0] if isinstance(step, tuple) else step
+        if {top, name} & intent.written or records.part(root, top) in intent.taken:
             return False
         is_hidden = records[holder].is_internal or leaves.is_generator(own)
         is_mutable = (steps or graph.has_identity(type(own))) and (top in intent.mentioned or not is_hidden)

@@ -74,9 +74,12 @@ def overwrite(own: Any, copy: Any) -> bool:
             for step in {**graph.fields_of(own), **fields}:
                 if isinstance(step, str):
                     graph.set_field(own, step, fields.get(step, graph.MISSING))
-        elif isinstance(own, set | deque | bytearray):
+        elif isinstance(own, set):
             own.clear()
-            own.update(copy) if isinstance(own, set) else own.extend(copy)
+            own.update(copy)
+        elif isinstance(own, deque | bytearray):
+            own.clear()
+            own.extend(copy)
         elif kind.__name__ == "ndarray" and (own.shape, own.dtype) == (copy.shape, copy.dtype):
             own[...] = copy
         elif kind.__name__ == "Generator":

@@ -99,11 +99,8 @@ class ModuleState:
         root = self._records.roots[name][0]
         if root in self._applied:
             return
-        early, changes, record = (
-            ModuleState(self._exemptions, self._open_input),
-            self._records.changes,
-            self._records[root],
-        )
+        early = ModuleState(self._exemptions, self._open_input)
+        changes, record = self._records.changes, self._records[root]
         early._look_for(sorted(self._records.snapshot.records))
         fields = {step: item for step, item in record.fields.items() if step in steps}
         self._records.changes = {**changes, root: record._replace(fields=fields, is_whole=False)}
@@ -414,7 +411,7 @@ class ModuleState:
                 self._bind(number, own)
         elif record.kind not in (graph.MODULE, graph.NAMED):
             self._find(number)
-        if self._objects.get(number, self) is not own:
+        if number not in self._objects or self._objects[number] is not own:
             if record.kind == graph.OPAQUE and own is not MISSING and graph.signature(own) == record.signature:
                 return own
             if self._keeps_own(holder, step, own, None, is_first=is_first):

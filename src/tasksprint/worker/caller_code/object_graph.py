@@ -4,7 +4,7 @@ A pickle can only make a copy. A worker, however, has imported the module itself
 already has. So each record says where its object is found (`parent` and `step`), and what its *fields* contain. An
 object that cannot be read field by field, such as an array, is a *leaf*, and is compared through its pickle.
 
-`executor.caller_code.module_state` writes the records, and `module_state` applies them. Records are part of stored
+`executor.caller_code.module_objects` writes the records, and `module_state` applies them. Records are part of stored
 calls, so their format must not change.
 """
 
@@ -191,21 +191,35 @@ def set_field(value: Any, step: Step, new: Any) -> None:
         if new is not MISSING:
             value.register(new)
     elif isinstance(step, tuple):
-        base = _dict_base(kind)
-        base.pop(value, step[0], None) if new is MISSING else base.__setitem__(value, step[0], new)
+        _set_key(_dict_base(kind), value, step[0], new)
     elif kind is threading.local:
-        vars(value).pop(step, None) if new is MISSING else vars(value).update({step: new})
+        _set_key(dict, vars(value), step, new)
     elif kind is ContextVar:
         if new is not MISSING:
             value.set(new)
     elif issubclass(kind, type):
-        type.__delattr__(value, str(step)) if new is MISSING else type.__setattr__(value, str(step), new)
+        if new is MISSING:
+            type.__delattr__(value, str(step))
+        else:
+            type.__setattr__(value, str(step), new)
     elif slot := _slots(kind).get(str(step)):
-        slot.__delete__(value) if new is MISSING else slot.__set__(value, new)
+        if new is MISSING:
+            slot.__delete__(value)
+        else:
+            slot.__set__(value, new)
     elif kind is FunctionType and step in _FUNCTION_ATTRIBUTES:
         setattr(value, str(step), new)
     else:
-        _own_dict(value).pop(step, None) if new is MISSING else _own_dict(value).__setitem__(step, new)
+        attributes = _own_dict(value)
+        _set_key(type(attributes), attributes, step, new)
+
+
+def _set_key(base: Any, mapping: Any, key: Any, new: Any) -> None:
+    """Set or delete a key with the methods of the class `base`."""
+    if new is MISSING:
+        base.pop(mapping, key, None)
+    else:
+        base.__setitem__(mapping, key, new)
 
 
 def set_items(value: Any, fields: dict[Step, Any]) -> None:

@@ -63,9 +63,8 @@ def _own_reduction(error: BaseException, base: Any, survives: Check | None) -> t
     """
     kind = type(error)
     registered = copyreg.dispatch_table.get(kind)
-    if getattr(registered, "__module__", "").startswith(
-        "tblib"
-    ):  # Importing `distributed` registers it for all classes.
+    # Importing `distributed` registers the reducer of tblib for all exceptions, and it drops some of their attributes.
+    if getattr(registered, "__module__", "").startswith("tblib"):
         registered = None
     if registered is None and (kind.__reduce__, kind.__reduce_ex__) == (base.__reduce__, base.__reduce_ex__):
         return None

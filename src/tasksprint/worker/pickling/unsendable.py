@@ -14,7 +14,7 @@ _ARITHMETIC = "add sub mul matmul truediv floordiv mod pow lshift rshift and or 
 
 
 class Unsendable:
-    """Raises PicklingError with the given message on every use, including `isinstance`."""
+    """Raises PicklingError with the given message when it is used, except by `repr`, `hash`, `==` and `is`."""
 
     __slots__ = ("__weakref__", "_message")
 
