@@ -1,7 +1,7 @@
 """Reports, checkpoints and kept results work on a cluster that still has daemons of release 0.2."""
 
 import pytest
-from tests.compat.releases import Installation, checkout
+from tests.compat.releases import mixed_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -23,9 +23,5 @@ with tasksprint.Executor(sys.argv[1]) as ex:
 
 
 def test_a_call_reports_and_resumes_beside_an_old_coordinator_and_an_old_client(tmp_path):
-    with Installation(tmp_path, checkout("0.2", tmp_path / "release")) as old, Installation(tmp_path) as new:
-        old.start_coordinator()
-        address = old.environment["TASKSPRINT_COORDINATORS"]
-        for name, release in (("old", old), ("new", new)):
-            release.start(name, "client", "--coordinators", address, "--slots", 1, "--labels", name, "--data-dir", name)
+    with mixed_cluster("0.2", tmp_path) as (new, address):
         assert new.python("-c", SCRIPT, address).stdout == "[0, 1, 2] 2\n"

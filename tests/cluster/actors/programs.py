@@ -242,9 +242,13 @@ def is_same(found: Any, expected: Any) -> bool:
     return numpy.array_equal(found, expected) if isinstance(expected, numpy.ndarray) else found == expected
 
 
+def choose_faults(seed: int, count: int) -> list[str]:
+    return random.Random(f"faults {seed}").choices(FAULTS, [4, 3, 2, 1, 2], k=count)
+
+
 def run(seed: int, cluster: TokenCluster, faults: list[str] | None = None) -> Counter[str]:
     """Run the program of a seed, and raise if an outcome is wrong. By default, the seed also chooses the faults."""
-    faults = faults or random.Random(f"faults {seed}").choices(FAULTS, [4, 3, 2, 1, 2], k=6)
+    faults = faults or choose_faults(seed, 6)
     executor = cluster.executor(seed=seed)
     try:
         return Program(seed, cluster, executor).run(faults)

@@ -15,7 +15,7 @@ from importlib.util import find_spec
 from typing import Any
 
 from tests.cluster.actors import real_kinds
-from tests.cluster.actors.programs import FAULTS, Program
+from tests.cluster.actors.programs import Program, choose_faults
 from tests.cluster.token_cluster import TokenCluster
 from tests.waiting import TIMEOUT_S
 
@@ -79,7 +79,7 @@ class RealProgram:
 
 def run(seed: int, cluster: TokenCluster, faults: list[str] | None = None) -> Counter[str]:
     """Run the program of a seed, and raise if an outcome is wrong. By default, the seed also chooses the faults."""
-    faults = faults or random.Random(f"faults {seed}").choices(FAULTS, [4, 3, 2, 1, 2], k=3)
+    faults = faults or choose_faults(seed, 3)
     executor = cluster.executor(seed=seed)
     try:
         return RealProgram(seed, cluster, executor).run(faults)
