@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import socket
 import sys
+from collections.abc import Iterable
 from functools import cache
 
 ANYWHERE = "192.0.2.1"  # A reserved documentation address (RFC 5737), used to look up the default route.
@@ -42,6 +43,21 @@ def interface_addresses() -> list[str]:
     return [address for address in found if not address.startswith("127.")]
 
 
+def hosts_by_interface() -> dict[str, str]:
+    """Return an address of each network interface that is up. IPv4 is preferred, and link-local IPv6 is left out."""
+    import psutil
+
+    # An alias such as eth0:1 has addresses, but only its interface has a state.
+    up = {name for name, interface in psutil.net_if_stats().items() if interface.isup}
+    found: dict[str, str] = {}
+    for family in (socket.AF_INET, socket.AF_INET6):
+        for name, addresses in psutil.net_if_addrs().items():
+            for one in addresses:
+                if name.partition(":")[0] in up and one.family == family and not one.address.startswith("fe80"):
+                    found.setdefault(name, one.address)
+    return found
+
+
 def is_own(host: str) -> bool:
     """Return whether this machine can listen on `host`."""
     try:
@@ -61,7 +77,12 @@ def is_network_down(error: Exception | None) -> bool:
 
 def free_port(host: str, port: int) -> int:
     """Return `port` if it is free, and any free port otherwise. No other caller on this machine gets the same one."""
-    for wanted in (port, 0, 0, 0):
+    return first_free_port(host, (port, 0, 0, 0)) or port
+
+
+def first_free_port(host: str, ports: Iterable[int]) -> int:
+    """Reserve and return the first of `ports` that is free, where 0 stands for any. Return 0 if none is."""
+    for wanted in ports:
         try:
             with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as trial:
                 trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -71,12 +92,12 @@ def free_port(host: str, port: int) -> int:
             return found
         except OSError:
             continue
-    return port
+    return 0
 
 
 @cache
 def _claim(host: str, port: int) -> None:
-    """Reserve a port against other callers of `free_port` until this process exits. Raises OSError if one has it.
+    """Reserve a port against other callers of `first_free_port` until this process exits. Raises OSError if one has it.
 
     A coordinator listens only some time after it has chosen its port. The reservation is a name in Linux's abstract
     socket namespace, which belongs to the network namespace, as ports do.

@@ -24,7 +24,14 @@ from tasksprint.cli.daemons.daemon_log import log_options
 from tasksprint.cli.daemons.daemons import Daemon, owned_option, refuse_if_in_use, serve, stop
 from tasksprint.cli.daemons.empty_data_dir import former_cluster, refuse_second_cluster
 from tasksprint.cli.daemons.health import Probes, health_option
-from tasksprint.cli.daemons.join_options import address_options, choose_addresses, join_option, parse_listen, read_token
+from tasksprint.cli.daemons.join_options import (
+    address_options,
+    choose_addresses,
+    join_option,
+    parse_listen,
+    parse_ports,
+    read_token,
+)
 from tasksprint.cli.daemons.sandbox_options import confine, sandbox_option
 from tasksprint.cli.daemons.saved_options import keeps_options
 from tasksprint.cli.shared_options import (
@@ -81,7 +88,7 @@ JOIN_COMMANDS = {"coordinator": "coordinator --join", "client": "client --join",
 @health_option
 @owned_option
 @log_options
-@keeps_options("sandbox", unless="peers")
+@keeps_options("interface", "ports", "sandbox", unless="peers")
 def coordinator(number: int | None, peers: str | None, join: str | None, **options: Any) -> None:
     """Run one coordinator of a long-running cluster.
 
@@ -153,6 +160,8 @@ def static_config(number: int, peers: str, **options: Any) -> Any:
     table = parse_peers(peers)
     if number not in table:
         raise click.UsageError(f"--id {number} is not among --peers: {', '.join(map(str, sorted(table)))}")
+    if options.get("interface") or options.get("ports"):
+        raise click.UsageError("--interface and --ports cannot be combined with --peers, which names the address")
     return Config(
         options["cluster"] or "tasksprint",
         load_secret(options["secret_file"], create=True),
@@ -185,12 +194,14 @@ def managed_config(join: str | None, **options: Any) -> Any:
     others = token.addresses if token is not None else []
     port = COORDINATOR_PORT
     address_args = options["listen"], options["advertise"]
+    interface, ports = options.get("interface"), options.get("ports")
     if stored is not None:
         others = [member.address for member in stored.members.table if member.id != stored.id]
         port = int(stored.address.rpartition(":")[2])
-        address_args = address_args if any(address_args) else (previous_listen_address(stored), stored.advertise)
+        if not any(address_args):
+            address_args = None if interface else previous_listen_address(stored, ports), stored.advertise
     may_move = stored is None or moved is not None
-    listen, address = choose_addresses(*address_args, others, port, may_move=may_move)
+    listen, address = choose_addresses(*address_args, others, port, may_move=may_move, interface=interface, ports=ports)
     if stored is None:
         member = Member(1, own_name(options["name"]), address)
         if token is not None:
@@ -245,11 +256,17 @@ def managed_config(join: str | None, **options: Any) -> Any:
     )  # fmt: skip
 
 
-def previous_listen_address(stored: MemberFile) -> str | None:
-    """Return the previous listen address, which existing tokens name, or None if this machine no longer has it."""
+def previous_listen_address(stored: MemberFile, ports: str | None) -> str | None:
+    """Return the previous listen address, which existing tokens name, or None if this machine no longer has it.
+
+    A port outside the value of --ports is replaced with 0.
+    """
     from tasksprint.transport.addresses import is_own
 
-    return stored.listen if stored.listen is not None and is_own(host_of(stored.listen)) else None
+    if stored.listen is None or not is_own(host_of(stored.listen)):
+        return None
+    is_allowed = ports is None or parse_listen(stored.listen)[1] in parse_ports(ports)
+    return stored.listen if is_allowed else f"{stored.listen.rpartition(':')[0]}:0"
 
 
 def own_name(given: str | None) -> str:

@@ -22,7 +22,13 @@ from tasksprint.cli.daemons import gc_tuning
 from tasksprint.cli.daemons.daemon_log import log_options, name_log
 from tasksprint.cli.daemons.health import Probes, health_option
 from tasksprint.cli.daemons.init_process import fork_if_first_process
-from tasksprint.cli.daemons.join_options import address_options, choose_addresses, join_option, parse_listen, read_token
+from tasksprint.cli.daemons.join_options import (
+    address_options,
+    check_address_options,
+    choose_addresses,
+    join_option,
+    read_token,
+)
 from tasksprint.cli.daemons.sandbox_options import confine, default_user, log_if_root, run_as_option, sandbox_option
 from tasksprint.cli.daemons.saved_options import keeps_options
 from tasksprint.cli.process_exit import exit_on_unexpected_errors, raise_files_limit, run_until_exit
@@ -333,8 +339,8 @@ def size_of(option: str, text: str | None) -> int:
 @owned_option
 @log_options
 @keeps_options(
-    "slots", "memory", "disk", "cache", "gpus", "labels", "nice", "listen", "advertise", "sandbox", "run_as",
-    unless="coordinators",
+    "slots", "memory", "disk", "cache", "gpus", "labels", "nice", "listen", "interface", "ports", "advertise",
+    "sandbox", "run_as", unless="coordinators",
 )  # fmt: skip
 def client(
     join: str | None,
@@ -347,6 +353,8 @@ def client(
     labels: str,
     nice: int,
     listen: str | None,
+    interface: str | None,
+    ports: str | None,
     advertise: str | None,
     data_dir: Path | None,
     trace: Path | None,
@@ -382,8 +390,7 @@ def client(
         raise Failure(str(error)) from None
     except OSError as error:
         raise Failure(f"cannot use the directory {folder}: {error.strerror}") from None
-    if listen is not None:
-        parse_listen(listen)  # Report an invalid --listen before joining the cluster.
+    check_address_options(listen, interface, ports)  # Report these errors before joining the cluster.
     size, budget = size_of("--memory", memory) or memory_bytes(), size_of("--disk", disk)
     cache_bytes = size_of("--cache", cache) if cache else CLIENT_CACHE_BYTES
     try:
@@ -395,7 +402,9 @@ def client(
     learns_addresses = coordinators is None or join is not None
     if learns_addresses:
         addresses = list(dict.fromkeys([*addresses, *known_coordinators(folder)]))
-    bind_address, advertised = choose_addresses(listen, advertise, addresses, 0, may_move=False)
+    bind_address, advertised = choose_addresses(
+        listen, advertise, addresses, 0, may_move=False, interface=interface, ports=ports
+    )
     names = [name.strip() for name in labels.split(",") if name.strip()] + offered(len(gpu_devices))
     user = run_as or default_user(owned=owned)
     program_sandbox, applied = confine(sandbox, user, folder, secret_file, memory=size, cores=available_cores())

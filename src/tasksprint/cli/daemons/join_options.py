@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -39,7 +40,59 @@ def address_options(command: _Command) -> _Command:
         help="The address that other machines should connect to, if it differs from --listen, as behind NAT or a "
         "proxy.",
     )
-    return listen(advertise(command))
+    return listen(interface_option(ports_option(advertise(command))))
+
+
+def parse_ports(text: str) -> range:
+    """Parse the value of --ports. Raises BadParameter."""
+    found = re.fullmatch(r"([0-9]{1,5})(?:-([0-9]{1,5}))?", text)
+    low, high = (int(found[1]), int(found[2] or found[1])) if found else (0, 0)
+    if not 0 < low <= high <= 65_535:
+        raise click.BadParameter(
+            f"{text!r} is not a range of ports: write LOW-HIGH, such as 7100-7199", param_hint="--ports"
+        )
+    return range(low, high + 1)
+
+
+def _checked_ports(context: click.Context, option: click.Parameter, text: str | None) -> str | None:
+    if text is not None:
+        parse_ports(text)
+    return text
+
+
+interface_option = click.option(
+    "--interface",
+    metavar="NAME,...",
+    help="Listen on this network interface, such as ib0. Of several names, each machine uses the first that it has.",
+)
+ports_option = click.option(
+    "--ports", metavar="LOW-HIGH", callback=_checked_ports, help="Listen on a free port in this range."
+)
+
+
+def interface_host(names: str) -> str:
+    """Return the address of the first interface in the value of --interface that is up. Raises UsageError."""
+    from tasksprint.transport.addresses import hosts_by_interface
+
+    hosts = hosts_by_interface()
+    for name in names.split(","):
+        if name.strip() in hosts:
+            return hosts[name.strip()]
+    known = ", ".join(f"{name} ({host})" for name, host in hosts.items()) or "none"
+    raise click.UsageError(
+        f"--interface {names}: this machine has no such interface that is up and has an address; it has {known}"
+    )
+
+
+def check_address_options(listen: str | None, interface: str | None, ports: str | None) -> None:
+    """Raise UsageError if these options are invalid or contradict each other."""
+    if listen is not None and interface is not None:
+        raise click.UsageError("--listen and --interface both choose the address: give only one of them")
+    if interface is not None:
+        interface_host(interface)
+    port = 0 if listen is None else parse_listen(listen)[1]
+    if port and ports is not None and port not in parse_ports(ports):
+        raise click.UsageError(f"--listen {listen} is outside --ports {ports}: give it a port in that range, or 0")
 
 
 def read_token(text: str, *roles: str) -> Any:
@@ -95,7 +148,14 @@ def parse_listen(text: str) -> tuple[str, int]:
 
 
 def choose_addresses(
-    listen: str | None, advertise: str | None, others: list[str], port: int, *, may_move: bool
+    listen: str | None,
+    advertise: str | None,
+    others: list[str],
+    port: int,
+    *,
+    may_move: bool,
+    interface: str | None = None,
+    ports: str | None = None,
 ) -> tuple[tuple[str, int], str]:
     """Return the (host, port) to listen on, and the address to advertise. Raises UsageError.
 
@@ -105,15 +165,19 @@ def choose_addresses(
         others: The addresses of the cluster's coordinators.
         port: The port to use if --listen is not given. With port 0 in --listen, a new coordinator gets any port.
         may_move: Whether another port may be used if `port` is taken.
+        interface: The value of --interface.
+        ports: The value of --ports.
     """
     from tasksprint.cli.shared_options import parse_addresses
     from tasksprint.transport.addresses import ANYWHERE, free_port, own_host
     from tasksprint.transport.server import join_address
 
+    check_address_options(listen, interface, ports)
     own = own_host(host_of(others[0]) if others else ANYWHERE)
-    host = own
-    if listen is not None:
-        host, wanted = parse_listen(listen)
+    host, wanted = parse_listen(listen) if listen is not None else (interface_host(interface) if interface else own, 0)
+    if ports is not None and not wanted:
+        port = _port_in_range(host, ports, port, may_move=may_move)
+    elif listen is not None:
         # Resolve port 0 to a free port now, because a coordinator must know its address before it listens.
         # A coordinator that restarts keeps its port if it can, because the others and the tokens name it.
         port = wanted or (port and free_port(host, 0 if may_move and port == COORDINATOR_PORT else port))
@@ -133,7 +197,7 @@ def choose_addresses(
             f"{host_of(advertised)} is reachable only from this machine, but the cluster runs on others: use "
             f"--listen with {own}, or --advertise HOST:PORT behind NAT"
         )
-    is_detected = advertise is None and (listen is None or is_unspecified(join_address(host, port)))
+    is_detected = advertise is None and (not (listen or interface) or is_unspecified(join_address(host, port)))
     if is_detected and is_loopback(advertised) and not others:
         _logger.warning(
             "no network interface is up, so other machines cannot join at %(address)s: restart this coordinator when "
@@ -141,3 +205,21 @@ def choose_addresses(
             {"address": advertised},
         )
     return (host, port), advertised
+
+
+def _port_in_range(host: str, ports: str, previous: int, *, may_move: bool) -> int:
+    """Choose a port from the value of --ports. `previous` is a coordinator's usual port, and 0 for a client.
+
+    Clients search from the top of the range, so that they do not take the port of a coordinator that is restarting.
+    """
+    from tasksprint.transport.addresses import first_free_port, is_own
+
+    allowed = parse_ports(ports)
+    if previous in allowed and not may_move:
+        return previous
+    order = sorted(allowed, key=lambda port: port != previous) if previous else reversed(allowed)
+    if port := first_free_port(host, order):
+        return port
+    if not is_own(host):
+        raise Failure(f"{host} is not an address of this machine: choose one that is")
+    raise Failure(f"no port of --ports {ports} is free on {host}: each daemon on a machine needs one, above 1023")

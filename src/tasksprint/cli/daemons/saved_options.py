@@ -26,6 +26,7 @@ from tasksprint.submitter.login import home, write_private
 _logger = logging.getLogger(__name__)
 FILE = "options.json"
 VERSION = 1  # It is stored among the options, where release 0.3 ignores it. That release wrote no version.
+RIVALS = {"listen": "interface", "interface": "listen"}  # Giving one of these drops the saved other.
 Options = dict[str, str | int]  # Maps the name of a command's parameter to its value.
 
 
@@ -53,6 +54,7 @@ def keeps_options(*names: str, unless: str) -> Callable[[Callable[..., None]], C
             is_reset = reset_options or (options["owned"] and options["join"] is not None)
             saved = {} if is_reset else _read(path, context, names)
             source = context.get_parameter_source
+            saved = {name: saved[name] for name in saved if name not in RIVALS or not options.get(RIVALS[name])}
             kept = {name: saved[name] for name in saved if source(name) is ParameterSource.DEFAULT}
             given = {name: options[name] for name in names if source(name) is ParameterSource.COMMANDLINE}
             kept = _still_valid(kept, path.parent)
