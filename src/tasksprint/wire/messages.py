@@ -37,6 +37,7 @@ from tasksprint.wire.membership import Coordinators as Coordinators
 from tasksprint.wire.membership import Count, Text, WireMessage
 from tasksprint.wire.membership import Introduction as Introduction
 from tasksprint.wire.membership import JoinRequest as JoinRequest
+from tasksprint.wire.scaling import ReportScaling as ReportScaling
 
 # --- The handshake, which starts every connection --------------------------------------------------
 
@@ -506,6 +507,7 @@ ToCoordinator = (
     | ChangeMembers
     | JoinRequest
     | DrainClient
+    | ReportScaling
 )
 # Messages within a client's session, which only the leader handles.
 SessionMessage = OfferResults | Poll | Alive | SendReports | LeaveCluster

@@ -13,6 +13,7 @@ from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.coordinator.requests.requests import status_answer
 from tasksprint.view.operations import CancelJob, Finish, SetTimer, StartTask
 from tasksprint.wire.messages import StatusRequest
+from tasksprint.wire.scaling import ScalingStatus
 
 
 def why(stage: ViewHarness) -> str:
@@ -101,3 +102,16 @@ def test_internal_tasks_are_neither_counted_nor_named() -> None:
     (row,) = stage.machine.status_jobs()
     assert (row["started"], list(row["stages"])) == (1, ["work"])
     assert stage.machine.why(row["number"], 1).startswith("task 1 (the caller's code)")
+
+
+def test_the_autoscaler_explains_only_the_tasks_that_wait_for_a_machine() -> None:
+    stage, progress = ViewHarness(), Progress()
+    stage.join("a")
+    stage.start(stage.submit(), task(1), task(2, labels=["gpu"]), task(3, 2, labels=["gpu"]))
+    progress.autoscaler = ScalingStatus(1, why="the queue is full")
+
+    def answer(query: str) -> str:
+        return status_answer(stage.machine, {}, StatusRequest(1, query), progress)[1].decode()
+
+    queries = ["why:job:1", "why:job:2", "why:job:3", "why:job", "job:job", "cluster"]
+    assert ["the queue is full" in answer(query) for query in queries] == [False, True, False, True, True, True]

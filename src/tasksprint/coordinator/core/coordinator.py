@@ -294,6 +294,10 @@ class Coordinator:
         if not self._reads.start(link, message, self.replica.read):
             self._send(link, self.membership.not_leader())
 
+    def _report_scaling(self, link: int, message: wire.ReportScaling) -> None:
+        self.progress.autoscaler = message.status
+        self._send(link, wire.Answer(message.request, "", b""))
+
     def _ask_admission(self, link: int, message: wire.JoinRequest) -> None:
         self._send(link, wire.Admitted(message.request, "the sender has already joined the cluster"))
 
@@ -313,6 +317,7 @@ class Coordinator:
         wire.WatchJob: lambda self, *args: self.waiting.watch(self.machine, *args, self.now_ms),
         **dict.fromkeys(LOGGED, _job_request),
         wire.StatusRequest: _status,
+        wire.ReportScaling: _report_scaling,
     }
 
     def status(self) -> dict[str, object]:

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 from dataclasses import replace
 from itertools import islice
+from typing import Any
 
 from tasksprint.coordinator.requests.progress import Progress, progress_text
 from tasksprint.names import CANCELLED_ON_REQUEST, INTERNAL_TASKS
 from tasksprint.view import JobState, Machine, status
 from tasksprint.view.actors.status import condition
 from tasksprint.view.status import Explanation
-from tasksprint.view.vocabulary import ActorState
+from tasksprint.view.vocabulary import ActorState, Obstacle
 
 # The maximum number of a job's outputs that are checked for being missing. A job may have very many.
 OUTPUTS_CHECKED = 1_000
 TASKS_CHECKED = 64  # The maximum number of unfinished tasks that are examined to find one that the user started.
 NOT_PLACED = (ActorState.WAITING, ActorState.UNPLACEABLE)
+NEEDS_MACHINE = (Obstacle.NO_CLIENT, Obstacle.NO_SUITABLE_CLIENT, Obstacle.DRAINING, Obstacle.BUSY, Obstacle.ACTOR)
 
 
 def why_job(machine: Machine, job: JobState, progress: Progress) -> str:
@@ -42,7 +44,26 @@ def explain_job(machine: Machine, job: JobState, progress: Progress) -> Explanat
 def explain_task(machine: Machine, job: JobState, task: int, progress: Progress) -> Explanation:
     """Describe what a task is waiting for, and the progress that its attempts have reported."""
     explanation = status.explain(machine.world, job, task, progress.starting(job.number))
-    return replace(explanation, after=explanation.after + progress_text(progress.rows(job, task)))
+    shortage = progress.shortage_text if progress.autoscaler and _waits_for_machine(machine, job, task) else ""
+    return replace(explanation, after=explanation.after + progress_text(progress.rows(job, task)) + shortage)
+
+
+def explain_actors(rows: list[dict[str, Any]], progress: Progress) -> list[dict[str, Any]]:
+    """Add the autoscaler's reason to the status of each actor that waits for a machine."""
+    waiting = (*NOT_PLACED, ActorState.NO_CLIENT)
+    return [
+        {**row, "reason": row["reason"] + progress.shortage_text} if row["state"] in waiting and row["reason"] else row
+        for row in rows
+    ]
+
+
+def _waits_for_machine(machine: Machine, job: JobState, number: int) -> bool:
+    task = job.tasks.get(number)
+    if task is None or not task.active:
+        return False
+    if task.attempts:
+        return task.spec.quorum > 1
+    return status.obstacle(machine.world, job, task)[0] in NEEDS_MACHINE
 
 
 def _prefixed(text: str, explanation: Explanation) -> Explanation:

@@ -1,8 +1,8 @@
-"""The progress that running tasks report.
+"""The progress that running tasks report, and the status that an autoscaler reports.
 
 Progress is only displayed, and no decision depends on it. So it travels with the clients' heartbeats, bypasses the log,
 and is known only to the leader. A client resends the progress of all its tasks on each new connection, so that a new
-leader learns it.
+leader learns it. An autoscaler resends its status in each round.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from typing import Any
 
 from tasksprint import limits
 from tasksprint.view import JobState
+from tasksprint.wire.scaling import ScalingStatus
 
 ROWS_SHOWN = 100
 
@@ -23,6 +24,12 @@ class Progress:
         self._reported: dict[tuple[int, int, int], tuple[str, int]] = {}
 
         self._starting: dict[str, list[int]] = {}  # For each client, the jobs for which it has no running node yet.
+        self.autoscaler: ScalingStatus | None = None
+
+    @property
+    def shortage_text(self) -> str:
+        """A suffix for the explanation of a task that waits for a machine: why the autoscaler provides none."""
+        return f"; {self.autoscaler.why}" if self.autoscaler is not None and self.autoscaler.why else ""
 
     def update(self, client: str, rows: list[tuple[int, int, int, int]], starting: list[int]) -> None:
         """Record the progress in a client's heartbeat."""

@@ -13,7 +13,7 @@ import msgspec
 from tasksprint import limits
 from tasksprint.coordinator.core.effects import AskEnded, Defect, Effect, ListEnded, Send
 from tasksprint.coordinator.requests.callers import Callers, spans
-from tasksprint.coordinator.requests.explain import explain_job, explain_task, why_job
+from tasksprint.coordinator.requests.explain import explain_actors, explain_job, explain_task, why_job
 from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.coordinator.requests.validation import Refused, why_refused
 from tasksprint.members import NOBODY, OLD_COORDINATOR
@@ -509,7 +509,10 @@ def _status_answer(
     answer: object
     match query:
         case queries.ClusterStatus():
-            answer = {"coordinator": coordinator, **machine.status_cluster(), "actors": machine.status_actors(user)}
+            actors = explain_actors(machine.status_actors(user), progress)
+            answer = {"coordinator": coordinator, **machine.status_cluster(), "actors": actors}
+            if progress.autoscaler is not None:
+                answer["autoscaler"] = msgspec.to_builtins(progress.autoscaler)
         case queries.ListMembers():
             answer = coordinator["members"]
         case queries.ListTokens():
@@ -541,7 +544,8 @@ def _job_answer(machine: Machine, job: JobState, query: queries.JobQuery, progre
         case queries.AssignedTasks():
             return spans(machine.assigned(job))
         case queries.ListActors():
-            return machine.actors(job, query.actor)
+            rows = machine.actors(job, query.actor)
+            return rows and explain_actors(rows, progress)
         case queries.WhyJob():
             return why_job(machine, job, progress)
         case queries.WhyTask():
@@ -550,4 +554,6 @@ def _job_answer(machine: Machine, job: JobState, query: queries.JobQuery, progre
             return asdict(explain_job(machine, job, progress))
         case queries.Explain():
             return asdict(explain_task(machine, job, query.task, progress))
-    return {**machine.status_job(job), "running": progress.rows(job)}
+    scaling = progress.autoscaler
+    autoscaler = {} if scaling is None else {"autoscaler": {"why": scaling.why, "error": scaling.error}}
+    return {**machine.status_job(job), "running": progress.rows(job), **autoscaler}
