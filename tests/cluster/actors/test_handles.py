@@ -10,6 +10,7 @@ from tests.cluster.actors.classes import Counter, Locked, Node, Service, add_all
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import ActorFailed, CallFailed
+from tasksprint.executor.actors.letters import Letters
 
 pytestmark = pytest.mark.cluster
 
@@ -103,7 +104,18 @@ def test_a_tree_of_actors_is_replayed_without_repeating_its_calls(ex, cluster):
     assert root.add(1).result() == 12
 
 
-def test_actors_that_wait_for_each_other_get_an_error(ex):
+@pytest.mark.parametrize("is_reversed", [False, True])
+def test_actors_that_wait_for_each_other_get_an_error(ex, monkeypatch, is_reversed):
+    reports, wait = [], Letters._wait
+
+    def in_reverse(*report):
+        """Handle the first two reports that an actor is waiting in the opposite order."""
+        reports.append(report)
+        for each in reversed(reports) if len(reports) == 2 else reports[2:][-1:]:
+            wait(*each)
+
+    if is_reversed:
+        monkeypatch.setattr(Letters, "_wait", in_reverse)
     first, second = ex.actor(Node, []), ex.actor(Node, [])
     first.adopt(second), second.adopt(first).result()
     with pytest.raises(CallFailed, match=r"cycle: Node\.add waits for Node\.add waits for Node\.add"):

@@ -46,6 +46,7 @@ class Address(NamedTuple):
 @dataclass(slots=True, eq=False)
 class _Record:
     content: tuple[str, str, bytes]  # The actor, the method and the digest of the arguments.
+    order: int  # The number of records before this one.
     call: Call[Any] | None = None  # The call, until it has an answer.
     answer: bytes | None = None
     replies: list[Reply] | None = field(default_factory=list)  # The runs that wait, or None once there is an answer.
@@ -77,7 +78,8 @@ class Letters:
         if source is not None:
             source[0].batcher.calls_actors = True
         if record is None:
-            record = self._records[place] = _Record(content, replies=[reply] if letter.kind == remote.CALL else None)
+            replies = [reply] if letter.kind == remote.CALL else None
+            record = self._records[place] = _Record(content, len(self._records), replies=replies)
             if letter.kind == remote.CALL:
                 self._make(letter, record)
         elif record.content != content:
@@ -140,16 +142,27 @@ class Letters:
         return next(((chain, step) for chain in chains for step in chain.flight if step.task == task), None)
 
     def _wait(self, record: _Record, chain: ActorChain, step: SentStep) -> None:
-        """Record that an actor waits for a call. If that call waits for the actor in turn, fail it."""
-        call = record.call
-        if not isinstance(call, MethodCall):
+        """Record that an actor waits for a call. If that closes a cycle, fail the newest call in it.
+
+        The older calls may be running already, and the reports about them can arrive in any order.
+        """
+        if not isinstance(record.call, MethodCall):
             return
         self._waits[record] = chain, step
-        if names := self._cycle(call, chain, {chain}):
-            path = " waits for ".join([step.calls[0].name if step.calls else str(chain), *names])
-            text = f"{path}, but an actor runs one call at a time: do not wait for one of these futures"
-            self._answer(record, True, CallFailed(f"actors wait for each other in a cycle: {text}"))
-            self._residents.kill(call)  # This reaches the log before the answer is sent, so the call has no effect.
+        if self._cycle(record.call, chain, {chain}):
+            for each in sorted(self._waits, key=lambda each: each.order, reverse=True):
+                if self._fail_in_cycle(each):
+                    break
+
+    def _fail_in_cycle(self, record: _Record) -> bool:
+        call, (chain, step) = record.call, self._waits[record]
+        if not isinstance(call, MethodCall) or not (names := self._cycle(call, chain, {chain})):
+            return False
+        path = " waits for ".join([step.calls[0].name if step.calls else str(chain), *names])
+        text = f"{path}, but an actor runs one call at a time: do not wait for one of these futures"
+        self._answer(record, True, CallFailed(f"actors wait for each other in a cycle: {text}"))
+        self._residents.kill(call)  # This reaches the log before the answer is sent, so the call has no effect.
+        return True
 
     def _cycle(self, call: MethodCall, start: ActorChain, seen: set[object]) -> list[str]:
         """Return the names of the calls that lead from `call` back to `start`, or [] if the call can still run."""
