@@ -6,6 +6,7 @@ import shutil
 import signal
 import sys
 import time
+import weakref
 
 import numpy
 import psutil
@@ -157,3 +158,16 @@ def test_a_lost_result_is_recomputed_from_the_arguments_of_a_dropped_future(loca
 
 def test_local_calls_have_the_scripts_priority(local):
     assert local.submit(os.nice, 0).result() == os.nice(0)
+
+
+def test_the_first_call_releases_its_arguments_without_a_garbage_collection():
+    gc.disable()
+    try:
+        with Executor(1) as executor:
+            argument = numpy.zeros(3)
+            reference = weakref.ref(argument)
+            assert executor.submit(len, argument).result() == 3
+            del argument
+            assert reference() is None
+    finally:
+        gc.enable()

@@ -129,7 +129,8 @@ def _codes() -> tuple[list[tuple[CodeType, dict[str, Any]]], set[CodeType]]:
         if (cell := _compiled(text)) is not None:
             found[cell] = vars(main)
     frames: list[Any] = [sys._current_frames().get(threading.main_thread().ident or 0), sys._getframe()]
-    for frame in frames:
+    while frames:  # The list holds this function's own frame. That cycle would keep the callers' arguments alive.
+        frame = frames.pop(0)
         while frame is not None:
             name = frame.f_globals.get("__name__")
             if frame.f_globals is vars(main) or (name in sys.modules and may_be_user_module(name)):
