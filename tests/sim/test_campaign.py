@@ -4,13 +4,14 @@ import gc
 import os
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.peers.fetching import SWITCH
 
 from tasksprint.client.core import effects as client_effects
 from tasksprint.coordinator.core import effects as coordinator_effects
-from tasksprint.sim.runtime.hosts import folder_of
+from tasksprint.sim.runtime.run_folder import run_folder
 from tasksprint.sim.selftest.campaign import SCENARIOS, run_seed, run_seeds
 
 SEEDS = 30 if os.environ.get(SWITCH) == "1" else 12  # The number of seeds, across all scenarios.
@@ -42,11 +43,18 @@ def test_the_same_seed_gives_the_same_trace_in_every_process() -> None:
     assert all(len(outcome.trace) > 100 for outcome in here)
 
 
-def test_concurrent_runs_of_a_seed_get_paths_of_the_same_length() -> None:
-    folders = [folder_of(987_654) for _ in range(2)]
-    for folder in folders:
-        folder.rmdir()
-    assert len({len(str(folder)) for folder in folders}) == 1
+def test_concurrent_runs_of_a_seed_get_the_same_path_in_turn() -> None:
+    def run(number):
+        with run_folder(987_654) as folder:
+            for name in range(50):
+                (folder / f"{name}").touch(exist_ok=False)
+            return folder
+
+    with ThreadPoolExecutor(4) as pool:
+        (folder,) = set(pool.map(run, range(20)))
+    (folder / "0").mkdir(parents=True)  # As a killed run leaves it.
+    assert run(0) == folder
+    assert not folder.exists()
 
 
 def test_a_failure_names_its_checker_and_is_reproducible() -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import tempfile
 from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any, Protocol
@@ -16,26 +15,10 @@ from tasksprint.sim.runtime.world import MS_US, World
 from tasksprint.storage import StorageError
 from tasksprint.transport import LinkError
 
-MEMORY = Path("/dev/shm")  # An in-memory file system. If it exists, it holds the files of the simulated machines.
 CLOSE_S = 2  # The time that a process may take to shut down, as in production.
 # The minimum and maximum delay, in milliseconds, before a process that has exited is restarted, as by a service
 # manager.
 RESTART_MS = (100, 1_000)
-
-
-def folder_of(seed: int) -> Path:
-    """Create the directory that holds the files of all simulated machines.
-
-    The path appears in simulated messages, so it is derived from the seed to keep runs reproducible. If another process
-    is running the same seed, a different name of the same length is used, since the size of a message affects its
-    timing.
-    """
-    place = MEMORY if MEMORY.is_dir() else Path(tempfile.gettempdir())
-    for tag in ("sim", *(f"{number:03}" for number in range(1_000))):
-        with contextlib.suppress(FileExistsError):
-            (folder := place / f"tasksprint-{tag}-{seed}").mkdir(mode=0o700)
-            return folder
-    raise FileExistsError(f"{place} has too many directories left by earlier runs of seed {seed}: remove them")
 
 
 class DaemonShell(Protocol):

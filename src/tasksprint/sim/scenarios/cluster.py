@@ -13,7 +13,6 @@ from __future__ import annotations
 import logging
 import os
 import random
-import shutil
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
@@ -60,10 +59,11 @@ from tasksprint.sim.participants.roles import Roles
 from tasksprint.sim.participants.senders import SimulatedSender, listening
 from tasksprint.sim.participants.submitters import Plan, SimulatedSubmitter
 from tasksprint.sim.participants.visitors import Visitor
-from tasksprint.sim.runtime.hosts import Host, folder_of
+from tasksprint.sim.runtime.hosts import Host
 from tasksprint.sim.runtime.network import Network, choose_bandwidth
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.processes import VirtualProcesses
+from tasksprint.sim.runtime.run_folder import run_folder
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, BeyondTolerance, World
 from tasksprint.sim.workloads.edge_case_scripts import FIRST_JOBS, LIAR
 from tasksprint.sim.workloads.job_plans import plan_job, protocol_violators
@@ -239,16 +239,15 @@ class SimulatedCluster:
 
     def run(self) -> None:
         """Run the simulation, and raise Violation if a check fails."""
-        folder = folder_of(self.world.seed)
-        try:
-            with Patch() as patch:
-                self._install_environment(folder, patch)
-                self._prepare(patch)
-                with suppress(BeyondTolerance):
-                    self._run()
-        finally:
-            self.close()
-            shutil.rmtree(folder, ignore_errors=True)
+        with run_folder(self.world.seed) as folder:
+            try:
+                with Patch() as patch:
+                    self._install_environment(folder, patch)
+                    self._prepare(patch)
+                    with suppress(BeyondTolerance):
+                        self._run()
+            finally:
+                self.close()
 
     def _prepare(self, patch: Patch) -> None:
         shrink_cluster(self.world, patch)
