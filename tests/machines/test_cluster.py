@@ -119,11 +119,13 @@ def test_a_job_survives_a_client_that_the_leader_cannot_reach(cluster: MultiHost
 def test_two_partitioned_clients_fetch_through_a_third(cluster: MultiHostCluster, tmp_path: Path) -> None:
     network, user = cluster.network, cluster.network.hosts["user"]
     maker, adder = network.hosts["d"], network.hosts["e"]
+    arguments = {"client": cluster.id_of(maker), "adder": cluster.id_of(adder), "gate": str(tmp_path)}
+    submit = ("tasksprint", "submit", str(PROGRAMS / "relay.py"), "--args", json.dumps(arguments))
+    user.run(*submit)  # A path that has never worked would be relayed by the leader instead.
     for source, target in ((maker, adder), (adder, maker)):
         network.cut(source, target)
     cluster.ready(user, user.spawn("tasksprint", "client", "--slots", "1"))
-    arguments = {"client": cluster.id_of(maker), "adder": cluster.id_of(adder), "gate": str(tmp_path)}
-    done = user.run("tasksprint", "submit", str(PROGRAMS / "relay.py"), "--args", json.dumps(arguments))
+    done = user.run(*submit)
     assert json.loads(done.stdout) == {"total": [5_000, 0, 5_000, 1, 5_000, 2]}
     status = user.run("tasksprint", "status").stdout
     names = client_names(json.loads(user.run("tasksprint", "status", "--json").stdout)["cluster"]["clients"])

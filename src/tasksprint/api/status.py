@@ -57,7 +57,7 @@ async def coordinator_statuses(connection: ClusterConnection) -> dict[str, Row |
 
     The value is None for a coordinator that does not answer.
     """
-    addresses = list(connection.coordinators)
+    addresses = connection.members
     statuses = await asyncio.gather(*(connection.query_one(each, queries.CoordinatorStatus()) for each in addresses))
     return dict(zip(addresses, _printable(statuses), strict=True))
 

@@ -53,6 +53,7 @@ from tasksprint.storage.cached_results import CachedResults
 from tasksprint.storage.result_store import ResultStore
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.transport import EffectLoop, Identity, Link, Server
+from tasksprint.transport.dialer import call_back
 from tasksprint.view.client_changes import CACHED
 from tasksprint.wire import messages as wire
 from tasksprint.wire import node_protocol
@@ -262,6 +263,8 @@ class Agent:
                 self.programs.part(message)
             elif isinstance(message, wire.Permit):
                 self.permits.store(message)
+            elif isinstance(message, wire.CallBack):
+                self.spawn(call_back(self.dialer.address, message, self.identity, self.server))
             elif isinstance(message, wire.Coordinators):
                 self.server.revoke(message.revoked)
                 self.identity.timeouts.learn(message.election_ms, message.client_timeout_ms)

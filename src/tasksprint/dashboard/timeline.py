@@ -131,7 +131,7 @@ async def of_cluster(connection: ClusterConnection, job_id: str) -> Timeline:
             timeline.silent.append(f"client {row['client']} at {row['address']}")
         elif machine.tasks:
             timeline.machines.append(machine)
-    for address in connection.coordinators:
+    for address in connection.members:
         began_s = time.time()
         data = await connection.query_one(address, queries.RecentActivity(job_id))
         if data is None:

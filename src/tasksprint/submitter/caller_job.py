@@ -23,6 +23,7 @@ from typing import Any
 import msgspec
 
 from tasksprint import limits
+from tasksprint.names import is_loopback
 from tasksprint.sdk import machine_faults
 from tasksprint.storage.result_store import digest_file, summed_file
 from tasksprint.submitter.announced_results import AnnouncedResults
@@ -405,6 +406,8 @@ class CallerJob:
         is tolerated for the whole grace time. A final refusal ends the job at once.
         """
         addresses, index, pause_ms = self._connection.coordinators, 0, 0
+        if is_loopback(addresses[0]):  # This may be the end of a tunnel, and the only address that works.
+            self._target = addresses[0]
         waited_s = 0.0
         last_error, question, refusals = "", "is a majority running?", RefusalTally()
         while not self._over:

@@ -47,7 +47,8 @@ class ClusterConnection:
         # if the client's file is damaged later.
         self.may_link_results = True
         self._accepts_updates = True  # Whether to accept updates to the list of coordinators.
-        self._has_learned = False  # Whether the cluster has sent its current list of coordinators.
+        self._announced: set[str] = set()  # All addresses that the cluster has ever listed as its coordinators'.
+        self._tunnels: list[str] = []  # The addresses in `coordinators` that lead to a member under another name.
         # The reason why each coordinator has failed to answer since the last reply, by address.
         self.trouble: dict[str, str] = {}
         # For each address in `trouble`, whether it failed because this machine has no network route to it.
@@ -66,6 +67,11 @@ class ClusterConnection:
         # The pending replies on the link, by request number.
         self._replies: dict[int, asyncio.Future[Reply | wire.NotLeader]] = {}
         self._answered = 0  # The number of replies received so far.
+
+    @property
+    def members(self) -> list[str]:
+        """The addresses with which to ask each coordinator once."""
+        return [address for address in self.coordinators if address not in self._tunnels]
 
     async def answer(self, make: Callable[[int], wire.ToCoordinator]) -> bytes:
         """Send the request that `make` builds from a request number, and return the data of the leader's answer.
@@ -100,7 +106,7 @@ class ClusterConnection:
 
     def remember(self) -> None:
         """Save the coordinators' addresses in the login file for later commands, if the cluster has sent them."""
-        if self._has_learned:
+        if self._announced:
             learn(self.identity.cluster, self.coordinators)
 
     async def close(self) -> None:
@@ -110,12 +116,18 @@ class ClusterConnection:
         self._drop_link("the connection was closed")
 
     def update_coordinators(self, addresses: list[str]) -> None:
-        """Replace the list of coordinators. The address in use stays in the list, since it is known to work."""
+        """Replace the list of coordinators. The address in use stays in the list, since it is known to work.
+
+        If a coordinator has answered at an address that the cluster does not list, the user has given the ends of
+        tunnels or proxies. All of those stay, and come first.
+        """
         if not self._accepts_updates:
             return
         current = self.coordinators[self._target]
-        self.coordinators[:] = dict.fromkeys([*addresses, current])
-        self._has_learned = True
+        self._announced.update(addresses)
+        unlisted = [address for address in self.coordinators if address not in self._announced]
+        self._tunnels = unlisted if any(map(self.identity.routes.is_entry, unlisted)) else []
+        self.coordinators[:] = dict.fromkeys([*self._tunnels, *addresses, current])
         self._target = self.coordinators.index(current)
 
     async def one(self, address: str, make: Callable[[int], wire.ToCoordinator]) -> bytes | None:

@@ -12,7 +12,7 @@ from tasksprint import limits
 from tasksprint.members import Member, Members
 from tasksprint.names import is_loopback
 from tasksprint.submitter.connection import NO_ROUTE, REPLY_TIMEOUT_MS, ClusterConnection
-from tasksprint.submitter.errors import ClusterError
+from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
 from tasksprint.transport import Handlers, Identity, Link, LinkAbsent, LinkError, LinkRefused, connect_once
 from tasksprint.transport.addresses import is_network_down
 from tasksprint.view import RULES
@@ -52,7 +52,7 @@ async def admission(token: tokens.Token, role: str, key: bytes = b"") -> tuple[b
             f"this token was rejected ({reasons}): create a new one on the cluster with `tasksprint token`"
         )
     advice = _advice_if_unreachable(token.addresses, errors)
-    raise ClusterError(f"no coordinator can be reached at the token's addresses ({reasons}); {advice}")
+    raise ClusterUnavailable(f"no coordinator can be reached at the token's addresses ({reasons}); {advice}")
 
 
 def _advice_if_unreachable(addresses: list[str], errors: list[LinkError]) -> str:

@@ -3,10 +3,10 @@
 A `Link` is a connection that carries whole payloads, in order, in both directions. It first performs the mutual
 challenge of `wire.handshake`, so no payload is delivered from a peer that has not authenticated. `Server` accepts the
 kinds of connection that it has handlers for, `Dialer` maintains one connection to an address, and `connect_once` makes
-a single connection attempt for a command.
+a single connection attempt. If the network does not let it through, a coordinator carries it (`relay`).
 
 Payloads on one connection arrive in order or not at all. `on_closed` is called exactly once for each `on_up`, with the
-reason. The send buffer is bounded by LINK_BUFFER_BYTES. This package never interprets a payload.
+reason. The send buffer is bounded by LINK_BUFFER_BYTES. This package never interprets its users' payloads.
 
 `secret` manages the file with the cluster's secret. `EffectLoop` performs the I/O that a daemon's state machine
 requests.

@@ -52,7 +52,9 @@ class ConnectionBudget:
     def why_full(self, kind: str) -> str:
         """Return why there is no room for another connection of this kind, or "" if there is room."""
         clients = self._open["client"]
-        users = clients + sum(self._open[command] for command in COMMAND_KINDS)
+        users = clients + self._open["relay"] + sum(self._open[command] for command in COMMAND_KINDS)
+        if kind == "relay" and users >= self.clients_max:
+            return f"the coordinator's limit of {self.clients_max} clients and relays is reached: {REMEDY}"
         if kind == "client" and clients >= self.clients_max:
             return f"the coordinator's limit of {self.clients_max} clients is reached: {REMEDY}"
         if kind in ("client", *COMMAND_KINDS) and users >= self.users_max:

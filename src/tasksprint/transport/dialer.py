@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import NamedTuple
 
 from tasksprint.limits import CONNECT_MS, DIAL_AGAIN_MS, RECONNECT_MAX_MS, RECONNECT_MIN_MS, REFUSED_RETRY_MS
@@ -23,7 +25,10 @@ from tasksprint.transport.link import (
     describe_error,
     dialing,
 )
-from tasksprint.transport.server import parse_address
+from tasksprint.transport.relay import RELAY, Receiver, RelayTransport, relay_handlers
+from tasksprint.transport.server import Server, parse_address
+from tasksprint.wire.messages import encode
+from tasksprint.wire.relay_messages import CallBack, RelayRequest, decode_reply
 
 
 async def connect_once(
@@ -36,7 +41,8 @@ async def connect_once(
 ) -> Link:
     """Connect to `address` and return the link once the handshake has succeeded.
 
-    By default, the timeout is CONNECT_MS, scaled with the cluster's timing options.
+    By default, the timeout is CONNECT_MS, scaled with the cluster's timing options. If the address cannot be reached
+    directly, and `identity.routes` knows a coordinator that can relay, the connection goes through that coordinator.
 
     Raises:
         LinkRefused: The secret, version, cluster or kind of connection does not match.
@@ -46,43 +52,171 @@ async def connect_once(
         LinkFull: The peer has reached its limit on connections.
         LinkError: The connection failed for another reason.
     """
-    loop = asyncio.get_running_loop()
     host, port = parse_address(address)
-    timeouts = identity.timeouts
     if timeout_ms is None:
-        timeout_ms = (timeouts.to_client if kind == "fetch" else timeouts.to_coordinator)(CONNECT_MS)
-    # The reason for the failure, or None on success. Storing an exception here would create a reference cycle with this
-    # frame.
-    outcome: asyncio.Future[str | None] = loop.create_future()
-
-    def on_up(link: Link) -> None:
-        handlers.on_up(link)
-        if not outcome.done():
-            outcome.set_result(None)
-
-    def ended(link: Link, reason: str) -> None:
-        if not outcome.done():
-            outcome.set_result(reason)
-
-    wrapped = dataclasses.replace(handlers, on_up=on_up)
-    link = Link(dialing(identity, kind), lambda _, __: wrapped, ended, timeouts=timeouts)
+        timeout_ms = (identity.timeouts.to_client if kind == "fetch" else identity.timeouts.to_coordinator)(CONNECT_MS)
+    new_attempt = partial(_Attempt, address, kind, identity, handlers, timeout_ms)
+    direct, connect = new_attempt(is_direct=True), lambda link: _connect(link, host, port)
+    entry = identity.routes.entry_to(address, kind)
+    if not entry:
+        return await direct.run(connect)
+    has_failed = asyncio.Event()
+    detour = asyncio.get_running_loop().create_task(_open_detour(entry, address, identity, direct, has_failed))
     try:
-        async with asyncio.timeout(timeout_ms / 1_000):
-            await _connect(link, host, port)
-            reason = await outcome
-    except TimeoutError:
-        link.abort("the connection attempt timed out")
-        timeouts.timed_out()
-        raise LinkError(f"{address}: no answer within {timeout_ms / 1_000:g} s") from None
-    except OSError as error:
-        absent = isinstance(error, ConnectionRefusedError)
-        raise (LinkAbsent if absent else LinkError)(f"{address}: {describe_error(error)}") from error
-    except BaseException:
-        link.abort("the connection attempt was cancelled")
+        return await direct.run(connect)
+    except LinkError as error:
+        # A peer that accepts TCP connections is reachable, however slow it is. But one that refuses this cluster may be
+        # a stranger that has the same private address on this side of a tunnel.
+        if direct.has_connected and type(error) is not LinkRefused:
+            raise
+        has_failed.set()
+        outer = await detour
+        if isinstance(outer, str):
+            error.args = (f"{error} (and no relay: {outer})",) if kind == "fetch" else error.args
+            raise
+        identity.routes.relayed()
+        return await new_attempt(is_direct=False).run(partial(_attach, outer))
+    finally:
+        if not detour.cancel() and not detour.cancelled():
+            _close_unless_used(detour.result())
+
+
+class _Attempt:
+    """One attempt to connect a new link and complete its handshake."""
+
+    def __init__(
+        self, address: str, kind: str, identity: Identity, handlers: Handlers, timeout_ms: int, *, is_direct: bool
+    ) -> None:
+        self._address, self._timeout_ms, self._timeouts = address, timeout_ms, identity.timeouts
+        self._deadline: asyncio.Timeout | None = None
+        # The reason for the failure, or None on success. Storing an exception here would create a reference cycle.
+        self._outcome: asyncio.Future[str | None] = asyncio.get_running_loop().create_future()
+        outcome = self._outcome
+
+        def on_up(link: Link) -> None:
+            if is_direct:
+                identity.routes.reached(address, kind, link.version)
+            handlers.on_up(link)
+            if not outcome.done():
+                outcome.set_result(None)
+
+        def ended(link: Link, reason: str) -> None:
+            if not outcome.done():
+                outcome.set_result(reason)
+
+        wrapped = dataclasses.replace(handlers, on_up=on_up)
+        self._link = Link(dialing(identity, kind), lambda _, __: wrapped, ended, timeouts=identity.timeouts)
+
+    @property
+    def has_connected(self) -> bool:
+        """Whether the peer's machine has accepted the connection."""
+        return bool(self._link.address)
+
+    async def run(self, connect: Callable[[Link], Awaitable[None]]) -> Link:
+        """Give the link its transport with `connect`, and return it once it is up. Raises LinkError."""
+        link, address = self._link, self._address
+        try:
+            async with asyncio.timeout(self._timeout_ms / 1_000) as self._deadline:
+                await connect(link)
+                reason = await self._outcome
+        except TimeoutError:
+            link.abort("the connection attempt timed out")
+            self._timeouts.timed_out()
+            raise LinkError(f"{address}: no answer within {self._timeout_ms / 1_000:g} s") from None
+        except OSError as error:
+            absent = isinstance(error, ConnectionRefusedError)
+            raise (LinkAbsent if absent else LinkError)(f"{address}: {describe_error(error)}") from error
+        except BaseException:
+            link.abort("the connection attempt was cancelled")
+            raise
+        finally:
+            self._deadline = None
+        if reason is not None:
+            raise _error_type(link)(f"{address}: {reason}")
+        return link
+
+    def give_up(self) -> None:
+        """Make a running attempt time out now."""
+        if self._deadline is not None and not self._deadline.expired():
+            self._deadline.reschedule(asyncio.get_running_loop().time())
+
+
+async def _open_detour(
+    entry: str, address: str, identity: Identity, direct: _Attempt, has_failed: asyncio.Event
+) -> Link | str:
+    """Request a relay once the direct attempt hangs or has failed. Return its link, or why there is none."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(identity.routes.head_start_ms / 1_000):
+            await has_failed.wait()
+    if direct.has_connected:
+        await has_failed.wait()
+    try:
+        outer = await request_relay(entry, RelayRequest(address), identity)
+    except LinkError as error:
+        return str(error)
+    if not direct.has_connected:
+        direct.give_up()
+    return outer
+
+
+async def _attach(outer: Link, inner: Link) -> None:
+    if not outer.up:
+        raise OSError(f"its relay ended ({outer.reason})")
+    RelayTransport.attach(outer, inner)
+
+
+def _close_unless_used(outer: Link | str) -> None:
+    if isinstance(outer, Link) and not isinstance(outer.data, RelayTransport):
+        outer.close()
+
+
+class _AwaitsReply(Receiver):
+    """Resolves `error` with the error of the coordinator's reply to a RelayRequest, which is "" on success."""
+
+    def __init__(self) -> None:
+        self.error: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+
+    def received(self, link: Link, payloads: list[bytes]) -> None:
+        if not self.error.done():
+            self.error.set_result(decode_reply(payloads[0]).error)
+
+    def closed(self, link: Link) -> None:
+        if not self.error.done():
+            self.error.set_result(link.reason)
+
+
+async def request_relay(entry: str, request: RelayRequest, identity: Identity) -> Link:
+    """Ask the coordinator at `entry` for a relay, and return the relay link once it is open. Raises LinkError."""
+    reply = _AwaitsReply()
+    try:
+        link = await connect_once(entry, RELAY, identity, relay_handlers(lambda: reply))
+    except LinkError:
+        identity.routes.entry_failed(entry)
         raise
-    if reason is not None:
-        raise _error_type(link)(f"{address}: {reason}")
+    link.send(encode(request))
+    error = "no answer"
+    try:
+        # The coordinator may have to connect to the leader, which then waits for a client to connect.
+        await asyncio.wait([reply.error], timeout=2 * identity.timeouts.to_client(CONNECT_MS) / 1_000)
+        error = reply.error.result() if reply.error.done() else error
+    finally:
+        if error:
+            link.close()
+    if error:
+        raise LinkError(f"{entry}: {error}")
     return link
+
+
+async def call_back(coordinator: str, request: CallBack, identity: Identity, server: Server) -> None:
+    """Connect to a coordinator at its request, and let `server` accept the connection that it relays.
+
+    A failure is ignored here. The process that has asked for the relay reports it.
+    """
+    with contextlib.suppress(LinkError):
+        link = await connect_once(coordinator, RELAY, identity, relay_handlers())
+        if link.up:
+            link.send(encode(request))
+            server.accept_relayed(link)
 
 
 def _error_type(link: Link) -> type[LinkError]:

@@ -34,6 +34,7 @@ import msgspec
 
 from tasksprint.limits import FRAME_BYTES, HANDSHAKE_MS, KEEPALIVE_S, KIB, LINK_BUFFER_BYTES, MIB
 from tasksprint.transport.large_reads import LargeReads
+from tasksprint.transport.routes import Routes
 from tasksprint.transport.timeouts import Timeouts
 from tasksprint.transport.tls import Encryption, NotEncrypted, own_keys
 from tasksprint.transport.unix_sockets import is_of_same_user, is_private
@@ -88,13 +89,14 @@ class LinkAbsent(LinkError):
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The credentials and names that this process presents on its connections, and the timeouts of those."""
+    """The credentials and names that this process presents on its connections, and their timeouts and routes."""
 
     secret: bytes  # The cluster's secret, or the contents of a credential file for roles other than coordinator.
     cluster: str
     sender: str  # For example "coordinator 2", "client 9f…" or "command".
     user: str = ""  # The user who owns the jobs that are submitted over the connection.
     timeouts: Timeouts = field(default_factory=Timeouts, compare=False, repr=False)
+    routes: Routes = field(default_factory=Routes, compare=False, repr=False)
 
 
 def _ignore(link: Link) -> None:
@@ -244,7 +246,9 @@ class Link(asyncio.Protocol):
 
     def expect_large(self) -> None:
         """Optimize for large payloads. From now on, payloads may be delivered as views of the receive buffer."""
-        if self._reading is self._decoder and self._encryption is None and self.up and self._transport is not None:
+        if self._transport is None or self._encryption is not None or self._transport.get_extra_info("is_relayed"):
+            return
+        if self._reading is self._decoder and self.up:
             self._reading = frames = self._decoder.hand_over()
             self._transport.set_protocol(LargeReads(self, frames, partial(self.receive, frames.add)))
 

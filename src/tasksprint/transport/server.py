@@ -30,6 +30,7 @@ from tasksprint.names import host_of
 from tasksprint.transport import unix_sockets
 from tasksprint.transport.connection_budget import ConnectionBudget, connection_limits
 from tasksprint.transport.link import Handlers, Identity, Link, LinkError, accepting, describe_error
+from tasksprint.transport.relay import RelayTransport
 
 LOCALHOST = "127.0.0.1"
 EXPIRED = "its credential has expired: join again with a new token"
@@ -134,6 +135,10 @@ class Server:
         for server in self._servers:
             await server.wait_closed()
         self._servers.clear()
+
+    def accept_relayed(self, outer: Link, *, is_adjacent: bool = False) -> None:
+        """Accept the connection that arrives inside a relay link. See `RelayTransport.attach`."""
+        RelayTransport.attach(outer, self._accept(), is_adjacent=is_adjacent)
 
     def _accept(self) -> Link:
         handshake = accepting(self._identity, self._handlers, self._revoked)

@@ -222,6 +222,10 @@ class Machine:
     def client(self, client: str) -> Client | None:
         return self.world.clients.get(client)
 
+    def clients_at(self, address: str) -> list[str]:
+        """Return the ids of the live clients that advertise this address."""
+        return [id for id in self.world.live_clients if self.world.clients[id].address == address]
+
     def changes(self, client: str, known: int) -> tuple[int, bool, list[AnyChange]]:
         """Return the changes that a client has not seen, given the number `known` of the last change that it has.
 

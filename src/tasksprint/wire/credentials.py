@@ -41,6 +41,7 @@ _PURPOSES: dict[tuple[bytes, str], tuple[str, frozenset[str]]] = {
     (b"dialer", "client"): ("run tasks", frozenset([CLIENT])),
     (b"dialer", "submit"): ("query the coordinators about jobs", frozenset([SUBMITTER, VIEWER, CLIENT])),
     (b"dialer", "fetch"): ("fetch data from clients", frozenset([CLIENT, SUBMITTER, VIEWER])),
+    (b"dialer", "relay"): ("connect through a coordinator", frozenset([CLIENT, SUBMITTER, VIEWER])),
     (b"acceptor", "fetch"): ("serve results", frozenset([CLIENT])),
 }
 _COORDINATORS_ONLY = "accept connections as a coordinator", frozenset[str]()

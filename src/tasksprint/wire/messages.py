@@ -37,6 +37,7 @@ from tasksprint.wire.membership import Coordinators as Coordinators
 from tasksprint.wire.membership import Count, Text, WireMessage
 from tasksprint.wire.membership import Introduction as Introduction
 from tasksprint.wire.membership import JoinRequest as JoinRequest
+from tasksprint.wire.relay_messages import CallBack as CallBack
 from tasksprint.wire.scaling import ReportScaling as ReportScaling
 
 # --- The handshake, which starts every connection --------------------------------------------------
@@ -47,7 +48,7 @@ class Hello(WireMessage, tag="hello", frozen=True, gc=False):
 
     version: int  # The newest protocol version that the sender supports.
     cluster: str
-    kind: str  # One of peer, client, submit, fetch or join.
+    kind: str  # One of peer, client, submit, fetch, relay or join.
     sender: str  # For example "coordinator 2", "client 9f…", "command" or "token …".
     nonce: bytes
     credential: bytes = b""  # The sender's signed credential, or empty if it holds the secret.
@@ -532,6 +533,7 @@ FromCoordinator = (
     | Coordinators
     | Admitted
     | Permit
+    | CallBack
 )
 FromSupplier = PieceData | PieceBatch | PieceChunk | Gone | Pong | Announcement
 # The messages that a client which serves results may receive. They include replies, because after an Offer that client

@@ -5,13 +5,16 @@ from __future__ import annotations
 import re
 import secrets
 import time
+from collections.abc import Sequence
+
+from msgspec.structs import replace
 
 from tasksprint.api.admin.members import UNREACHABLE, find_member, list_members
 from tasksprint.api.status import Row, printable_query
 from tasksprint.limits import TOKEN_LIFE_S
 from tasksprint.members import OLD_COORDINATOR, TOKENS_LISTED_SINCE, IssuedToken
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.errors import ClusterError
+from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
 from tasksprint.submitter.join import admission, change
 from tasksprint.submitter.login import write_login
 from tasksprint.wire import messages as wire
@@ -147,11 +150,25 @@ async def revoke_user(connection: ClusterConnection, user: str) -> list[Row]:
     return listed
 
 
-async def log_in(token: tokens.Token) -> None:
-    """Exchange a token for a credential, and save the token's cluster as this user's default cluster."""
-    secret, members = await admission(token, token.claims.role)
+async def log_in(token: tokens.Token, through: Sequence[str] = ()) -> None:
+    """Exchange a token for a credential, and save the token's cluster as this user's default cluster.
+
+    The addresses in `through`, such as the local end of a tunnel, are tried before the token's, now and later.
+    """
+    try:
+        reachable = replace(token, addresses=list(dict.fromkeys([*through, *token.addresses])))
+        secret, members = await admission(reachable, token.claims.role)
+    except ClusterUnavailable as error:
+        raise ClusterError(f"{error}{'' if through else _tunnel_advice(token)}") from None
     addresses = [member.address for member in members.table if member.address]
     try:
-        write_login(token.cluster, list(dict.fromkeys([*addresses, *token.addresses])), secret)
+        write_login(token.cluster, list(dict.fromkeys([*through, *addresses, *token.addresses])), secret)
     except OSError as error:
         raise ClusterError(f"cannot write {error.filename}: {error.strerror}") from None
+
+
+def _tunnel_advice(token: tokens.Token) -> str:
+    return (
+        f" (if only SSH reaches the cluster, run `ssh -L 7101:{token.addresses[0]} HOST`, and log in with "
+        "--coordinators 127.0.0.1:7101)"
+    )

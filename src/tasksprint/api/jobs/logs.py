@@ -94,7 +94,7 @@ class SchedulerLogTail:
 
     def __init__(self, connection: ClusterConnection, job_id: str) -> None:
         self._connection, self._job_id = connection, job_id
-        self._offsets = dict.fromkeys(connection.coordinators, 0)
+        self._offsets = dict.fromkeys(connection.members, 0)
 
     async def new_lines(self) -> list[str]:
         """Return the complete lines printed since the last call, one coordinator after another.

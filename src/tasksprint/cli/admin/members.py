@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import Counter
+from collections.abc import Sequence
 from itertools import accumulate
 
 import click
@@ -14,6 +15,7 @@ from tasksprint.api.admin.members import UNREACHABLE, list_members, remove_membe
 from tasksprint.api.status import Row
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.daemons.join_options import read_token
+from tasksprint.cli.shared_options import parse_addresses
 from tasksprint.limits import ELECTION_MAX_MS, ELECTION_MS
 from tasksprint.units import counted
 
@@ -111,18 +113,24 @@ def election_time(cluster: ClusterOptions, seconds: float) -> None:
 
 @click.command()
 @click.argument("token", metavar="TOKEN")
-def login(token: str) -> None:
+@click.option(
+    "--coordinators",
+    envvar="TASKSPRINT_COORDINATORS",
+    metavar="HOST:PORT,...",
+    help="Addresses to try before those in the token, such as the local end of an SSH tunnel.",
+)
+def login(token: str, coordinators: str | None) -> None:
     """Make the cluster that issued TOKEN the default for your commands.
 
     TOKEN may also be the name of a file that contains the token, or - for standard input.
     """
-    cluster, rights = log_in(token)
+    cluster, rights = log_in(token, parse_addresses(coordinators, "--coordinators") if coordinators else ())
     click.echo(f"commands go to cluster {cluster} from now on, {rights}", err=True)
 
 
-def log_in(text: str) -> tuple[str, str]:
+def log_in(text: str, through: Sequence[str] = ()) -> tuple[str, str]:
     """Log in with a token argument, and return the name of its cluster and a description of the user's rights."""
     token = read_token(text, "submitter", "viewer")
-    asyncio.run(tokens.log_in(token))
+    asyncio.run(tokens.log_in(token, through))
     claims = token.claims
     return token.cluster, "with all rights" if claims.role == "coordinator" else f"as {claims.role} {claims.bearer}"

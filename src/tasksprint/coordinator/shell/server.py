@@ -35,6 +35,7 @@ from tasksprint.coordinator.shell.event_log import EventLog
 from tasksprint.coordinator.shell.job_files import JobFiles
 from tasksprint.coordinator.shell.peer_links import PeerLinks
 from tasksprint.coordinator.shell.recent_activity import CoordinatorActivity
+from tasksprint.coordinator.shell.relays import Relays
 from tasksprint.coordinator.shell.scheduler_start_queue import SchedulerStartQueue
 from tasksprint.coordinator.shell.token_join import TokenJoin
 from tasksprint.members import Members, first_table
@@ -138,8 +139,9 @@ class CoordinatorServer:
         self.peers = PeerLinks(config.id, own, identity, self.logger, self._on_peer_messages, self._peer_gone)
         self.peers.addresses.update(config.moved)
         kinds = {"peer": self.peers.handlers, "join": joining, "client": handlers, "submit": handlers}
-        self.server = Server(identity, kinds)
         self._links: dict[int, Link] = {}
+        self._relays = Relays(identity, self._links, lambda: self.core, lambda: self.server)
+        self.server: Server = Server(identity, {**kinds, "relay": self._relays.handlers})
         self._next_link = 0
         self._lineage = "" if config.owner < 0 else hmac.new(config.secret, b"lineage", "sha256").hexdigest()[:16]
         self._coordinators_message = (
@@ -223,6 +225,7 @@ class CoordinatorServer:
         for scheduler in list(self._schedulers.values()):
             scheduler.kill()
         self.peers.close()
+        self._relays.close()
         await self.server.close()
         self._files.close()
         self.journal.close()

@@ -31,7 +31,7 @@ from tasksprint.sim.participants.colocation import colocate
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.world import World
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.transport import link
+from tasksprint.transport import link, routes
 from tasksprint.worker import lifecycle
 
 # The initial error of a wrong clock, about 400 days and 13 hours. It changes every part of a printed date.
@@ -78,6 +78,7 @@ def main(setup: ScriptSetup) -> int:
     patch = Patch()
     _redirect_executors(setup, patch)
     patch.set(link, "encrypting", lambda *, dials: None)
+    patch.set(routes, "is_enabled", lambda: False)
     colocate(World(setup.seed, about=setup.about), patch)
     turns.preemption = setup.preemption
     if setup.clock_jump_us:

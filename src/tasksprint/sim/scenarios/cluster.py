@@ -72,7 +72,7 @@ from tasksprint.sim.workloads.scripted import ScriptedPrograms
 from tasksprint.storage import disk
 from tasksprint.transfer import large, serve
 from tasksprint.transport import link as links
-from tasksprint.transport import server
+from tasksprint.transport import routes, server
 from tasksprint.view import RULES, Machine
 from tasksprint.view.client_changes import Assign
 from tasksprint.view.clients.liveness import silent_ms
@@ -117,6 +117,7 @@ class SimulatedCluster:
 
     patience_ms = 600_000  # The timeout of simulated commands, long enough to outlast all faults.
     rulebook = RULES
+    uses_relays = False  # Whether coordinators relay connections. That would hide many partitions from the clients.
     faults_us = SAFETY_US  # The time at which the faults end, at the latest.
     converge_us = 10 * limits.ELECTION_MS * MS_US
     ends_us = 40 * SECOND_US  # The deadline for all jobs to end after the faults have ended.
@@ -262,6 +263,7 @@ class SimulatedCluster:
         chance = Random(self.world.seed).randbytes
         patch.set(os, "urandom", chance)
         patch.set(links, "encrypting", lambda *, dials: None)
+        patch.set(routes, "is_enabled", lambda: self.uses_relays)
         patch.set(serve, "clock", lambda: self.world.now_us / 1e6)
         # Start the simulated wall clock at 10 s, so that a credential with an expiry time of 1 s has already expired.
         calendar = SimpleNamespace(time=lambda: 10 + self.world.now_us / 1e6)
