@@ -59,3 +59,24 @@ def test_halt_stops_the_run_and_an_oversized_command_fails_alone(cluster, tmp_pa
     (tmp_path / "list").write_text("a\n" + "b" * 2_000_000 + "\nc\n")
     done = run_map(cluster, "-k", "-a", "list", "echo", code=1)
     assert done.stdout == "a\nc\n" and done.stderr == "the command and the names of its files take more than 960 KiB\n"
+
+
+def test_files_are_named_from_the_workdir(cluster, tmp_path, tmp_path_factory):
+    outside = tmp_path_factory.mktemp("outside") / "far"
+    for path in (tmp_path / "top", tmp_path / "a" / "near", tmp_path / "b" / "other", outside):
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(f"{path.name}\n")
+    done = run_map(cluster, "--wd", "a", "--lb", "cat ../top near {} > all; cp all {}.copy", ":::", str(outside))
+    assert (tmp_path / "a" / "all").read_text() == outside.with_suffix(".copy").read_text() == "top\nnear\nfar\n"
+    assert "only when it has ended" in done.stderr
+    assert run_map(cluster, "--wd", "{}", "cat * # {}", ":::", "b").stdout == "other\n"
+
+
+def test_a_pattern_whose_files_are_not_copied_gets_a_warning(cluster, tmp_path):
+    (tmp_path / "in").mkdir()
+    for name in ("in/ref.1", "in/ref.2"):
+        (tmp_path / name).touch()
+    assert not run_map(cluster, "ls in; cat in/ref.* ; echo 'in/*' {}", ":::", "a").stderr
+    for pattern in ("{}.*", "in/ref.{1,2}"):
+        stderr = run_map(cluster, f"echo {pattern} {{}}", ":::", "in/ref", "in/ref").stderr
+        assert stderr.count("\n") == 1 and "the pattern in/ref.* matches in/ref." in stderr

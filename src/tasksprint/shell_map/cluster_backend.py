@@ -10,16 +10,18 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tasksprint.api.jobs.command_files import files_named_by
+from tasksprint.api.jobs.command_files import files_named_by, from_workdir, is_inside
+from tasksprint.apps.commands.quoting import patterns, quote
 from tasksprint.apps.commands.request import Request, decode_name, encode_name
 from tasksprint.apps.commands.template import Template
 from tasksprint.limits import ARGS_BYTES, FETCH_TRIES
 from tasksprint.shell_map import file_staging
 from tasksprint.shell_map.errors import MapError
 from tasksprint.shell_map.local_backend import NODE
-from tasksprint.shell_map.outcomes import GroupLost, GroupOutput, GroupResult
+from tasksprint.shell_map.outcomes import GroupLost, GroupOutput, GroupResult, LiveSink
 from tasksprint.shell_map.output.printer import warn
 from tasksprint.shell_map.queue import MapJob
+from tasksprint.shell_map.workdir import TEMPORARY, entered
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
@@ -43,8 +45,18 @@ class FileUpload:
 class ClusterMapBackend:
     """Implements `runner.MapBackend` by submitting one task for each group of commands."""
 
-    def __init__(self, addresses: list[str], identity: Identity, template: Template, arguments: dict[str, Any]) -> None:
-        """`arguments` are passed to every task, in addition to its commands."""
+    def __init__(
+        self,
+        addresses: list[str],
+        identity: Identity,
+        template: Template,
+        arguments: dict[str, Any],
+        *,
+        copies_workdir: bool,
+    ) -> None:
+        """`arguments` are passed to every task. With `copies_workdir`, a command gets all files of its directory."""
+        self._copies_workdir = copies_workdir
+        self._warned: set[str] = set()
         self._connection = ClusterConnection(addresses, identity)
         self._template, self._arguments = template, arguments
         self._common_folders = file_staging.common_folders()
@@ -80,11 +92,17 @@ class ClusterMapBackend:
     async def prepare(self, slot: int) -> None:
         """Do nothing, because on a cluster a slot is not tied to a particular node."""
 
-    async def run(self, slot: int, jobs: Sequence[MapJob], requests: Sequence[Request]) -> GroupResult:
+    async def run(
+        self, slot: int, jobs: Sequence[MapJob], requests: Sequence[Request], live: LiveSink | None = None
+    ) -> GroupResult:
         """Upload the files that the commands name, run the commands, and download the files that they write."""
-        requests = [self._relocated(job, request) for job, request in zip(jobs, requests, strict=True)]
+        if live is not None:
+            self._warn_once(
+                "live", "on a cluster, --line-buffer prints the lines of each command only when it has ended"
+            )
+        staged = [self._staged(job, request) for job, request in zip(jobs, requests, strict=True)]
+        requests, named = [entered(request) for request, _ in staged], [files for _, files in staged]
         requests[0] = requests[0]._replace(common_folders=self._common_folders)
-        named = [files_named_by(request.line) for request in requests]
         indexes = {path: index for index, path in enumerate(sorted({path for each in named for path in each.values()}))}
         files = [
             [(encode_name(name), indexes[path], os.access(path, os.X_OK)) for name, path in each.items()]
@@ -99,29 +117,50 @@ class ClusterMapBackend:
             raise GroupLost(f"the command and the names of its files take more than {ARGS_BYTES >> 10} KiB")
         blocks = [] if block is None else [await self._caller_job.put(block)]
         try:
-            return await self._run(jobs, encoded, [*await self._upload(list(indexes)), *blocks])
+            return await self._run(jobs, requests, encoded, [*await self._upload(list(indexes)), *blocks])
         finally:
             self._release(list(indexes))
             self._caller_job.release([task for task, _ in blocks])
 
-    def _relocated(self, job: MapJob, request: Request) -> Request:
-        """Return the request with its paths rewritten for a working directory on another machine."""
-        values = job.values(request.slot)
-        arguments = [file_staging.remote_argument(argument) for argument in values.arguments]
+    def _staged(self, job: MapJob, request: Request) -> tuple[Request, dict[str, Path]]:
+        """Return the request with its paths rewritten for another machine, and the files to copy there."""
+        values, workdir = job.values(request.slot), request.workdir
+        if workdir == TEMPORARY or not is_inside(workdir):
+            self._warn_once(
+                "workdir", "--workdir is not below this directory, so no files are copied to or from the cluster"
+            )
+            return request, {}
+        workdir = os.path.normpath(workdir) if workdir else ""
+        arguments = [file_staging.remote_argument(argument, workdir) for argument in values.arguments]
         line = (
             request.line
             if arguments == values.arguments
             else self._template.command(values._replace(arguments=arguments))
         )
-        return request._replace(line=line, folders=file_staging.named_folders(line))
+        files = files_named_by(line, workdir) | (files_named_by(quote(workdir)) if self._copies_workdir else {})
+        for pattern in patterns(line) if request.needs_shell else ():
+            if "pattern" not in self._warned and (name := file_staging.missed_by(pattern, workdir, files)):
+                self._warn_once(
+                    "pattern",
+                    f"the pattern {pattern} matches {name}, which is not copied to the cluster: give such files as "
+                    "arguments, or name their directory in the command",
+                )
+        return request._replace(line=line, folders=file_staging.named_folders(line, workdir)), files
 
-    async def _run(self, jobs: Sequence[MapJob], arguments: bytes, inputs: list[Piece]) -> GroupResult:
+    def _warn_once(self, subject: str, message: str) -> None:
+        if subject not in self._warned:
+            self._warned.add(subject)
+            warn(message)
+
+    async def _run(
+        self, jobs: Sequence[MapJob], requests: Sequence[Request], arguments: bytes, inputs: list[Piece]
+    ) -> GroupResult:
         for _ in range(FETCH_TRIES):
             end = await self._call(arguments, inputs)
             if end.state != "done":
                 raise GroupLost(end.error)
             try:
-                answer = await self._fetch(end, jobs)
+                answer = await self._fetch(end, jobs, requests)
             except CannotWrite:
                 raise
             except ClusterError:  # The client that held the result has died, so run the commands again.
@@ -139,7 +178,7 @@ class ClusterMapBackend:
         self._caller_job.start(StartTask(task, "run", arguments, inputs, ["ended", "printed", "written"], retries=0))
         return await answer
 
-    async def _fetch(self, end: End, jobs: Sequence[MapJob]) -> GroupResult:
+    async def _fetch(self, end: End, jobs: Sequence[MapJob], requests: Sequence[Request]) -> GroupResult:
         # A value that is too large for the replicated log is fetched from the client that holds it.
         async def value(key: str) -> Any:
             found = end.values.get(key) or await self._caller_job.piece(end.task, key)
@@ -149,7 +188,8 @@ class ClusterMapBackend:
         for index, encoded, executable, key in await value("written"):
             name, path = decode_name(encoded), await self._caller_job.piece(end.task, key) if key else None
             assert not isinstance(path, bytes)
-            file_staging.save_written_file(path, name, executable=executable, arguments=jobs[index].arguments)
+            arguments = [from_workdir(argument, requests[index].workdir) for argument in jobs[index].arguments]
+            file_staging.save_written_file(path, name, executable=executable, arguments=arguments)
             if key and self._writers.setdefault(name, jobs[index].number) not in (0, jobs[index].number):
                 self._writers[name] = 0
                 warn(f"several commands wrote {name}; on a cluster each has its own copy, and only the last is kept")

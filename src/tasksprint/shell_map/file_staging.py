@@ -7,14 +7,15 @@ argument that names a file elsewhere gets a name below `absolute/`, and files wr
 from __future__ import annotations
 
 import contextlib
+import glob
 import itertools
 import os
 import shutil
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
-from tasksprint.api.jobs.command_files import ELSEWHERE, candidate_paths, is_inside, local_path
+from tasksprint.api.jobs.command_files import ELSEWHERE, candidate_paths, from_workdir, is_inside, local_path
 from tasksprint.atomic_files import replacing
 from tasksprint.shell_map.errors import MapError
 
@@ -23,16 +24,26 @@ from tasksprint.shell_map.errors import MapError
 COMMON_FOLDERS_MAX = 32
 
 
-def remote_argument(argument: str) -> str:
+def remote_argument(argument: str, workdir: str = "") -> str:
     """Return the argument for use on a cluster. An existing path outside the working directory is rewritten."""
-    if is_inside(argument) or not os.path.exists(argument) or os.path.abspath(argument) == "/":
+    path = from_workdir(argument, workdir)
+    if is_inside(path) or not os.path.exists(path) or os.path.abspath(path) == "/":
         return argument
-    return ELSEWHERE + os.path.abspath(argument)
+    return os.path.relpath(ELSEWHERE + os.path.abspath(path), workdir or ".")
 
 
-def named_folders(command: str) -> list[str]:
+def missed_by(pattern: str, workdir: str, copied: Collection[str]) -> str | None:
+    """Return a file that a command's pattern matches here, but that is not among the files `copied` for it."""
+    if not is_inside(pattern := from_workdir(pattern, glob.escape(workdir))):
+        return None
+    return next(
+        (name for name in glob.iglob(pattern) if os.path.isfile(name) and os.path.normpath(name) not in copied), None
+    )
+
+
+def named_folders(command: str, workdir: str = "") -> list[str]:
     """Return the existing directories that the command names, or that contain a path which it names."""
-    found = (_existing_folder(name) for name in candidate_paths(command))
+    found = (_existing_folder(name) for name in candidate_paths(command, workdir))
     return sorted({name for name in found if name not in ("", ".", ELSEWHERE)})
 
 

@@ -8,8 +8,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,9 +22,10 @@ from tasksprint.programs.processes import SystemProcesses
 from tasksprint.replay.errors import ReplayError
 from tasksprint.replay.local_node import LocalNode, LocalTaskFailed
 from tasksprint.shell_map.errors import MapError
-from tasksprint.shell_map.outcomes import GroupLost, GroupOutput, GroupResult
+from tasksprint.shell_map.outcomes import COPY_BYTES, STDERR, STDOUT, GroupLost, GroupOutput, GroupResult, LiveSink
 from tasksprint.shell_map.queue import MapJob
-from tasksprint.wire.node_protocol import FilePiece
+from tasksprint.shell_map.workdir import entered
+from tasksprint.wire.node_protocol import Done, FilePiece
 
 LOCAL_HOST = ":"  # The host name that GNU parallel's joblog uses for the local machine.
 NODE = ["@python", "-m", "tasksprint.sdk", "tasksprint.apps.commands.node", "node"]
@@ -59,18 +62,23 @@ class LocalMapBackend:
             with contextlib.suppress(GroupLost):
                 await self.run(slot, [], [])
 
-    async def run(self, slot: int, jobs: Sequence[MapJob], requests: Sequence[Request]) -> GroupResult:
+    async def run(
+        self, slot: int, jobs: Sequence[MapJob], requests: Sequence[Request], live: LiveSink | None = None
+    ) -> GroupResult:
         if slot not in self._nodes:
             self._nodes[slot] = LocalNode(self._processes, NODE, self._folder.name, job="map", number=slot - 1)
         self._runs += 1
         folder = Path(self._folder.name, str(self._runs))
-        arguments = {"commands": [request.to_json() for request in requests], **self._arguments}
+        arguments = {"commands": [entered(request).to_json() for request in requests], **self._arguments}
         if jobs and jobs[0].block is not None:
             arguments["stdin"] = self._store(jobs[0].block, slot)
+        if live is not None:
+            arguments["pipes"] = [f"{folder}.{stream}" for stream in (STDOUT, STDERR)]
+        running = partial(
+            self._nodes[slot].run, Run(self._runs, 0, "run", json.dumps(arguments).encode(), (), 0, str(folder))
+        )
         try:
-            done = await self._nodes[slot].run(
-                Run(self._runs, 0, "run", json.dumps(arguments).encode(), (), 0, str(folder))
-            )
+            done = await (running() if live is None else _forwarding(running, arguments["pipes"], live))
         except LocalTaskFailed as error:
             raise GroupLost(str(error)) from None
         except ReplayError as error:
@@ -86,3 +94,29 @@ class LocalMapBackend:
         path.unlink(missing_ok=True)
         path.write_bytes(block)
         return str(path)
+
+
+async def _forwarding(run: Callable[[], Awaitable[Done]], paths: list[str], live: LiveSink) -> Done:
+    """Run a task, and meanwhile pass what it writes to the FIFOs for stdout and stderr on to `live`."""
+    loop, wake = asyncio.get_running_loop(), asyncio.Event()
+    with contextlib.ExitStack() as stack:
+        pipes = {}
+        for stream, path in zip((STDOUT, STDERR), paths, strict=True):
+            os.mkfifo(path)
+            stack.callback(os.unlink, path)
+            pipes[stream] = os.open(path, os.O_RDWR | os.O_NONBLOCK)  # As a writer too, we never see an end of file.
+            stack.callback(os.close, pipes[stream])
+            loop.add_reader(pipes[stream], wake.set)
+            stack.callback(loop.remove_reader, pipes[stream])
+        task = asyncio.ensure_future(run())
+        task.add_done_callback(lambda _: wake.set())
+        stack.callback(task.cancel)
+        while True:
+            await wake.wait()
+            wake.clear()
+            has_ended = task.done()
+            for stream, pipe in pipes.items():
+                with contextlib.suppress(BlockingIOError):
+                    live(stream, os.read(pipe, COPY_BYTES))  # This is more than a pipe holds.
+            if has_ended:
+                return task.result()

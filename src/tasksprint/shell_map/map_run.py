@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 
+from tasksprint.apps.commands.placeholders import has_placeholder
 from tasksprint.programs.cores import available_cores
 from tasksprint.shell_map.errors import MapError
 from tasksprint.shell_map.halt import HaltPolicy
@@ -36,6 +38,8 @@ class MapRun:
         files = _result_files(planned, options)
         self.template = planned.template
         self._options = options
+        self._workdir = self.template.syntax.parse(options["workdir"] or "")
+        self.has_own_workdirs = has_placeholder(self._workdir)
         self._output = OutputPrinter(self.template.syntax, _tag(options), files, verbose=options["prints_commands"])
         self._jobs = _unfinished_jobs(planned, files, options)
 
@@ -60,8 +64,10 @@ class MapRun:
             slots=options["jobs"],
             delay_s=options["delay"],
             announces=options["verbose"],
-            one_by_one=any(options[name] for name in ("halt", "delay", "verbose", "pipe")),
+            one_by_one=any(options[name] for name in ("halt", "delay", "verbose", "pipe", "line_buffer")),
             counts_jobs=not options["pipe"] and (options["bar"] or (halt is not None and halt.is_percentage)),
+            is_live=options["line_buffer"] and not options["results"],
+            workdir=partial(self.template.syntax.fill, self._workdir),
         )
         return MapRunner(self.template, self._jobs, pace, results)
 

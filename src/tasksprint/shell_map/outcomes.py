@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from binascii import a2b_base64
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -14,6 +14,8 @@ from tasksprint.shell_map.queue import MapJob
 
 COPY_BYTES = 1 << 20
 STDOUT, STDERR = 1, 2
+
+LiveSink = Callable[[int, bytes], None]  # It gets the stream and the bytes that a running command has written.
 
 
 class GroupLost(Exception):

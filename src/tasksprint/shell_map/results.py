@@ -6,9 +6,11 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
+from tasksprint.apps.commands.request import Request
 from tasksprint.shell_map.halt import FAILED_MAX, CommandCounts, HaltPolicy
-from tasksprint.shell_map.outcomes import CommandOutcome
+from tasksprint.shell_map.outcomes import STDOUT, CommandOutcome, LiveSink
 from tasksprint.shell_map.output.joblog import Joblog
+from tasksprint.shell_map.output.live import LiveOutput
 from tasksprint.shell_map.output.printer import OutputPrinter, warn
 from tasksprint.shell_map.output.progress import ProgressLine
 from tasksprint.shell_map.queue import MapJob
@@ -31,6 +33,7 @@ class ResultCollector:
     # The sequence numbers of the commands whose output has not been printed yet, in input order.
     _order: deque[int] = field(default_factory=deque)
     _held: dict[int, CommandOutcome] = field(default_factory=dict)
+    _live: dict[int, LiveOutput] = field(default_factory=dict)  # The output of --line-buffer, by sequence number.
 
     @property
     def exit_code(self) -> int:
@@ -44,6 +47,22 @@ class ResultCollector:
             if self.in_order:
                 self._order.append(job.number)
             yield job
+
+    def live_sink(self, job: MapJob, request: Request) -> LiveSink:
+        """Return the function that takes a command's output while it runs."""
+        is_retry = job.number in self._live
+        live = self._live.setdefault(job.number, LiveOutput(self.output, job, request))
+
+        def add(stream: int, data: bytes) -> None:
+            live.add(stream, data)
+            live.stdout_bytes += len(data) if stream == STDOUT else 0
+            if not self.in_order or self._order[0] == job.number:
+                self.progress.hide()
+                live.print_lines()
+
+        if not is_retry and (heading := self.output.heading(request)):
+            add(STDOUT, heading)
+        return add
 
     def take(self, end: CommandOutcome, total: int) -> bool:
         """Handle a finished command, and return whether it must be retried. `total` is the number of commands."""
@@ -60,6 +79,8 @@ class ResultCollector:
             self._held[end.job.number] = end
             while self._order and self._order[0] in self._held:
                 self._emit(self._held.pop(self._order.popleft()))
+            if self._order and self._order[0] in self._live:
+                self._live[self._order[0]].print_lines()
         else:
             self._emit(end)
         if self.halt is not None and self.halt_code is None:
@@ -80,7 +101,10 @@ class ResultCollector:
 
     def _emit(self, end: CommandOutcome) -> None:
         self.progress.hide()
-        self.output.emit(end)
+        if live := self._live.pop(end.job.number, None):
+            live.print_rest()
+        self.output.emit(end, has_heading=live is None)
+        end.stdout_bytes += live.stdout_bytes if live else 0
         if end.code == -1:
             self._warn_about("this command timed out", end)
         # Log only after printing, or --resume could skip a command whose output was never printed.

@@ -12,12 +12,13 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Protocol, Self
 
+from tasksprint.apps.commands.placeholders import Values
 from tasksprint.apps.commands.quoting import BadArgument
 from tasksprint.apps.commands.request import Request
 from tasksprint.apps.commands.spawn import NOT_STARTED
 from tasksprint.apps.commands.template import Template
 from tasksprint.shell_map.errors import MapError
-from tasksprint.shell_map.outcomes import STDERR, GroupLost, GroupResult
+from tasksprint.shell_map.outcomes import STDERR, GroupLost, GroupResult, LiveSink
 from tasksprint.shell_map.output.printer import write
 from tasksprint.shell_map.queue import GROUP_MAX, JobQueue, MapJob
 from tasksprint.shell_map.results import ResultCollector
@@ -40,16 +41,19 @@ class MapBackend(Protocol):
     async def prepare(self, slot: int) -> None:
         """Do any setup that would otherwise delay the slot's first command."""
 
-    async def run(self, slot: int, jobs: Sequence[MapJob], requests: Sequence[Request]) -> GroupResult:
+    async def run(
+        self, slot: int, jobs: Sequence[MapJob], requests: Sequence[Request], live: LiveSink | None
+    ) -> GroupResult:
         """Run the first command, and as many of the others as the node can start in the time allowed for one group.
 
+        If the backend can, it gives the output to `live` as it appears, and leaves it out of the result.
         Raises GroupLost if the group produces no result.
         """
 
 
 @dataclass(frozen=True)
 class StartPolicy:
-    """The options that determine when commands start."""
+    """The options that determine when and where commands start."""
 
     slots: Callable[[int], int]  # Returns the number of slots, given the number of cores.
     delay_s: float = 0
@@ -57,6 +61,8 @@ class StartPolicy:
     # Whether commands are sent to nodes singly rather than in groups, so that the runner controls when each one starts.
     one_by_one: bool = False
     counts_jobs: bool = False  # Whether all input is read ahead to count the commands.
+    is_live: bool = False  # Whether output is printed while its command runs. This needs `one_by_one`.
+    workdir: Callable[[Values], str] = lambda values: ""  # Returns the directory of a command, or "" for our own.
 
 
 class Halted(Exception):
@@ -151,11 +157,12 @@ class MapRunner:
     async def _run_group(self, backend: MapBackend, slot: int, jobs: list[MapJob]) -> None:
         requests = [Request("", number=jobs[0].number, slot=slot)]
         try:
-            requests = [request(self._template, job, slot) for job in jobs]
+            requests = [self._request(job, slot) for job in jobs]
             if self._pace.announces:
                 self._results.progress.hide()
                 write(STDERR, os.fsencode(f"{requests[0].line}\n"))
-            answer = await backend.run(slot, jobs, requests)
+            live = self._results.live_sink(jobs[0], requests[0]) if self._pace.is_live else None
+            answer = await backend.run(slot, jobs, requests, live)
         except (GroupLost, BadArgument) as error:
             # Some command in the group caused the failure. Run each command alone, so that only the faulty command
             # fails.
@@ -170,6 +177,12 @@ class MapRunner:
                 answer = GroupResult.failure(f"cannot start the command: {message}", code=NOT_STARTED)
         self._record_result(jobs, requests, answer)
 
+    def _request(self, job: MapJob, slot: int) -> Request:
+        """Return the request with which a node runs one command. Raises BadArgument if an argument cannot be quoted."""
+        values = job.values(slot)
+        line = self._template.command(values)
+        return Request(line, self._template.needs_shell, job.number, slot, workdir=self._pace.workdir(values))
+
     def _record_result(self, jobs: list[MapJob], requests: list[Request], answer: GroupResult) -> None:
         ends = list(answer.ends(jobs, requests))
         retried = [end.job for end in ends if self._results.take(end, self._queue.count)]
@@ -180,8 +193,3 @@ class MapRunner:
             self._queue.stop()
             if self._results.halt.now:
                 raise Halted
-
-
-def request(template: Template, job: MapJob, slot: int) -> Request:
-    """Return the request with which a node runs one command. Raises BadArgument if an argument cannot be quoted."""
-    return Request(template.command(job.values(slot)), template.needs_shell, job.number, slot)

@@ -62,7 +62,7 @@ def in_process(capfd, monkeypatch, tmp_path):
     [
         ("echo {= s/a/b/ =} ::: a", "{= s/a/b/ =} is not supported"),
         ("--tagstring {=1=} echo ::: a", "{=1=} is not supported"),
-        ("--line-buffer echo ::: a", "--line-buffer is not supported"),
+        ("--ungroup echo ::: a", "--ungroup is not supported"),
         ("-S host echo ::: a", "--coordinators"),
         ("--plus echo {..} ::: a", "--plus"),
         ("--timeout 200% echo ::: a", "write seconds"),
@@ -277,3 +277,26 @@ def _runs(pid: int) -> bool:
         return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
     except psutil.NoSuchProcess:
         return False
+
+
+# --- --line-buffer ---------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("order", [[], ["-k"]])
+def test_whole_lines_are_printed_while_their_command_runs(tmp_path, order):
+    command = "printf 'first {}\\nsec'; until [ -e go{} ]; do sleep 0.01; done; echo ond {}"
+    words = [*MAP, "--lb", "-j2", *order, command, ":::", "a", "b"]
+    with subprocess.Popen(words, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            lines = [process.stdout.readline() for _ in range(2 - len(order))]
+            (tmp_path / "goa").touch()
+            lines += [process.stdout.readline() for _ in range(1 + len(order))]
+        finally:
+            (tmp_path / "goa").touch(), (tmp_path / "gob").touch()
+        lines += process.stdout
+    assert sorted(lines) == ["first a\n", "first b\n", "second a\n", "second b\n"]
+    assert not order or lines == ["first a\n", "second a\n", "first b\n", "second b\n"]
+
+
+def test_endless_output_stops_when_its_reader_does():
+    assert script("MAP --lb yes ::: y | head -n 2").stdout == b"y\ny\n"

@@ -15,12 +15,13 @@ from tasksprint.apps.commands.quoting import split
 ELSEWHERE = "absolute"
 
 
-def files_named_by(command: str) -> dict[str, Path]:
+def files_named_by(command: str, workdir: str = "") -> dict[str, Path]:
     """Return the files that the command names, and all files in the directories that it names.
 
-    The result maps each file's name on the remote machine to its local path.
+    The result maps each file's name on the remote machine to its local path. `workdir` is the subdirectory in which
+    the command runs.
     """
-    return {name: path for word in candidate_paths(command) for name, path in _files(word)}
+    return {name: path for word in candidate_paths(command, workdir) for name, path in _files(word)}
 
 
 def local_path(name: str) -> Path:
@@ -35,7 +36,7 @@ def is_inside(name: str) -> bool:
     return not os.path.isabs(name) and ".." not in name.split("/")
 
 
-def candidate_paths(command: str) -> Iterator[str]:
+def candidate_paths(command: str, workdir: str = "") -> Iterator[str]:
     """Yield each part of the command that could be a relative path.
 
     The candidates are the words of the command, and the VALUE in `--option=VALUE` or `-oVALUE`.
@@ -43,8 +44,13 @@ def candidate_paths(command: str) -> Iterator[str]:
     for word in split(command):
         attached = word[2:] if word.startswith("-") and "/" in word else ""
         for name in dict.fromkeys((word, word.partition("=")[2], attached)):
-            if name and is_inside(name):
-                yield os.path.normpath(name)
+            if name and is_inside(path := from_workdir(name, workdir)):
+                yield os.path.normpath(path)
+
+
+def from_workdir(name: str, workdir: str) -> str:
+    """Return the path, as seen from the user's directory, that a command in a subdirectory means by `name`."""
+    return os.path.normpath(os.path.join(workdir, name)) if workdir else name
 
 
 def _files(name: str) -> Iterator[tuple[str, Path]]:

@@ -9,12 +9,13 @@ import tempfile
 import time
 from binascii import b2a_base64
 from collections.abc import Sequence
+from functools import partial
 from typing import IO, Any
 
 from tasksprint.apps.commands import folders
 from tasksprint.apps.commands.quoting import split
 from tasksprint.apps.commands.request import Request, decode_name, encode_name
-from tasksprint.apps.commands.spawn import Spawner, Streams
+from tasksprint.apps.commands.spawn import Command, Spawner, Streams
 from tasksprint.sdk import File, Node, machine_faults, task
 
 PRINTED_BYTES = 36 << 10  # A task's output stays in memory up to this size, and then moves to a file.
@@ -39,6 +40,7 @@ class Commands(Node):
         shell: str = "sh",
         environment: dict[str, str] | None = None,
         variables: dict[str, str] | None = None,
+        pipes: list[str] | None = None,
     ) -> dict[str, Any]:
         """Run a batch of commands (see `Request`) in order.
 
@@ -48,7 +50,7 @@ class Commands(Node):
         The commands get `environment` (by default the node's own) and `variables`. `stdin` is the path, or the index
         among `inputs`, of a file that is piped into the commands. The commands run in `folder`. If `files` is given,
         each command runs instead in a new directory that holds its files, given as (name, index among `inputs`, whether
-        it is executable).
+        it is executable). If `pipes` names two FIFOs, stdout and stderr go there at once instead of into the result.
 
         The result has three pieces. `ended` has `[code, signal, start time, seconds, bytes on stdout, bytes on stderr]`
         for each command that ran, and `printed` has all those bytes in order, in base64 or as a file. `written` has
@@ -67,6 +69,9 @@ class Commands(Node):
             for index, request in enumerate(requests):
                 if ended and (time.monotonic() - since > budget_s or printed.is_file or self.cancelled):
                     break
+                if pipes:
+                    ended.append(_run_into(pipes, spawner, request, folder, source, timeout_s))
+                    continue
                 if files is None:
                     ended.append(self._run(spawner, request, folder, source, printed, timeout_s))
                     continue
@@ -99,10 +104,7 @@ class Commands(Node):
         timeout_s: float,
     ) -> list[Any]:
         """Run one command and add its output to `printed`. Return its exit status, timing and output sizes."""
-        os.chdir(folder)
-        if request.number:
-            spawner.environment.update(PARALLEL_SEQ=str(request.number), PARALLEL_JOBSLOT=str(request.slot))
-        command = request.line if request.needs_shell else split(request.line)
+        command = _prepared(spawner, request, folder)
         before = printed.size
         with tempfile.SpooledTemporaryFile(PRINTED_BYTES, dir=self._home) as errors:
             end = spawner.run(command, timeout_s, Streams(stdin, printed.write, errors.write))
@@ -110,6 +112,28 @@ class Commands(Node):
             errors.seek(0)
             shutil.copyfileobj(errors, printed)
         return [*end, *sizes]
+
+
+def _prepared(spawner: Spawner, request: Request, folder: str) -> Command:
+    """Set the directory and the variables for a command, and return what the spawner must run."""
+    os.chdir(folder)
+    if request.number:
+        spawner.environment.update(PARALLEL_SEQ=str(request.number), PARALLEL_JOBSLOT=str(request.slot))
+    return request.line if request.needs_shell else split(request.line)
+
+
+def _run_into(
+    pipes: list[str], spawner: Spawner, request: Request, folder: str, stdin: str | None, timeout_s: float
+) -> list[Any]:
+    """Run one command like `Commands._run`, but pass its output on to two FIFOs."""
+    with open(pipes[0], "wb") as out, open(pipes[1], "wb") as errors:
+        streams = Streams(stdin, partial(_write_now, out), partial(_write_now, errors))
+        return [*spawner.run(_prepared(spawner, request, folder), timeout_s, streams), 0, 0]
+
+
+def _write_now(file: IO[bytes], data: bytes) -> None:
+    file.write(data)
+    file.flush()
 
 
 def _fill(

@@ -9,6 +9,7 @@ are accepted. This module does no I/O.
 
 from __future__ import annotations
 
+import glob
 import os
 import re
 from collections.abc import Callable
@@ -29,6 +30,8 @@ _HARMLESS = re.compile(r"[-_.+/a-zA-Z0-9@%=:,]+")
 _PIECE = r"""[^ \t\n'"\\;&|<>()]++|'[^']*+'|"(?:[^"\\]++|\\.)*+"|\\."""
 _WORD = re.compile(f"(?:{_PIECE})++", re.DOTALL)
 _QUOTED = re.compile(r"""'([^']*+)'|"((?:[^"\\]++|\\.)*+)"|\\(.)""", re.DOTALL)
+_BRACES = r"\{[^{}]*(?:,|\.\.)[^{}]*\}"
+_WILDCARD = re.compile(rf"[*?]|\[.+\]|{_BRACES}")
 _ESCAPED_IN_QUOTES = re.compile(r'\\([\\$`"])')
 
 
@@ -63,6 +66,16 @@ def escapers(command: str) -> list[Layers]:
 def split(command: str) -> list[str]:
     """Return the words of a command line without their quotes. Operators are left out, and nothing is expanded."""
     return [_QUOTED.sub(_unquoted, word) for word in _WORD.findall(command)]
+
+
+def patterns(command: str) -> list[str]:
+    """Return the words that the shell may expand to file names, as patterns for `glob`. Braces count as `*`."""
+    found = []
+    for word in _WORD.findall(command):
+        if _WILDCARD.search(_QUOTED.sub("", word)):
+            literal = _QUOTED.sub(lambda quoted: glob.escape(_unquoted(quoted)), word)
+            found.append(re.sub(_BRACES, "*", literal))
+    return found
 
 
 def leaves_background(command: str) -> bool:

@@ -24,6 +24,7 @@ class Request(NamedTuple):
     folders: Sequence[str] = ()  # Directories to create before the command starts on a cluster.
     # Directories to create for every command of the task. Only the task's first request lists them.
     common_folders: Sequence[str] = ()
+    workdir: str = ""  # The command's directory. It is not sent, but becomes part of the line.
 
     def to_json(self) -> dict[str, Any]:
         return {

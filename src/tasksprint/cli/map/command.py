@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+import tempfile
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -12,7 +13,6 @@ import click
 
 from tasksprint.apps.commands.placeholders import Unsupported
 from tasksprint.apps.commands.quoting import BadArgument
-from tasksprint.apps.commands.template import Template
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.process_exit import cancel_on_signal
 from tasksprint.cli.shared_options import (
@@ -54,10 +54,9 @@ TIME, TEXT = ParsedValue(parse.seconds, "TIME"), ParsedValue(parse.word, "TEXT")
 SEPARATOR = ParsedValue(parse.record_separator, "TEXT")
 NO_CITATION = ("--will-cite", "--willcite", "--no-notice", "--nonotice", "--nn")
 ALTERNATIVES = {  # Advice for common options of GNU parallel that are not supported.
-    ("-u", "--ungroup", "--line-buffer", "--linebuffer", "--lb"): "output is printed when its command has ended",
+    ("-u", "--ungroup"): "use --line-buffer",
     ("-S", "--sshlogin", "--sshloginfile", "--slf"): "start a cluster with `tasksprint up ssh` and use --coordinators",
     ("--pipepart", "--pipe-part"): "write --pipe and `< FILE`",
-    ("--workdir", "--wd"): "begin the command with `cd FOLDER &&`",
     ("--nice",): "write `nice` before tasksprint",
     ("--shuf",): "pipe the arguments through shuf",
     ("--files",): "use --results",
@@ -146,7 +145,16 @@ class MapCommand(click.Command):
 @click.option(
     "--env", "variables", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable for the commands."
 )
+@click.option("--workdir", "--work-dir", "--wd", type=TEXT, metavar="DIR", help="Run each command in this directory.")
+@click.option(
+    "--tmpdir",
+    "--tempdir",
+    type=click.Path(exists=True, file_okay=False, writable=True),
+    metavar="DIR",
+    help="Keep temporary files here, as with $TMPDIR.",
+)
 # Output
+@flag("--line-buffer", "--line-buffered", "--linebuffer", "--linebuffered", "--lb", help="Print each line at once.")
 @flag("-k", "--keep-order", "--keeporder", help="Print in the order of the arguments.")
 @flag("--tag", help="Begin each line of output with the arguments.")
 @click.option("--tagstring", "--tag-string", metavar="TEXT", help="Begin each line of output with this text.")
@@ -186,6 +194,8 @@ def map_command(words: tuple[str, ...], **options: Any) -> int:
     _check_combinations(options)
     if set(os.environ.get("PARALLEL", "").split()) - set(NO_CITATION):
         warn("the options in $PARALLEL are not applied: write them on the command line")
+    if options["tmpdir"]:
+        os.environ["TMPDIR"], tempfile.tempdir = options["tmpdir"], os.path.abspath(options["tmpdir"])
     try:
         run = MapRun(words, options)
         if options["dry_run"]:
@@ -193,7 +203,7 @@ def map_command(words: tuple[str, ...], **options: Any) -> int:
             return 0
         import uvloop
 
-        backend = _backend(run.template, options)
+        backend = _backend(run, options)
         runner = run.create_runner()
         uvloop.run(cancel_on_signal(runner.run)(backend))
         return runner.exit_code
@@ -214,7 +224,7 @@ def _check_combinations(options: MapOptions) -> None:
         raise click.UsageError("--results cannot be combined with --dry-run, which only prints the commands")
 
 
-def _backend(template: Template, options: MapOptions) -> MapBackend:
+def _backend(run: MapRun, options: MapOptions) -> MapBackend:
     """Return the backend that the options select. Each is imported only when needed, to keep startup fast."""
     variables = dict(map(_variable, options["variables"]))
     arguments = {
@@ -229,7 +239,7 @@ def _backend(template: Template, options: MapOptions) -> MapBackend:
 
         addresses = parse_addresses(login_coordinators("") if coordinators == LOGIN else coordinators, "--coordinators")
         identity = Identity(load_secret(options["secret_file"]), options["cluster"], "command", login_name())
-        return ClusterMapBackend(addresses, identity, template, arguments)
+        return ClusterMapBackend(addresses, identity, run.template, arguments, copies_workdir=run.has_own_workdirs)
     from tasksprint.shell_map.local_backend import LocalMapBackend
 
     if not options["local"] and (login := read_login()):

@@ -9,6 +9,7 @@ import select
 from collections.abc import Iterable, Iterator, Sequence
 
 from tasksprint.apps.commands.placeholders import Syntax, Values, has_placeholder
+from tasksprint.apps.commands.request import Request
 from tasksprint.names import plain
 from tasksprint.shell_map.errors import MapError
 from tasksprint.shell_map.outcomes import STDERR, STDOUT, CommandOutcome
@@ -89,8 +90,13 @@ class OutputPrinter:
         self._syntax, self._files, self._verbose = syntax, files, verbose
         self._tag = None if tag is None else syntax.parse(tag)
 
-    def emit(self, end: CommandOutcome) -> None:
-        stdout = itertools.chain([os.fsencode(f"{end.request.line}\n")] if self._verbose else [], end.output(STDOUT))
+    def heading(self, request: Request) -> bytes:
+        """Return the line that precedes a command's output, or nothing."""
+        return os.fsencode(f"{request.line}\n") if self._verbose else b""
+
+    def emit(self, end: CommandOutcome, *, has_heading: bool = True) -> None:
+        heading = self.heading(end.request) if has_heading else b""
+        stdout = itertools.chain([heading] if heading else [], end.output(STDOUT))
         if self._files is not None:
             self._files.save(end, stdout)
             return
