@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import socket
 
 from tasksprint.apps.commands.quoting import quote
 from tasksprint.apps.commands.request import Request
@@ -16,7 +15,7 @@ def entered(request: Request) -> Request:
     if not request.workdir:
         return request
     if request.workdir == TEMPORARY:
-        folder = f'"$HOME"/.parallel/tmp/{quote(f"{socket.gethostname()}-{os.getpid()}-{request.number}")}'
+        folder = f'"$HOME"/.parallel/tmp/{quote(f"{os.uname().nodename}-{os.getpid()}-{request.number}")}'
         cleanup = f"trap {quote(f'cd / && rm -rf {folder}')} EXIT; "
     else:
         folder, cleanup = quote(os.path.join(".", request.workdir)), ""  # The dot turns off CDPATH and options.
