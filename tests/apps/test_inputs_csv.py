@@ -242,3 +242,65 @@ def test_errors_in_a_transcoded_file_give_line_numbers(tmp_path):
 def test_unknown_options_are_refused(tmp_path, options):
     with pytest.raises(InputError, match=repr(*options.values())):
         read(saved(tmp_path / "x.csv", "a\n"), **options)
+
+
+@pytest.mark.parametrize(
+    "comments",
+    [
+        '# a 5" note, "open\n' * 5_000,
+        "# Source: shop, 2024\n",
+        "##format=1\n\n##x=<a,b>\n",
+        "// made today\n",
+        "#,\n# x\n",
+    ],
+    ids=["many", "as wide as the table", "vcf", "slashes", "mixed"],
+)
+@pytest.mark.parametrize("mark", ["", "#"])
+def test_any_number_of_comments_above_the_header_is_skipped(tmp_path, comments, mark):
+    found = read(saved(tmp_path / "x.csv", f"{comments}{mark}name,price\npen,1\nink,2\n"), split=50_000)
+    assert found.items == [{f"{mark}name": row["name"], "price": row["price"]} for row in ROWS]
+    assert [f"line {comments.count(chr(10)) + 1} is taken as the header" in each for each in found.warnings] == [True]
+
+
+@pytest.mark.parametrize(
+    ("text", "header", "rows"),
+    [
+        ("# x,y\n1,2\n", None, [{"# x": "1", "y": "2"}]),
+        ("# note\n# x,y\n1,2\n", None, [{"# x": "1", "y": "2"}]),
+        ("#,name\n#1,a\n2,b\n", None, [{"#": "#1", "name": "a"}, {"#": "2", "name": "b"}]),
+        ("# note\nname\nAl\n", None, [{"name": "Al"}]),
+        (
+            "# note\n#f00,red\nnone,x\n",
+            "none",
+            [{"column_1": "#f00", "column_2": "red"}, {"column_1": "none", "column_2": "x"}],
+        ),
+        ("# note\nAl\n", 1, [{"# note": "Al"}]),
+    ],
+)
+def test_a_line_that_starts_like_a_comment_may_belong_to_the_table(tmp_path, text, header, rows):
+    assert read(saved(tmp_path / "x.csv", text), header=header).items == rows
+
+
+@pytest.mark.parametrize(
+    ("text", "is_doubtful"),
+    [
+        ("chr1,100,200\nchr2,300,400\n", True),
+        ("pen,1.5\nink,NA\nnib,2\n", True),
+        ("ID001,Al\nID002,Bo\n", True),
+        ("al@example.org,Al\nbo@example.org,Bo\n", True),
+        ("Oslo,Al\nRome,Bo\nOslo,Cy\n", True),
+        ("pen,1\n", True),
+        ("name,q1,q2\nAl,1,2\n", False),
+        ("name,2024\nAl,yes\n", False),
+        ("x,y\nx,z\n", False),
+    ],
+)
+def test_a_header_that_looks_like_data_gives_a_warning_that_an_option_settles(tmp_path, text, is_doubtful):
+    path = saved(tmp_path / "x.csv", text)
+    assert ["--header none" in each for each in read(path).warnings] == [True] * is_doubtful
+    assert not read(path, header=1).warnings and len(read(path, header="none").items) == text.count("\n")
+
+
+def test_a_header_that_is_repeated_among_the_rows_gives_a_warning(tmp_path):
+    (warning,) = read(saved(tmp_path / "x.csv", "name,price\npen,1\nname,price\nink,2\n")).warnings
+    assert "the line at byte 17 repeats the header" in warning

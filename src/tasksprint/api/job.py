@@ -117,7 +117,7 @@ class Job:
         Parameters:
             folder: The directory for the files. The default is `NAME-out`, where NAME is the job's name. The directory
                 must be new or empty, or contain an earlier fetch, which is then replaced. It is not created if the job
-                has no output files.
+                has no output files, unless it is a MapReduce job.
             timeout: The longest time to wait and download, in seconds.
             keep_waiting: Keep waiting while no coordinator answers, instead of raising `ClusterUnavailable`.
 
@@ -140,7 +140,7 @@ class Job:
                 )
                 results.result_of(outcome)  # Raise an exception if the job failed or was cancelled.
                 app = app_of(status.get("scheduler", []))
-                return results.save_outputs(outcome, app, target) if outcome.files else []
+                return results.save_outputs(outcome, app, target) if results.has_output_folder(outcome, app) else []
         except StorageError as error:
             raise OSError(str(error)) from None
 

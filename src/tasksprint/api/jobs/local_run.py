@@ -26,6 +26,7 @@ UNFINISHED = ("running", "finishing")
 # The name of a job argument that `wordcount` and `mapreduce` have only since release 0.3. It is ignored when looking
 # for an unfinished job of an earlier release.
 ADDED_ARGUMENT = "io"
+ADDED_JOB_FIELD = "shapes"  # Likewise, a field of the argument `job` that `mapreduce` has only since release 0.4.
 
 # A coroutine function that runs concurrently with a job. Its arguments are the job's id, and an event that is set when
 # the job has ended.
@@ -93,6 +94,8 @@ def _fingerprints(spec: JobSpec) -> set[str]:
     if any(word.startswith("tasksprint.apps.") for word in spec.scheduler):
         args = json.loads(spec.args)
         if isinstance(args, dict):
+            if isinstance(args.get("job"), dict):
+                args["job"].pop(ADDED_JOB_FIELD, None)
             older = {name: value for name, value in args.items() if name != ADDED_ARGUMENT}
-            specs.append(replace(spec, args=encode_arguments(older)))
+            specs += [replace(spec, args=encode_arguments(each)) for each in (args, older)]
     return set(map(fingerprint, specs))

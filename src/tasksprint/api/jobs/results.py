@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from tasksprint.api.errors import JobCancelled, JobFailed
 from tasksprint.api.jobs.definition import app_module
+from tasksprint.api.jobs.input_report import with_input_warnings
 from tasksprint.apps import App
 from tasksprint.names import plain
 from tasksprint.storage.publish import publish
@@ -37,7 +39,10 @@ async def download(
             stalled.
     """
     with closing(Fetcher(connection.identity, shares_files=link_files)) as fetcher:
-        return await follow(connection, job_id, folder, fetcher, watcher, explain_early=explain_early)
+        outcome = await follow(connection, job_id, folder, fetcher, watcher, explain_early=explain_early)
+    if outcome.state == "failed":
+        return replace(outcome, error=await with_input_warnings(connection, job_id, outcome.error))
+    return outcome
 
 
 def result_of(ended: Outcome | JobUpdate) -> Any:
@@ -51,6 +56,11 @@ def result_of(ended: Outcome | JobUpdate) -> Any:
 
 def default_output_folder(job_name: str) -> Path:
     return Path(f"{job_name}-out")
+
+
+def has_output_folder(outcome: Outcome, app: App | None) -> bool:
+    """Return whether the job's result is a directory. That of MapReduce may be empty, and still replaces an old one."""
+    return bool(outcome.files) or (app is not None and app.name == "mapreduce")
 
 
 def save_outputs(outcome: Outcome, app: App | None, target: Path) -> list[Path]:

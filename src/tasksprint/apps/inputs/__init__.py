@@ -4,7 +4,7 @@ The division into tasks depends only on the list of files, so all instances of a
 way. The items of a file do not depend on where it is split. A file that changed after it was listed fails the task that
 reads it.
 
-At the submitter, `selection` turns paths, patterns and URLs into a `listing`. In schedulers, `plan` splits the listing
-into ranges. In nodes, `content` decompresses and decodes a file, `segments` finds the whole lines or words of a range,
-and `items` parses them.
+At the submitter, `selection` turns paths, patterns and URLs into a `listing`, and `survey` settles its `shape`. In
+schedulers, `plan` splits the listing into ranges. In nodes, `content` decompresses and decodes a file, `segments` finds
+the whole lines or words of a range, and `items` parses them.
 """

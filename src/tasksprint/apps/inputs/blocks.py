@@ -15,7 +15,6 @@ class Block:
     read: int  # The number of bytes of the file that these items occupied, for reporting progress.
     place: Callable[[int], str]  # Describes the location of item n in the file, for messages.
     bad: Iterable[str] = ()  # An error message for each record that could not be parsed.
-    header: list[str] | None = None  # The column names of a CSV file, unless --header was given.
 
 
 class JsonLine(NamedTuple):

@@ -29,12 +29,25 @@ _SIGNATURES = re.compile(
     rb"|(?P<zstd>\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18)|(?P<zip>PK\x03\x04)",
     re.DOTALL,
 )
+# bgzip writes a series of gzip streams, each with this header, and marks the end of the file with an empty one.
+_is_bgzip = re.compile(rb"\x1f\x8b\x08\x04.{6}\x06\0BC\x02\0", re.DOTALL).match
+_BGZIP_END = bytes.fromhex("1f8b08040000000000ff0600424302001b0003000000000000000000")
 
 
 def compression_of(head: bytes) -> str:
     """Return "gzip", "bzip2", "xz", "zstd", "zip" or "" for a file that starts with these bytes."""
     found = _SIGNATURES.match(head)
     return found.lastgroup or "" if found else ""
+
+
+def checking_end(head: bytes, chunks: Iterator[bytes], on_cut: Callable[[], None]) -> Iterator[bytes]:
+    """Yield the chunks of a compressed file, and then call `on_cut` if it is a bgzip file without its end marker."""
+    tail = b""
+    for data in chunks:
+        tail = (tail + data[-len(_BGZIP_END) :])[-len(_BGZIP_END) :]
+        yield data
+    if _is_bgzip(head) and tail != _BGZIP_END:
+        on_cut()
 
 
 def decompressed(compression: str, chunks: Iterator[bytes]) -> Iterator[bytes]:

@@ -56,6 +56,11 @@ class Content:
         return (0, ENDLESS) if self._listed.begin == 0 else (0, 0)
 
     @property
+    def size(self) -> int:
+        """The size of the file, before it is decompressed."""
+        return self._listed.size
+
+    @property
     def head(self) -> bytes:
         return self.peek(detection.HEAD_BYTES)
 
@@ -104,7 +109,7 @@ class Content:
         count, self._reported = max(0, reached - self._reported), max(reached, self._reported)
         return count
 
-    def decompress(self) -> None:
+    def decompress(self, warn: Warn) -> None:
         """Detect the compression from the first bytes, and decompress all further reads."""
         kind = compression.compression_of(self.head)
         if kind and self._listed.begin:
@@ -112,7 +117,9 @@ class Content:
         elif kind == "zip":
             self._replace(self._checked(self._only_member()))
         elif kind:
-            self._replace(self._checked(compression.decompressed(kind, self.chunks())))
+            warning = f"{self.path} is probably cut off: it lacks the marker with which bgzip ends a file"
+            chunks = compression.checking_end(self.head, self.chunks(), lambda: warn(warning))
+            self._replace(self._checked(compression.decompressed(kind, chunks)))
 
     def as_text(self, options: ReadOptions, warn: Warn) -> None:
         """Convert the content to UTF-8. A binary file is refused, or skipped if the options allow that."""
@@ -186,7 +193,7 @@ def _is_zip_clutter(name: str) -> bool:
 
 
 @contextmanager
-def open_content(listed: Range) -> Iterator[Content]:
+def open_content(listed: Range, warn: Warn = lambda message: None) -> Iterator[Content]:
     """Open and decompress an input file.
 
     Raise `InputChanged` if, before or after reading, the file is not as it was when the job was submitted.
@@ -204,7 +211,7 @@ def open_content(listed: Range) -> Iterator[Content]:
             check()
         try:
             content = Content(listed, resources.enter_context(io.BufferedReader(raw)), resources)
-            content.decompress()
+            content.decompress(warn)
             yield content
         except TaskFailed:
             # If the file has changed, report that instead, because a file that is being written also looks damaged.

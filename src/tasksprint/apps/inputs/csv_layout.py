@@ -13,19 +13,20 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
+from tasksprint.apps.inputs import csv_header
+from tasksprint.apps.inputs.csv_header import is_number
 from tasksprint.apps.inputs.naming import plain_name
 from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.sdk import TaskFailed
 
 DELIMITERS = ",;\t|"
 SAMPLE_ROWS = 200
-TITLE_ROWS = 20  # The maximum number of rows above a header that is detected automatically.
+TITLE_ROWS = 20  # The maximum number of rows above a header, apart from comments, that is detected automatically.
 
 # Lift the csv module's limit on the size of a cell. The readers in this package limit the size of whole records
 # instead.
 csv.field_size_limit((1 << 31) - 1)
 
-_is_number = re.compile(r"\s*[-+]?[.,]?\d[-+\d.,:/ eETZ%]*").fullmatch  # This also matches dates and times.
 # Finds a comma that looks like a delimiter, unlike those in `1,50` and `Smith, John`.
 _has_separating_comma = re.compile(r"(?<!\d),(?! )|,(?![ \d])").search
 _BACKSLASHED = re.compile(r'\\([\\"])')
@@ -58,6 +59,7 @@ class Layout(NamedTuple):
     names: list[str]
     skipped_lines: int  # The number of lines up to and including the header.
     warnings: list[str]
+    has_header: bool = False  # True if the names come from a line that does not look like a row of data.
 
 
 class _Row(NamedTuple):
@@ -77,6 +79,7 @@ class _Table(NamedTuple):
     rows: list[_Row]  # The non-empty rows, starting with the header.
     titles: int  # The number of non-empty rows above the header.
     errors: int  # The number of rows with malformed quotes.
+    comments: int  # The number of lines up to the last comment above the table.
 
     @property
     def width(self) -> int:
@@ -172,7 +175,8 @@ def _table(sample: Sample, delimiter: str, above: int, options: ReadOptions) -> 
     tables = []
     for quoting in [options.quoting] if options.quoting else quotings:
         dialect = Dialect(delimiter, quoting)
-        parsed = list(_parsed(dialect, sample, above))
+        comments = 0 if options.header else _comment_lines(dialect, sample, above, options)
+        parsed = list(_parsed(dialect, sample, above + comments))
         rows = [row for row in parsed if row is not None]
         header = _header_index(rows) if options.header is None else 0
         body = [
@@ -180,12 +184,26 @@ def _table(sample: Sample, delimiter: str, above: int, options: ReadOptions) -> 
             for row in rows[header:]
             if row.filled or (row is rows[header] and row.cells) or (options.header == 0 and any(row.cells))
         ]
-        tables.append(_Table(dialect, body, sum(row.filled > 0 for row in rows[:header]), parsed.count(None)))
+        titles = sum(row.filled > 0 for row in rows[:header])
+        tables.append(_Table(dialect, body, titles, parsed.count(None), comments))
         # Escaped quotes, as in "x\",\"y", can make a row too long without causing an error.
         may_be_escaped = quoting == "double" and "backslash" in quotings and tables[-1].long_rows
         if not tables[-1].errors and not may_be_escaped:
             break
     return min(tables, key=lambda table: (table.errors > 0, 0 if table.errors else table.long_rows))
+
+
+def _comment_lines(dialect: Dialect, sample: Sample, above: int, options: ReadOptions) -> int:
+    """Return the number of lines to skip as comments, after the first `above` lines."""
+    lines = dialect.lines(sample.text)[above:]
+    count = csv_header.leading_comments(lines)
+    table = [row.cells for row in _parsed(dialect, sample, above + count) if row and row.filled] if count else []
+    if not table:
+        return 0
+    # Each line is parsed alone, because a quote in a comment need not be closed.
+    marked = {n: next(dialect.reader([line], strict=False)) for n, line in enumerate(lines[:count]) if line.strip()}
+    comments = csv_header.comment_count(list(marked.values()), table, has_header=options.header != 0)
+    return [*marked, count][comments] if comments else 0
 
 
 def _parsed(dialect: Dialect, sample: Sample, above: int) -> Iterator[_Row | None]:
@@ -239,13 +257,13 @@ def _follows_titles(rows: list[_Row], index: int) -> bool:
         return True
     if any(title.filled >= header.filled for title in titles):
         return False
-    if _is_number(header.cells[0]) or header.cells[-1].startswith(" "):
+    if is_number(header.cells[0]) or header.cells[-1].startswith(" "):
         return False  # Such a row is data, like `1,50` or `Smith, John` in a one-column file.
     if not rows[index - 1].filled:
         return True
-    if any(map(_is_number, header.cells)) or titles[0].filled > 1:
+    if any(map(is_number, header.cells)) or titles[0].filled > 1:
         return False
-    has_numbers = any(_is_number(cell) for row in below for cell in row.cells)
+    has_numbers = any(is_number(cell) for row in below for cell in row.cells)
     return has_numbers or (bool(below) and " " in titles[0].cells[0].strip())
 
 
@@ -254,14 +272,20 @@ def _layout(table: _Table, path: str, options: ReadOptions) -> Layout:
     if table.dialect.quoting == "none" and not options.quoting:
         warnings.append(f"{path}: its quotes do not enclose whole cells, so they are read as text: see --quoting")
     if options.header == 0:
+        if table.comments:
+            warnings.append(f"{path}: the text above line {first.line + 1} is skipped, because it looks like comments")
         width = max(len(row.cells) for row in table.rows)
         return Layout(table.dialect, [f"column_{number + 1}" for number in range(width)], first.line, warnings)
-    if table.titles:
+    if table.titles or table.comments:
         warnings.append(
             f"{path}: line {first.line + 1} is taken as the header, and the text above it is skipped: see --header"
         )
-    elif options.header is None and all(map(_is_number, first.cells)):
-        warnings.append(f"{path}: the header has only numbers: if the file has no header, use --header none")
+    doubt = _doubt_about_header(table) if options.header is None else ""
+    if doubt:
+        warnings.append(
+            f"{path}: the header {doubt}: --header {first.line + 1} confirms it, and if the file has no header at all, "
+            "use --header none"
+        )
     if not options.delimiter and len(first.cells) > 1 and all(name.startswith(" ") for name in first.cells[1:]):
         warnings.append(
             f"{path}: names and cells start with a space: --delimiter '{table.dialect.delimiter} ' drops it"
@@ -269,7 +293,18 @@ def _layout(table: _Table, path: str, options: ReadOptions) -> Layout:
     names = unique_names(first.cells)
     if renamed := [new for old, new in zip(first.cells, names, strict=True) if old != new]:
         warnings.append(f"{path}: the header repeats a name, so a column is called {renamed[0]!r}: see --header")
-    return Layout(table.dialect, names, first.end, warnings)
+    return Layout(table.dialect, names, first.end, warnings, has_header=not doubt)
+
+
+def _doubt_about_header(table: _Table) -> str:
+    """Return why the first row may not be a header, or "" if it looks like one."""
+    header, *rows = (row.cells for row in table.rows)
+    if all(map(is_number, header)):
+        return "has only numbers"
+    if (cell := csv_header.data_like_cell(header, rows)) is not None:
+        return f"has the name {cell!r:.60}, which looks like data"
+    is_comment = csv_header.is_prose(header) and rows and not any(map(is_number, rows[0]))
+    return "looks like a comment" if is_comment else ""
 
 
 def unique_names(names: list[str]) -> list[str]:

@@ -6,10 +6,10 @@ import csv
 from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from itertools import accumulate, chain, repeat
+from itertools import accumulate, chain, pairwise, repeat
 from typing import Any
 
-from tasksprint.apps.inputs import detection
+from tasksprint.apps.inputs import csv_header, detection
 from tasksprint.apps.inputs.blocks import Block
 from tasksprint.apps.inputs.content import ENDLESS, Content, Warn
 from tasksprint.apps.inputs.csv_layout import Layout, Sample, layout_of
@@ -23,6 +23,8 @@ from tasksprint.sdk import TaskFailed
 BLOCK_LINES = 300
 SAMPLE_LINES = 30  # The layout is detected from at least this many lines, if they fit into SAMPLE_BYTES.
 SAMPLE_BYTES = 1 << 20  # A sample of this size is enough even if it has fewer than SAMPLE_LINES lines.
+# In a remote file, a task looks back by this fraction of its range, but at least by this many bytes.
+REMOTE_REACH_SHARE, REMOTE_REACH_BYTES = 16, 480 << 10
 
 
 def csv_blocks(content: Content, options: ReadOptions, limit: int, warn: Warn) -> Iterator[Block]:
@@ -32,6 +34,15 @@ def csv_blocks(content: Content, options: ReadOptions, limit: int, warn: Warn) -
     """
     if content.span[1] == 0:
         return
+    unit, layout, data_start = csv_start(content, options, limit, warn)
+    yield from _Reader(content, unit, layout, data_start, options, warn).blocks()
+
+
+def csv_start(content: Content, options: ReadOptions, limit: int, warn: Warn) -> tuple[Unit, Layout, int]:
+    """Return the file's kind of line, its layout, and the position of its first row.
+
+    The names are in the file's own order. The task that reads the start of the file warns about the layout.
+    """
     unit = Unit("line", b"\n" if options.legacy else detection.line_end_of(content.head, quoted=True), limit)
     data, is_whole = _sample(content, unit, options.header or 0)
     if not options.legacy and not options.delimiter and detection.is_html(data):
@@ -39,27 +50,61 @@ def csv_blocks(content: Content, options: ReadOptions, limit: int, warn: Warn) -
             f"{content.path} is an HTML page, such as a server's sign-in page, and not a table: check where it comes "
             "from, or name a --delimiter to read it anyway"
         )
-    layout = layout_of(Sample(data.decode("utf-8-sig", "surrogateescape"), is_whole), content.path, options)
+    layout = _layout_in_input(Sample(data.decode("utf-8-sig", "surrogateescape"), is_whole), content.path, options)
     for warning in layout.warnings if content.span[0] == 0 else ():
         warn(warning)
-    if content.span[0] == 0 and layout.names and options.header is None and not options.legacy:
-        yield Block([], 0, str, header=layout.names)
     mark = len(BOM_UTF8) if data.startswith(BOM_UTF8) else 0
-    data_start = mark + sum(map(len, data[mark:].splitlines(True)[: layout.skipped_lines]))
-    yield from _Reader(content, unit, layout, data_start, options, warn).blocks()
+    return unit, layout, mark + sum(map(len, data[mark:].splitlines(True)[: layout.skipped_lines]))
+
+
+def _layout_in_input(sample: Sample, path: str, options: ReadOptions) -> Layout:
+    """Return the layout of a file, with a warning if it disagrees with the shape of its input."""
+    shape = options.shape
+    if shape is None or not shape.delimiter:
+        return layout_of(sample, path, options)
+    alike = options._replace(delimiter=shape.delimiter)
+    try:
+        layout = layout_of(sample, path, options)
+    except TaskFailed:  # The input's header settles a delimiter that this file alone leaves open.
+        if options.header == 0 or not shape.has_columns((layout := layout_of(sample, path, alike)).names):
+            raise
+    if not layout.names:
+        return layout
+    if options.header is None and shape.has_header and not layout.has_header and not {*layout.names} & {*shape.columns}:
+        rows = layout_of(sample, path, alike._replace(header=0))
+        if len(rows.names) == len(shape.columns) and shape.has_columns(shape.columns):
+            warning = f"{path} seems to have no header, so it gets that of {shape.path}: --header 1 keeps its own"
+            return rows._replace(names=list(shape.columns), warnings=[*rows.warnings, warning])
+    if layout.dialect.delimiter != shape.delimiter and len(layout.names) > 1:
+        layout.warnings.append(
+            f"{path} is separated by {layout.dialect.delimiter!r}, but {shape.path} by {shape.delimiter!r}: each file "
+            "is read with its own delimiter"
+        )
+    if options.header is None:
+        advice = "if the files have no header, use --header none; --header 1 turns this warning off"
+        shape.check_columns(path, layout.names, layout.warnings.append, advice)
+    elif options.header == 0 or shape.has_columns(layout.names):
+        shape.check_columns(path, layout.names, layout.warnings.append)
+    return layout
 
 
 def _sample(content: Content, unit: Unit, header: int) -> tuple[bytes, bool]:
     """Return whole lines from the start of the file, and whether they are all of it."""
     size = detection.HEAD_BYTES
     while len(data := content.peek(size)) == size:
-        enough = header + (SAMPLE_LINES if size < SAMPLE_BYTES else 1)
-        if data.count(unit.ends) >= enough or size > unit.limit:
+        above = header or _marked_lines(data)
+        if data.count(unit.ends) >= above + (SAMPLE_LINES if size < SAMPLE_BYTES else 1) or size > unit.limit:
             if not (end := unit.last_end(data)):
                 raise unit.too_long(content.path, "the line at byte 0")
             return data[:end], False
         size = min(4 * size, unit.limit + 1)
     return data, True
+
+
+def _marked_lines(data: bytes) -> int:
+    """Return the number of lines at the start that look like comments."""
+    lines = data.removeprefix(BOM_UTF8).splitlines()
+    return csv_header.leading_comments(line[:2].decode("latin-1") for line in lines)
 
 
 class _Lines:
@@ -97,17 +142,25 @@ class _Reader:
         self._bounds = [0]
         # True if the first row started before this task's byte range, and so belongs to another task.
         self._is_foreign = False
+        # How far to look back for a quote that makes the first line part of a cell. In a remote file that takes a
+        # download, so the distance is short, and the task in which a longer cell starts fails the job.
+        (begin, end), self._reach = content.span, unit.limit
+        if "://" in content.path and end - begin < content.size and not options.legacy:
+            self._reach = min(unit.limit, max(REMOTE_REACH_BYTES, (end - begin) // REMOTE_REACH_SHARE))
 
     def blocks(self) -> Iterator[Block]:
         content, dialect = self._content, self._layout.dialect
         start = first_start(content, self._unit)
         if self._data_start < start < content.span[1]:
-            self._is_foreign = starts_inside_quotes(content, dialect, self._unit, self._data_start, start)
+            near = self._unit._replace(limit=self._reach)
+            self._is_foreign = starts_inside_quotes(content, dialect, near, self._data_start, start)
         reader = dialect.reader(chain.from_iterable(self._line_lists(start)))
         while rows := self._rows(reader):
             if self._is_foreign:
                 self._is_foreign = False
                 del rows[0], self._bounds[0]
+            if self._reach < self._unit.limit and self._bounds[-1] - self._bounds[0] > len(rows):
+                self._check_reach()
             yield self._block(rows)
             self._bounds = self._bounds[-1:]
             self._window = [lines for lines in self._window if lines.end > self._bounds[0]]
@@ -158,6 +211,17 @@ class _Reader:
                 f"{self._content.path}, {self._place(self._window, line)}: a quoted cell has more than {limit:,} "
                 "bytes. If its quote is ordinary text, use --quoting none; otherwise raise --memory"
             )
+
+    def _check_reach(self) -> None:
+        """Raise `TaskFailed` if a row of several lines is so long that another task might not find its start."""
+        for first, end in pairwise(self._bounds):
+            if end - first > 1:
+                size = _holding(self._window, end - 1).position(end) - _holding(self._window, first).position(first)
+                if size > self._reach:
+                    raise TaskFailed(
+                        f"{self._content.path}, {self._place(self._window, first)}: a row of several lines has "
+                        f"{size:,} bytes, so this remote file cannot be divided among tasks: set --split to its size"
+                    )
 
     def _rows(self, reader: Any) -> list[list[str]]:
         """Return the rows of the next block, and record their line numbers in `_bounds`.
@@ -215,6 +279,11 @@ class _Reader:
         if len(names) < 2 or set(map(len, rows)) != {len(names)} or [""] * len(names) in rows:
             kept = [index for index, cells in enumerate(rows) if self._repair(cells, starts[index], bad)]
             rows, starts = [rows[index] for index in kept], [starts[index] for index in kept]
+        if names in rows and not self._legacy:
+            self._warn_once(
+                "header",
+                lambda: f"{self._place(window, starts[rows.index(names)])} repeats the header, and is read as a row",
+            )
         messages = (
             f"{self._content.path}, {self._place(window, line)}, has {count} fields, and the header has {len(names)}: "
             "see --delimiter, --quoting, --header and --skip-bad-records"

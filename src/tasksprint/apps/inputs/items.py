@@ -13,12 +13,14 @@ from tasksprint.apps.inputs import detection
 from tasksprint.apps.inputs.blocks import Block, JsonLine
 from tasksprint.apps.inputs.content import ENDLESS, Content, Warn, open_content
 from tasksprint.apps.inputs.csv_rows import csv_blocks
-from tasksprint.apps.inputs.naming import TEXT_FORMATS, without_query
+from tasksprint.apps.inputs.json_array import array_blocks
+from tasksprint.apps.inputs.naming import TABLE_TEXT_FORMATS, TEXT_FORMATS, without_query
 from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.apps.inputs.parquet import parquet_blocks
 from tasksprint.apps.inputs.partitions import partition_values
 from tasksprint.apps.inputs.plan import Range
 from tasksprint.apps.inputs.segments import Unit, own_segments
+from tasksprint.apps.inputs.shape import Shape
 from tasksprint.native.extensions import unpacker
 from tasksprint.sdk import TaskFailed
 
@@ -33,19 +35,15 @@ def item_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn) -> 
     `limit` is the maximum size of one record in bytes. `warn` is called with warnings about the file. If the file
     cannot be read, `TaskFailed` is raised with the file name, the location and the cause.
     """
-    with open_content(listed) as content:
-        form = _format(content, options)
-        if form in TEXT_FORMATS:
-            content.as_text(options, warn)
-            blocks = _text_blocks(content, form, options, limit, warn)
-        elif listed.begin:
+    with open_content(listed, warn) as content:
+        form = format_in(content, options)
+        if listed.begin and form not in TEXT_FORMATS:
             return  # This format cannot be split, so the task that starts at byte 0 reads the whole file.
-        elif form == "parquet":
-            blocks = parquet_blocks(content, listed.size, warn)
-        else:
-            blocks = _message_blocks(content.chunks(), content.path, limit, content.progress)
+        blocks = content_blocks(content, form, options, limit, warn)
+        if options.shape is not None:
+            blocks = _in_shape(blocks, content.path, form, options.shape, warn)
         folders = without_query(content.path)
-        columns = partition_values(folders, options.partitions, typed=form not in ("csv", "tsv"))
+        columns = partition_values(folders, options.partitions, typed=form not in TABLE_TEXT_FORMATS)
         for block in blocks:
             if columns:
                 block.items = [_with_columns(item, columns) for item in block.items]
@@ -54,12 +52,24 @@ def item_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn) -> 
             yield Block([], content.progress(ENDLESS), str)
 
 
+def content_blocks(content: Content, form: str, options: ReadOptions, limit: int, warn: Warn) -> Iterator[Block]:
+    """Return the items of an open file that has the format `form`, as they are in the file."""
+    if form == "parquet":
+        return parquet_blocks(content, content.size, warn)
+    if form == "msgpack":
+        return _message_blocks(content.chunks(), content.path, limit, content.progress)
+    content.as_text(options, warn)
+    if form == "json":
+        return array_blocks(content, limit, as_text=options.json_text)
+    return _text_blocks(content, form, options, limit, warn)
+
+
 def line_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn) -> Iterator[Block]:
     """Yield the lines in a byte range of a text file, in blocks.
 
     Each block holds one bytes object, which consists of whole lines in UTF-8 that end in LF or CRLF.
     """
-    with open_content(listed) as content:
+    with open_content(listed, warn) as content:
         content.as_text(options, warn)
         for data, read, place in _lines(content, options, limit):
             yield Block([data], read, place)
@@ -72,10 +82,45 @@ def stored_blocks(path: Path, name: str, limit: int) -> Iterator[Block]:
         yield from _message_blocks(iter(lambda: file.read(4 * READ_BYTES), b""), name, limit, lambda position: 0)
 
 
-def _format(content: Content, options: ReadOptions) -> str:
+def format_in(content: Content, options: ReadOptions) -> str:
+    """Return the format of an open file."""
     named = options.format_of(content.name) or options.format_of(content.path)
     is_parquet = content.head.startswith(b"PAR1\x15") and detection.is_binary(content.head)
     return named or ("parquet" if is_parquet else "lines")
+
+
+def _in_shape(blocks: Iterator[Block], path: str, form: str, shape: Shape, warn: Warn) -> Iterator[Block]:
+    """Yield the blocks of a file with their columns in the input's order, and warn if the file is unlike the input."""
+    order: list[str] | None = None  # The new order of the columns of a table, or [] if they are in order already.
+    for block in blocks:
+        if block.items and order is None:
+            names = list(block.items[0]) if form in (*TABLE_TEXT_FORMATS, "parquet") else []
+            order = [] if shape.ordered(names) == names else shape.ordered(names)
+            if form != shape.format:
+                warn(
+                    f"{path} is read as {form}, but {shape.path} as {shape.format}: choose the files with a pattern, "
+                    "or give them all one --input-format"
+                )
+            elif form == "parquet" and shape.columns:
+                shape.check_columns(path, names, warn)
+        if order:
+            block.items = [{name: row[name] for name in order} for row in block.items]
+        elif shape.by_position and shape.columns and form in ("jsonl", "json", "msgpack"):
+            block.items = [_object_in_shape(item, path, shape, warn) for item in block.items]
+        yield block
+
+
+def _object_in_shape(item: Any, path: str, shape: Shape, warn: Warn) -> Any:
+    """Order the members of an object like the input's columns. Its key column is None if the object lacks it."""
+    row = json.loads(item.text) if shape.key_column and type(item) is JsonLine else item
+    if type(row) is not dict:
+        return item
+    if list(row) == shape.columns:
+        return row
+    leading = dict.fromkeys(shape.columns[: shape.key_column])
+    if leading and (key := list(leading)[-1]) not in row:
+        warn(f"{path} has objects without {key!r}, the key column in {shape.path}, so their key is taken as null")
+    return leading | {name: row[name] for name in shape.ordered(row)}
 
 
 def _with_columns(item: Any, columns: dict[str, Any]) -> Any:
@@ -89,7 +134,7 @@ def _with_columns(item: Any, columns: dict[str, Any]) -> Any:
 
 
 def _text_blocks(content: Content, form: str, options: ReadOptions, limit: int, warn: Warn) -> Iterator[Block]:
-    if form in ("csv", "tsv"):
+    if form in TABLE_TEXT_FORMATS:
         yield from csv_blocks(content, options, limit, warn)
         return
     for data, read, place in _lines(content, options, limit):
@@ -149,7 +194,8 @@ def _json_block(data: bytes, read: int, place: Place, path: str, as_text: bool) 
             except RecursionError:
                 bad.append((number, "is nested too deeply"))
             except ValueError as error:
-                bad.append((number, f"is not valid JSON (JSON Lines needs one value on each line): {error}"))
+                hint = "JSON Lines needs one value on each line; --input-format json reads one array"
+                bad.append((number, f"is not valid JSON ({hint}): {error}"))
     messages = (f"{path}, {place(number)}, {reason}" for number, reason in bad)
     return Block(items, read, lambda item: place(numbers[item]), messages)
 

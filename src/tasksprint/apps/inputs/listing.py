@@ -29,8 +29,13 @@ def grouped(entries: Iterable[Entry]) -> list[Any]:
     return listing
 
 
-def listed(path: str, skip: Callable[[str], bool] = lambda path: False) -> Iterator[Entry]:
-    """Yield the file at `path`, or all files below it. Inside a directory, omit the paths for which `skip` is true."""
+def listed(
+    path: str, skip: Callable[[str], bool] = lambda path: False, unusual: Callable[[str], None] = lambda path: None
+) -> Iterator[Entry]:
+    """Yield the file at `path`, or all files below it. Inside a directory, omit the paths for which `skip` is true.
+
+    `unusual` is called for each entry of a directory that is a symbolic link, or is neither a file nor a directory.
+    """
     if not path:
         raise InputError("cannot read '', an empty name: use . for the current directory")
     absolute = os.path.abspath(path)
@@ -39,14 +44,14 @@ def listed(path: str, skip: Callable[[str], bool] = lambda path: False) -> Itera
     except OSError as error:
         raise InputError(f"cannot read {path}: {reason(error)}") from None
     if stat.S_ISDIR(found.st_mode):
-        yield from walked(absolute, skip)
+        yield from walked(absolute, skip, unusual)
     elif stat.S_ISREG(found.st_mode):
         yield entry(absolute, found)
     else:
         raise InputError(f"cannot read {path}: it is neither a file nor a folder")
 
 
-def walked(folder: str, skip: Callable[[str], bool]) -> Iterator[Entry]:
+def walked(folder: str, skip: Callable[[str], bool], unusual: Callable[[str], None]) -> Iterator[Entry]:
     """Yield the regular files below a directory, sorted by name. Follow symbolic links only to files."""
     try:
         with os.scandir(folder) as entries:
@@ -58,8 +63,11 @@ def walked(folder: str, skip: Callable[[str], bool]) -> Iterator[Entry]:
             continue
         try:
             if each.is_dir(follow_symlinks=False):
-                yield from walked(each.path, skip)
-            elif each.is_file():
+                yield from walked(each.path, skip, unusual)
+                continue
+            if not each.is_file(follow_symlinks=False):
+                unusual(each.path)
+            if each.is_file():
                 yield entry(each.path, each.stat())
         except OSError as error:
             raise InputError(f"cannot read {each.path}: {reason(error)}") from None

@@ -5,7 +5,8 @@ from __future__ import annotations
 COMPRESSIONS = (".gz", ".bz2", ".xz", ".zst")
 OTHER_COMPRESSIONS = (".gzip", ".bgz", ".bzip2", ".lzma", ".zstd", ".zip")
 FORMATS = {".jsonl": "jsonl", ".ndjson": "jsonl", ".csv": "csv", ".msgpack": "msgpack", ".parquet": "parquet"}
-TEXT_FORMATS = ("lines", "jsonl", "csv", "tsv")
+TABLE_TEXT_FORMATS = ("csv", "tsv")
+TEXT_FORMATS = ("lines", "jsonl", *TABLE_TEXT_FORMATS)  # The formats that can be split at line ends.
 
 
 def without_query(name: str) -> str:

@@ -8,8 +8,9 @@ from typing import Any, NamedTuple
 
 from tasksprint.apps.inputs.listing import InputError
 from tasksprint.apps.inputs.naming import TEXT_FORMATS, format_of, plain_name
+from tasksprint.apps.inputs.shape import Shape
 
-INPUT_FORMATS = (*TEXT_FORMATS, "msgpack", "parquet")
+INPUT_FORMATS = (*TEXT_FORMATS, "json", "msgpack", "parquet")
 QUOTINGS = ("double", "backslash", "none")
 DELIMITER_NAMES = {"comma": ",", "semicolon": ";", "tab": "\t", "\\t": "\t", "pipe": "|", "space": " "}
 
@@ -29,6 +30,7 @@ class ReadOptions(NamedTuple):
     large_blocks: bool = False  # Yield about a mebibyte of rows at once, although smaller blocks are faster.
     # True if the job was submitted before release 0.3, so that its remaining tasks must read files as release 0.2 did.
     legacy: bool = False
+    shape: Shape | None = None  # The shape of the file's input. The task sets it, from `shape.shape_of`.
 
     def format_of(self, name: str) -> str:
         """Return the format of the file with this name, or "" if only its content can tell."""

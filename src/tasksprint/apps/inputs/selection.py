@@ -6,26 +6,34 @@ import glob
 import os
 from collections.abc import Hashable, Iterator
 from fnmatch import fnmatchcase
-from itertools import takewhile
+from functools import cache
+from itertools import islice, takewhile
 from typing import Any
 
+from tasksprint.apps.inputs import lake_tables
 from tasksprint.apps.inputs.listing import Entry, grouped, listed
-from tasksprint.apps.inputs.naming import is_http, without_query
+from tasksprint.apps.inputs.naming import COMPRESSIONS, OTHER_COMPRESSIONS, is_http, without_query
+from tasksprint.apps.inputs.notices import Warnings
 from tasksprint.apps.inputs.partitions import is_partition, partition_columns
 from tasksprint.apps.inputs.plan import joined
 from tasksprint.apps.inputs.ranges import decoded
 from tasksprint.names import MARKER
 
+NEVER_EMPTY = (".parquet", *COMPRESSIONS, *OTHER_COMPRESSIONS)  # Even without any rows, such a file has some bytes.
+
 
 class Selection:
-    """Lists the inputs of one job, and tracks the duplicate and hidden files that it skips."""
+    """Lists the inputs of one job, and accounts for every entry that it finds but leaves out."""
 
     def __init__(self, include_hidden: bool = False) -> None:
         self.is_expanded = False  # True if an input was a directory or a pattern.
         self._include_hidden = include_hidden
         self._seen: set[tuple[Hashable, str]] = set()
-        self._hidden: set[str] = set()
+        self._hidden: dict[str, None] = {}
         self._repeated = 0
+        self._notes: list[str] = []
+        self._links: dict[str, str] = {}  # The target of each symbolic link to a file.
+        self._picked: dict[str, list[str]] = {}  # The files of the inputs, by the directory that may be their table's.
         self._partitions: dict[str, None] = {}  # The names of partition directories, in order of appearance.
 
     def listing(self, path: str, group: Hashable = None) -> list[Any]:
@@ -33,14 +41,19 @@ class Selection:
 
         A file that an earlier input of the same `group` included is omitted.
         """
-        entries = []
-        for entry in self._remote(path) if "://" in path else self._local(path):
-            key = group, _path_of(entry)
-            if key in self._seen:
-                self._repeated += 1
-            else:
-                self._seen.add(key)
-                entries.append(entry)
+        hidden_before = len(self._hidden)
+        found = {_path_of(entry): entry for entry in (self._remote(path) if "://" in path else self._local(path))}
+        self._check_tables(path, list(found), list(islice(reversed(self._hidden), len(self._hidden) - hidden_before)))
+        if not found:
+            self._notes.append(f"{path} adds nothing to the input, because it has no files to read")
+        entries = [entry for name, entry in found.items() if (group, name) not in self._seen]
+        self._repeated += len(found) - len(entries)
+        self._seen.update((group, name) for name in found)
+        self._notes += [
+            f"skipped {name}, which has 0 bytes, although a complete file of its format is never empty"
+            for name, entry in found.items()
+            if not entry[2] and without_query(name).lower().endswith(NEVER_EMPTY)
+        ]
         return grouped(entries)
 
     def partitions(self) -> dict[str, bool]:
@@ -50,7 +63,7 @@ class Selection:
         return partition_columns(self._partitions)
 
     def warnings(self) -> list[str]:
-        """Return warnings about the files that were skipped."""
+        """Return warnings about the entries that were skipped, and about files that may be unintended."""
         found = []
         if self._hidden:
             count, example = len(self._hidden), os.path.basename(min(self._hidden))
@@ -58,7 +71,44 @@ class Selection:
             found.append(f"skipped {what} ({example!r}): --include-hidden reads names that start with . or _")
         if self._repeated:
             found.append(f"files that several inputs match are read once: {self._repeated:,} left out")
-        return found
+        for folder, paths in self._picked.items():
+            found += lake_tables.table_warnings(folder, paths)
+        return Warnings([*found, *self._notes, *self._link_warnings()]).messages()
+
+    def _link_warnings(self) -> Iterator[str]:
+        """Warn about each file that is read both through a symbolic link and under another name."""
+        if not self._links:
+            return
+        real_folder = cache(os.path.realpath)
+        first: dict[tuple[Hashable, str], str] = {}
+        for group, path in sorted(self._seen, key=lambda each: (each[1] in self._links, each[1])):
+            folder, name = os.path.split(path)
+            other = first.setdefault((group, self._links.get(path) or os.path.join(real_folder(folder), name)), path)
+            if other != path:
+                yield f"{path} and {other} are the same file through a link, and it is read under both names"
+
+    def _check_tables(self, path: str, files: list[str], hidden: list[str]) -> None:
+        """Refuse an input that contains a table of Delta Lake or a similar format, and note where one may be above."""
+        is_file = files == [path if "://" in path else os.path.abspath(path)]
+        root = path if is_file else _fixed_part(path)
+        root = _same_prefix(root, files[0]) if "://" in path and files else root
+        root = root if "://" in path else os.path.abspath(root)
+        lake_tables.refuse_tables(root, [*files, *hidden])
+        if parquet := [name for name in files if name.endswith(".parquet")]:
+            folder = lake_tables.enclosing_folder(root.rpartition("/")[0] if is_file else root)
+            self._picked.setdefault(folder, []).extend(parquet)
+
+    def _note_unusual(self, path: str) -> None:
+        """Account for a symbolic link, or for an entry that is neither a file nor a directory."""
+        path = os.path.abspath(path)
+        if os.path.isfile(path):
+            self._links[path] = os.path.realpath(path)
+        elif os.path.isdir(path):
+            self._notes.append(f"skipped {path}, which is a link to a directory: name it as an input to read it")
+        elif os.path.exists(path):
+            self._notes.append(f"skipped {path}, which is a pipe, a socket or a device, and not a file")
+        else:
+            self._notes.append(f"skipped {path}, which is a symbolic link whose target cannot be found")
 
     def _local(self, path: str) -> Iterator[Entry]:
         is_pattern = glob.has_magic(path) and not os.path.exists(path)
@@ -68,17 +118,20 @@ class Selection:
             if matches and self._is_hidden_match(path, root, match):
                 continue
             self.is_expanded |= bool(matches) or os.path.isdir(match)
-            if matches and not os.path.isfile(match) and not os.path.isdir(match):
-                continue  # Skip sockets and dangling links, as the listing of a directory does.
+            is_skipped = bool(matches) and not os.path.isfile(match) and not os.path.isdir(match)
+            if is_skipped or (os.path.islink(match) and os.path.isfile(match)):
+                self._note_unusual(match)
+            if is_skipped:
+                continue
             last_folder = None
-            for entry in listed(match, self._is_hidden):
+            for entry in listed(match, self._is_hidden, self._note_unusual):
                 if entry[0] != last_folder:
                     last_folder = entry[0]
                     self._note_partitions(root, os.path.abspath(root), _path_of(entry))
                 yield entry
 
     def _remote(self, url: str) -> Iterator[Entry]:
-        from tasksprint.apps.inputs.remote import remote_entries
+        from tasksprint.apps.inputs.store_listing import remote_entries
 
         root = without_query(url) if is_http(url) and "*" not in url else _fixed_part(url)
         for entry in remote_entries(url):
@@ -97,7 +150,7 @@ class Selection:
             return True
         if self._include_hidden or not name.startswith((".", "_")) or (name[0] == "_" and is_partition(name)):
             return False
-        self._hidden.add(path)
+        self._hidden[path if "://" in path else os.path.abspath(path)] = None
         return True
 
     def _is_hidden_match(self, pattern: str, root: str, match: str) -> bool:

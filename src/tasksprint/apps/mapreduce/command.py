@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import count
+from itertools import count, islice, pairwise
 from typing import Any
 
 from tasksprint.apps.inputs import plan
@@ -19,8 +20,11 @@ from tasksprint.apps.inputs.naming import plain_name
 from tasksprint.apps.inputs.options import ReadOptions, check_choice, checked_options
 from tasksprint.apps.inputs.ranges import shown_path
 from tasksprint.apps.inputs.selection import Selection
+from tasksprint.apps.inputs.shape import shortened
+from tasksprint.apps.inputs.survey import surveyed
 from tasksprint.apps.mapreduce import functions, shipped_jobs
 from tasksprint.apps.mapreduce.functions import Columns, Stage
+from tasksprint.apps.mapreduce.naming import cannot_be_cut
 from tasksprint.apps.mapreduce.shipped_jobs import shipped
 from tasksprint.apps.mapreduce.writing import COMPRESSIONS, OUTPUT_FORMATS
 
@@ -35,6 +39,10 @@ SPLITS = 32
 PART_BYTES = 64 * MIB  # The approximate amount of input per reduce task.
 PARTS_MAX = 64
 MEMORY_MIB = 64  # The default size of a task's buffer for records.
+# By default, a mapper program gets a file of up to this size in one piece. This is the size of a block in Hadoop.
+WHOLE_FILE_BYTES = 128 * MIB
+SHAPES_MAX = 20  # More inputs than this are assumed to be the files of one table, which a shell wildcard has named.
+SHAPES_BYTES = 16 << 10  # The maximum size of the column names in the arguments of each task.
 READ_OPTIONS = ("input_format", "encoding", "delimiter", "quoting", "header")
 COMPRESSION_NAMES = {"gzip": "gz", "bzip2": "bz2", "zstd": "zst"}
 
@@ -89,7 +97,7 @@ def arguments(
     groups = [side for side, _ in sides] or _groups(paths, stages, is_shipped=bool(name))
     inputs = [selection.listing(path, group) for path, group in zip(paths, groups, strict=True)]
     files = list(_files(inputs, reads))
-    warnings = selection.warnings() + ([] if name else _format_warnings(files, stages))
+    warnings = selection.warnings() + _format_warnings(files, stages, name)
     found: dict[str, Any] = {"partitions": selection.partitions(), "skip_binary": selection.is_expanded}
     if name in shipped_jobs.FOR_ROWS:
         forms = {read.format_of(path) or "lines" for path, read in files}
@@ -99,6 +107,11 @@ def arguments(
         raise InputError("--no-output-header and --escape-formulas need --output-format csv, and no --mapper")
 
     total = _total(inputs)
+    if not job and not split_bytes:
+        split_bytes, cut = _split_for_programs(inputs, _default_split(total, files))
+        warnings += cut
+    reads = [read._replace(**found) for read in reads]
+    starts = _table_starts(inputs, stages, [side for side, _ in sides])
     described = {
         "file": os.path.basename(job),
         "options": json.dumps(options),
@@ -109,6 +122,7 @@ def arguments(
         "compression": compression,
         "memory": memory_mib * MIB,
         "skip": skip,
+        "shapes": _shapes(inputs, reads, starts, stages, shipped_jobs.key_column(job, options), memory_mib * MIB),
     }
     is_uniform = all(read == reads[0] for read in reads)
     return {
@@ -118,7 +132,7 @@ def arguments(
         "split_bytes": split_bytes or _default_split(total, files),
         "parts": parts or min(PARTS_MAX, max(1, -(-total // PART_BYTES))),
         "io": {
-            "read": [read._replace(**found).as_json() for read in (reads[:1] if is_uniform else reads)],
+            "read": [read.as_json() for read in (reads[:1] if is_uniform else reads)],
             "write": {"header": output_header, "escape_formulas": escape_formulas},
             "warnings": warnings,
         },
@@ -170,19 +184,77 @@ def _files(inputs: list[Any], reads: list[ReadOptions]) -> Iterator[tuple[str, R
                 yield shown_path(path), read
 
 
-def _format_warnings(files: list[tuple[str, ReadOptions]], stages: list[Stage]) -> list[str]:
-    """Warn about .tsv and .json files that are read as lines.
+def _table_starts(inputs: list[Any], stages: list[Stage], sides: list[int]) -> list[int]:
+    """Return the numbers of the inputs that start a new table. The inputs of one table must have the same shape.
 
-    Existing jobs parse such lines themselves, so these suffixes do not select a format.
+    All inputs form one table unless the job can tell them apart. Even then, files named like `part-00000` belong
+    together, because a shell wildcard may have made each a separate input.
     """
-    if not stages or stages[0].blocks or isinstance(stages[0].map, Columns):
+    tables: Sequence[object]
+    if sides:
+        tables = sides
+    elif stages and stages[0].join:
+        tables = range(len(inputs))
+    elif stages and functions.takes(stages[0].map, 2) and len(inputs) <= SHAPES_MAX:
+        tables = [_folder_of_part(listing) or number for number, listing in enumerate(inputs)]
+    else:
+        return [0]
+    return [number for number, table in enumerate(tables) if number == 0 or table != tables[number - 1]]
+
+
+def _folder_of_part(listing: list[Any]) -> str:
+    """Return the directory of a listing that has a single file named like `part-00000`, or else ""."""
+    paths = [shown_path(path) for path, _, _ in islice(plan.files(listing), 2)]
+    found = re.fullmatch(r"(.*?/)(?:[^/]+=[^/]*/)*part[-_.]?\d[^/]*", paths[0]) if len(paths) == 1 else None
+    return found[1] if found else ""
+
+
+def _shapes(
+    inputs: list[Any], reads: list[ReadOptions], starts: list[int], stages: list[Stage], key: int | None, limit: int
+) -> list[dict[str, Any]]:
+    """Return the shape of each table. For `key`, see `shipped_jobs.key_column`."""
+    if not stages or stages[0].blocks:
         return []
-    warnings = []
-    for suffix, form in ((".tsv", "tsv"), (".json", "jsonl")):
-        paths = [path for path, read in files if plain_name(path).endswith(suffix) and not read.format_of(path)]
-        advice = f"--input-format {form} reads it as rows, and --input-format lines turns this warning off"
-        warnings += [f"{path} is read as lines: {advice}" for path in paths[:1]]
-    return warnings
+    if isinstance(stages[0].map, Columns):
+        key = stages[0].map.key or None
+    shapes = []
+    for start, end in pairwise([*starts, len(inputs)]):
+        listing = [group for each in inputs[start:end] for group in each]
+        shape = surveyed(listing, reads[start], limit, by_position=key is not None)
+        shapes.append(shortened(shape, SHAPES_BYTES // len(starts))._replace(key_column=key or 0, first_input=start))
+    return [shape._asdict() for shape in shapes]
+
+
+def _format_warnings(files: list[tuple[str, ReadOptions]], stages: list[Stage], shipped_name: str) -> list[str]:
+    """Warn about files that have rows, but are read as lines.
+
+    Existing jobs parse the lines of .tsv and .json files themselves, so these suffixes do not select a format.
+    """
+    lines = [path for path, read in files if not read.format_of(path)]
+    if shipped_name in shipped_jobs.FOR_ROWS and lines:
+        if rows := [path for path, read in files if read.format_of(path) not in ("", "lines")]:
+            advice = "choose the files with a pattern, or name one --input-format"
+            return [f"{lines[0]} has no rows, so {rows[0]} and all other files are read as lines too: {advice}"]
+    elif shipped_name or not stages or stages[0].blocks or isinstance(stages[0].map, Columns):
+        return []
+    advices = {".json": "--input-format json reads an array, --input-format jsonl reads a value from each line"}
+    advices |= {} if shipped_name else {".tsv": "--input-format tsv reads it as rows"}
+    return [
+        f"{path} is read as lines: {advice}, and --input-format lines turns this warning off"
+        for suffix, advice in advices.items()
+        for path in [each for each in lines if plain_name(each).endswith(suffix)][:1]
+    ]
+
+
+def _split_for_programs(inputs: list[Any], split_bytes: int) -> tuple[int, list[str]]:
+    """Return a size of a map task at which a mapper program gets whole files, and a warning if some are too large."""
+    files = [(path, size) for listing in inputs for path, size, _ in plan.files(listing) if not cannot_be_cut(path, "")]
+    warnings = [
+        f"{shown_path(path)} is divided among several runs of the mapper: --split sets the size of the pieces"
+        for path, size in files
+        if size > WHOLE_FILE_BYTES
+    ]
+    return max([split_bytes, *(size for _, size in files if size <= WHOLE_FILE_BYTES)]), warnings[:1]
 
 
 def _default_split(total: int, files: list[tuple[str, ReadOptions]]) -> int:

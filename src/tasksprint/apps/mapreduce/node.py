@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint.apps.inputs.blocks import Block
-from tasksprint.apps.inputs.headers import Headers
 from tasksprint.apps.inputs.items import item_blocks, line_blocks, stored_blocks
 from tasksprint.apps.inputs.naming import TEXT_FORMATS
 from tasksprint.apps.inputs.notices import Warnings
 from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.apps.inputs.plan import Range
 from tasksprint.apps.inputs.ranges import shown_path
+from tasksprint.apps.inputs.shape import shape_of
 from tasksprint.apps.mapreduce import functions, programs, tables
 from tasksprint.apps.mapreduce.collecting import DirectWriter, MapBuffer, parts_of
 from tasksprint.apps.mapreduce.functions import Columns, Pairs, Source, Stage
@@ -80,7 +80,6 @@ class MapReduceNode(Node):
     """
 
     _warnings: Warnings  # The warnings of the current task.
-    _headers: Headers
 
     @task
     def map(
@@ -106,10 +105,9 @@ class MapReduceNode(Node):
         code = programs.STAGE if job["mapper"] else self._code(job, stage)
         collected = MapBuffer(self.folder, code, parts, bounds, job["memory"], equal_keys=write is not None)
         if job["mapper"]:
-            text = self._raw_lines(job, share)
-            programs.run(job["mapper"], text, lambda lines: collected.add_lines(lines, programs.COLUMNS), job["memory"])
+            self._run_mapper(job, share, lambda lines: collected.add_lines(lines, programs.COLUMNS), job["memory"])
         elif isinstance(code.map, Columns) and code.combine is None and self._only_lines(job, share):
-            for lines in self._raw_lines(job, share):
+            for lines in (each for listed in share["ranges"] for each in self._raw_lines(job, share, listed)):
                 collected.add_lines(lines.replace(b"\r\n", b"\n") if b"\r" in lines else lines, code.map)
         else:
             skipped = self._map(collected, code, job, self._blocks(code, job, share, inputs))
@@ -133,7 +131,7 @@ class MapReduceNode(Node):
         outputs = OutputParts(self.folder, job, write, last, self._warnings.add)
         if job["mapper"]:
             with outputs.open_file(place) as file:
-                programs.run(job["mapper"], self._raw_lines(job, share), file.write)
+                self._run_mapper(job, share, file.write)
             return {**outputs.pieces, "records": None, **self._report(write, 0)}
         code = self._code(job, stage)
         with outputs.open(place) as output:
@@ -233,24 +231,19 @@ class MapReduceNode(Node):
         if warnings is None:
             return {"records": total, "skipped": sum(reports)}
         found = Warnings([*warnings, *(each for report in reports for each in report["warnings"])])
-        headers = Headers(found.add)
-        for report in reports:
-            headers.merge(report.get("headers", {}))
         messages = found.messages()
         return {"records": total, "skipped": sum(report["skipped"] for report in reports), "warnings": messages}
 
     # --- Code shared by the tasks ---
 
     def _start_report(self) -> None:
-        self._warnings = Warnings()
-        self._headers = Headers(self._warnings.add)
+        self._warnings = Warnings(log=self.log)
+        self._warnings.make_current()
 
     def _report(self, write: dict[str, Any] | None, skipped: int) -> dict[str, Any]:
         if write is None:
             return {"skipped": skipped}
-        return {
-            "report": {"skipped": skipped, "warnings": self._warnings.messages(), "headers": self._headers.report()}
-        }
+        return {"report": {"skipped": skipped, "warnings": self._warnings.messages()}}
 
     def _code(self, job: dict[str, Any], stage: int) -> Stage:
         return loaded(job["file"], job["options"])[stage]
@@ -340,13 +333,17 @@ class MapReduceNode(Node):
         if self.cancelled:
             raise MapReduceCancelled
 
-    def _raw_lines(self, job: dict[str, Any], share: dict[str, Any]) -> Iterator[bytes]:
-        """Yield the lines of this task's input as blocks of bytes."""
-        options = read_options(job, share)
+    def _run_mapper(
+        self, job: dict[str, Any], share: dict[str, Any], take: Callable[[bytes], object], limit: int = 0
+    ) -> None:
         for listed in share["ranges"]:
-            for block in line_blocks(Range(*listed), options, job["memory"], self._warnings.add):
-                yield from block.items
-                self.progress(read=block.read)
+            programs.run_mapper(job["mapper"], Range(*listed), self._raw_lines(job, share, listed), take, limit)
+
+    def _raw_lines(self, job: dict[str, Any], share: dict[str, Any], listed: list[Any]) -> Iterator[bytes]:
+        """Yield the lines of one of this task's file ranges as blocks of bytes."""
+        for block in line_blocks(Range(*listed), read_options(job, share), job["memory"], self._warnings.add):
+            yield from block.items
+            self.progress(read=block.read)
 
     def _blocks(
         self, code: Stage, job: dict[str, Any], share: dict[str, Any], inputs: Iterable[File], large: bool = False
@@ -359,9 +356,8 @@ class MapReduceNode(Node):
             source = Source(shown_path(listed[0]), number)
             if code.blocks and (options.format_of(source.path) or "lines") not in TEXT_FORMATS:
                 raise TaskFailed(f"{source.path} has no lines, which map_blocks reads: use map or map_batch")
+            options = options._replace(shape=shape_of(job, number))
             for block in read(Range(*listed), options, job["memory"], self._warnings.add):
-                if block.header is not None:
-                    self._headers.add(source.path, number, block.header)
                 yield source, block
         for number, piece in enumerate(inputs):
             for block in stored_blocks(Path(piece), "the stage before", job["memory"]):

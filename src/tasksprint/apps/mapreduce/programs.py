@@ -5,11 +5,15 @@ A program is a shell command. It runs in the directory of the job's files, and m
 
 from __future__ import annotations
 
+import os
 import subprocess
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain
 from threading import Thread
 from typing import IO
 
+from tasksprint.apps.inputs.plan import Range
+from tasksprint.apps.inputs.ranges import shown_path
 from tasksprint.apps.mapreduce.functions import Columns, Stage
 from tasksprint.sdk import TaskFailed
 
@@ -18,13 +22,33 @@ COLUMNS = Columns(1, "\t")  # How the output lines of a mapper are split into ke
 STAGE = Stage(COLUMNS, False, False, None, None, None, None, False, False, False)
 
 
-def run(command: str, lines: Iterable[bytes], take: Callable[[bytes], object], limit: int = 0) -> None:
+def run_mapper(
+    command: str, listed: Range, lines: Iterator[bytes], take: Callable[[bytes], object], limit: int = 0
+) -> None:
+    """Run a mapper on the lines of one range of a file, unless it has none, with the variables of Hadoop Streaming."""
+    first = next(lines, None)
+    if first is None:
+        return
+    path = shown_path(listed.path)
+    about = {"file": path, "start": str(listed.begin), "length": str(listed.end - listed.begin)}
+    variables = {f"{prefix}map_input_{name}": about[name] for prefix in ("mapreduce_", "") for name in about}
+    run(command, chain([first], lines), take, limit, variables)
+
+
+def run(
+    command: str,
+    lines: Iterable[bytes],
+    take: Callable[[bytes], object],
+    limit: int = 0,
+    variables: Mapping[str, str] | None = None,
+) -> None:
     """Run `command` with `lines` as its input, and pass its output to `take`. Raise `TaskFailed` if it fails.
 
     If `limit` is set, `take` receives only whole lines, and a line longer than `limit` bytes fails the task.
     """
+    environment = {**os.environ, **(variables or {})}
     with subprocess.Popen(
-        ["/bin/sh", "-c", command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
+        ["/bin/sh", "-c", command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, env=environment
     ) as process:
         assert process.stdin is not None and process.stdout is not None
         feeder = Feeder(process.stdin, lines)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from tasksprint.apps.inputs import plan, stored_arguments
+from tasksprint.apps.inputs import notices, plan, stored_arguments
 from tasksprint.apps.mapreduce.naming import TABLE_FORMATS, cannot_be_cut, output_name
 from tasksprint.sdk import Scheduler, Task
 
@@ -34,6 +34,8 @@ class MapReduce(Scheduler, ordered=True):
     def init(self, args: dict[str, Any]) -> None:
         args = stored_arguments.resolved(args)
         io = args.get("io")
+        for warning in io["warnings"] if io else ():
+            print(notices.log_line(warning))
         self.job, self.parts, self.inputs = args["job"], args["parts"], len(args["inputs"])
         # The number of parts per map output file. Small parts share a file, because the cluster's overhead for a file
         # exceeds the cost of a few KiB of data.

@@ -34,8 +34,20 @@ def is_text_setting(job: str, name: str, as_json: object) -> bool:
 
 
 def accepting(job: str, options: Mapping[str, Any]) -> str:
-    """Return the variant of a job that accepts these options. Only the row-based join accepts a column name."""
-    return module_of("rows.join") if name_of(job) == "join" and isinstance(options.get("column"), str) else job
+    """Return the variant of a job that accepts these options. Only the row-based join accepts some of them."""
+    is_for_rows = isinstance(options.get("column"), str) or "match_empty" in options
+    return module_of("rows.join") if name_of(job) == "join" and is_for_rows else job
+
+
+def key_column(job: str, options: Mapping[str, Any]) -> int | None:
+    """Return the number of the column that a job takes as its key.
+
+    Return 0 if it takes all columns in their order, and None if it is not a bundled job that uses their order.
+    """
+    if name_of(job) == "rows.join":
+        column = options.get("column", 1)
+        return column if type(column) is int and column > 0 else None
+    return 0 if name_of(job) in ("rows.sort", "rows.distinct") else None
 
 
 def for_input(
@@ -46,6 +58,8 @@ def for_input(
     Return the variant's module, its options, the output format, and additional read options.
     """
     if not forms or "lines" in forms:  # If any file has plain lines, all files are read as lines.
+        if forms and "match_empty" in options:
+            raise InputError("match_empty is an option for rows, not for lines: see --input-format")
         if forms and accepting(module_of(name), options) != module_of(name):
             raise InputError("lines have no named columns: give --set column=NUMBER, or an --input-format with rows")
         return (

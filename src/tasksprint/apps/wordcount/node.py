@@ -32,7 +32,8 @@ class Words(Node):
 
         `read` holds the `ReadOptions`. Jobs submitted before release 0.3 do not pass it.
         """
-        options, warnings = ReadOptions(legacy=True) if read is None else ReadOptions(**read), Warnings()
+        options = ReadOptions(legacy=True) if read is None else ReadOptions(**read)
+        warnings = Warnings(log=self.log)
         listed = [Range(*each) for each in ranges]
         names = words.count_ranges(listed, parts, self.folder, self._report_progress, options, warnings.add)
         pieces = {f"part-{part}": File(name) for part, name in enumerate(names)}

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tasksprint.apps.inputs import plan, stored_arguments
+from tasksprint.apps.inputs import notices, plan, stored_arguments
 from tasksprint.sdk import Scheduler, Task
 
 
@@ -20,6 +20,8 @@ class WordCount(Scheduler, ordered=True):
     def init(self, args: dict[str, Any]) -> None:
         args = stored_arguments.resolved(args)
         parts, top, io = args["parts"], args["top"], args.get("io")
+        for warning in io["warnings"] if io else ():
+            print(notices.log_line(warning))
         maps = [
             self.start_task("map", {"ranges": ranges, "parts": parts, **({"read": io["read"]} if io else {})})
             for ranges in plan.tasks(args["files"], args["split_bytes"])

@@ -25,7 +25,7 @@ from tasksprint.cli.jobs.run_dashboard import dashboard_option
 from tasksprint.cli.jobs.submit import shared_options, submit_and_show
 from tasksprint.cli.shared_options import PathArgument, variable
 
-FORMATS = ("lines", "jsonl", "csv", "tsv", "msgpack", "parquet")
+FORMATS = ("lines", "jsonl", "csv", "tsv", "json", "msgpack", "parquet")
 OUTPUTS = ("text", "jsonl", "csv", "msgpack", "parquet")
 FORWARDED_OPTIONS = (  # The options that are passed to `mapreduce_job` unchanged.
     "mapper", "reducer", "input_format", "encoding", "delimiter", "quoting", "header", "include_hidden",

@@ -10,11 +10,11 @@ from typing import Any
 import click
 
 from tasksprint.api.jobs.definition import FILE_APPS, app_module
-from tasksprint.api.jobs.results import default_output_folder, result_of, save_outputs
+from tasksprint.api.jobs.results import default_output_folder, has_output_folder, result_of, save_outputs
 from tasksprint.apps import App
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.terminal import for_stdout
-from tasksprint.names import plain
+from tasksprint.names import MARKER, plain
 from tasksprint.storage import StorageError
 from tasksprint.storage.publish import check_target
 from tasksprint.submitter.job_follower import Outcome
@@ -34,11 +34,14 @@ def output_folder(job_name: str, output: Path | None) -> Path:
 def show_result(outcome: Outcome, seconds: float, app: App | None, target: Path) -> None:
     """Save the output files in `target` and print the result. Raises JobFailed unless the job is done."""
     result = result_of(outcome)
-    if outcome.files:
+    is_saved = has_output_folder(outcome, app)
+    if is_saved:
         try:
             save_outputs(outcome, app, target)
         except (StorageError, OSError) as error:
             raise Failure(f"cannot write the outputs: {error}") from None
+    elif (target / MARKER).exists():
+        click.echo(f"warning: the job has no output files, so {target} still holds those of an earlier job", err=True)
     if app is not None and app.name in FILE_APPS and isinstance(result, dict):
         for warning in result.get("warnings", ()):
             click.echo(f"warning: {plain(str(warning))}", err=True)
@@ -46,7 +49,7 @@ def show_result(outcome: Outcome, seconds: float, app: App | None, target: Path)
         click.echo(for_stdout(line))
     if outcome.update.nondeterministic:
         click.echo("note: a task gave a different result when it was rerun: the job is not deterministic", err=True)
-    where = f", {counted(len(outcome.files), 'file')} in {target}" if outcome.files else ""
+    where = f", {counted(len(outcome.files), 'file')} in {target}" if is_saved else ""
     click.echo(f"{counted(outcome.update.done, 'task')} in {seconds:.1f} s{where}", err=True)
 
 

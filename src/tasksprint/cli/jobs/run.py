@@ -14,6 +14,7 @@ import uvloop
 
 from tasksprint.api.connect import start_local
 from tasksprint.api.jobs.definition import JobDefinition
+from tasksprint.api.jobs.input_report import input_totals
 from tasksprint.api.jobs.local_run import run_locally
 from tasksprint.cli.jobs.job_arguments import parse_job
 from tasksprint.cli.jobs.job_result import output_folder, show_result
@@ -140,6 +141,8 @@ def run(
 def run_and_show(job: JobDefinition, output: Path | None, cluster: dict[str, Any], *, dashboard: bool) -> None:
     """Run a job on a new local cluster, save its output files and print its result."""
     on_end = functools.partial(show_result, app=job.app, target=output_folder(job.spec.name, output))
+    if totals := input_totals(job):
+        click.echo(totals, err=True)
     uvloop.run(run_job(job, cluster, on_end, dashboard=dashboard))
 
 

@@ -13,6 +13,7 @@ import click
 from click.core import ParameterSource
 
 from tasksprint.api.jobs.definition import JobDefinition, app_of
+from tasksprint.api.jobs.input_report import input_totals
 from tasksprint.api.jobs.lookup import job_status
 from tasksprint.api.jobs.outages import through_outages
 from tasksprint.api.jobs.results import download
@@ -97,6 +98,8 @@ def submit_and_show(cluster: ClusterOptions, job: JobDefinition, output: Path | 
                 click.echo(job_id)
             else:
                 click.echo(f"job {job_id}", err=True)
+                if totals := input_totals(job):
+                    click.echo(totals, err=True)
                 await _follow(connection, job_id, job.app, target)
 
     cluster.run(work)

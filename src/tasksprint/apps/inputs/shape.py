@@ -1,0 +1,66 @@
+"""The format and the columns of an input, which the submitter takes from one of its files (see `survey`).
+
+Each task compares the files that it reads with the shape of their input. It names a file that disagrees, and puts the
+columns of every row into the input's order.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+
+class Shape(NamedTuple):
+    """What all files of an input are expected to have in common."""
+
+    path: str  # The file from which the shape was taken.
+    format: str
+    # The column names in order, without those from `name=value` directories. Of a very wide table, only the first names
+    # are kept, because every task receives them. `digest` always covers all names.
+    columns: Sequence[str] = ()
+    digest: str = ""
+    delimiter: str = ""  # The delimiter of a CSV file.
+    has_header: bool = False  # True if the CSV file has a header that does not look like a row of data.
+    by_position: bool = False  # True if the job depends on the order of a row's columns.
+    key_column: int = 0  # The number, from 1, of the column that the job takes as its key.
+    first_input: int = 0  # The shape applies to this input, and to the following ones up to that of the next shape.
+
+    def has_columns(self, names: Iterable[str]) -> bool:
+        """Return whether these are the input's columns, in any order."""
+        return digest_of(names) == self.digest
+
+    def ordered(self, names: Iterable[str]) -> list[str]:
+        """Return the names in the input's order, followed by those that the input does not have."""
+        rest = dict.fromkeys(names)
+        known = [name for name in self.columns if name in rest]
+        return list(dict.fromkeys([*known, *rest]))
+
+    def check_columns(self, path: str, names: Sequence[str], warn: Callable[[str], None], advice: str = "") -> None:
+        """Warn if the file `path`, whose columns are `names`, disagrees with the input."""
+        if not self.has_columns(names):
+            difference = ", ".join(repr(name) for name in sorted({*names} ^ {*self.columns})[:4])
+            advice = advice or "each row has the columns of its own file"
+            warn(f"{self.path} and {path} have different headers ({difference:.200}): {advice}")
+        elif self.ordered(names) != list(names):
+            warn(f"{path} has the columns of {self.path} in another order, so its columns are matched by name")
+
+
+def digest_of(names: Iterable[str]) -> str:
+    return hashlib.blake2b(ascii(sorted(names)).encode(), digest_size=8).hexdigest()
+
+
+def shape_of(job: Mapping[str, Any], input_number: int) -> Shape | None:
+    """Return the shape of one input of a job, or None if it has none, as in a job that release 0.3 submitted."""
+    found = [each for each in job.get("shapes", ()) if each["first_input"] <= input_number]
+    return Shape(**found[-1]) if found and found[-1]["path"] else None
+
+
+def shortened(shape: Shape, size: int) -> Shape:
+    """Return the shape with only as many column names as fit into `size` bytes of JSON."""
+    for count, name in enumerate(shape.columns):
+        size -= len(json.dumps(name)) + 1
+        if size < 0:
+            return shape._replace(columns=shape.columns[:count])
+    return shape

@@ -1,0 +1,118 @@
+"""One input has one format, one header and one order of columns, and a file that disagrees is named."""
+
+import json
+
+import pytest
+from tests.apps.mapreduce_jobs import lines_of
+from tests.apps.reading import saved
+
+from tasksprint.apps.mapreduce import command
+
+JOB = "def map(row):\n    yield str(row), None\n"
+BY_SOURCE = "def map(row, source):\n    yield str(row), None\n"
+
+
+def warnings_of(result):
+    return result[0].get("warnings", [])
+
+
+@pytest.mark.parametrize(
+    ("job", "options", "count"), [("sort", {}, 1), (JOB, {"split_bytes": 8}, 1), (JOB, {"header": 1}, 0)]
+)
+def test_a_job_warns_of_parts_without_a_header(run, tmp_path, job, options, count):
+    saved(tmp_path / "in/part-00000.csv", "1,a\n2,b\n")
+    saved(tmp_path / "in/part-00001.csv", "3,c\n")
+    warnings = [each for each in warnings_of(run(job, tmp_path / "in", **options)) if "different headers" in each]
+    assert ["part-00001.csv" in each and "--header none" in each for each in warnings] == [True] * count
+
+
+@pytest.mark.parametrize(
+    ("job", "names", "count"),
+    [
+        (JOB, ["a.csv", "b.csv"], 1),
+        (BY_SOURCE, ["parts.csv", "partners.csv"], 0),
+        (BY_SOURCE, ["y=1/part-0.csv", "y=2/part-0.csv"], 1),
+        (BY_SOURCE, ["d/part-0.csv", "e/part-0.csv"], 0),
+    ],
+)
+def test_inputs_are_compared_unless_the_job_can_tell_them_apart(run, tmp_path, job, names, count):
+    paths = [saved(tmp_path / name, text) for name, text in zip(names, ["a,b\n1,2\n", "a,c\n1,2\n"], strict=True)]
+    assert ["('b', 'c')" in each for each in warnings_of(run(job, *paths))] == [True] * count
+
+
+def table(path, rows):
+    path.parent.mkdir(exist_ok=True)
+    if path.suffix == ".parquet":
+        pytest.importorskip("pyarrow.parquet").write_table(pytest.importorskip("pyarrow").Table.from_pylist(rows), path)
+    elif path.suffix == ".csv":
+        saved(path, "".join(",".join(cells) + "\n" for cells in [rows[0], *(row.values() for row in rows)]))
+    else:
+        saved(path, "\n".join(map(json.dumps, rows)))
+
+
+@pytest.mark.parametrize("form", ["csv", "jsonl", "parquet"])
+def test_the_first_column_is_the_same_in_all_files_of_an_input(run, tmp_path, form):
+    table(tmp_path / f"in/a.{form}", [{"id": "1", "v": "z"}, {"id": "3", "v": "x"}])
+    table(tmp_path / f"in/b.{form}", [{"v": "y", "id": "2"}])
+    table(tmp_path / f"other.{form}", [{"k": key, "w": "w"} for key in "123"])
+    values, outputs = run("join", tmp_path / "in", tmp_path / f"other.{form}", output_format="csv")
+    assert lines_of(outputs) == ["id,v,w", "1,z,w", "2,y,w", "3,x,w"]
+    job = "key_column = 1\n"
+    assert lines_of(run(job, tmp_path / "in")[1]) == ["1\tz", "3\tx", "2\ty"]
+    if form != "jsonl":
+        assert f"b.{form} has the columns of" in values["warnings"][0]
+        files = sorted((tmp_path / "in").iterdir())
+        assert lines_of(run("sort", *files, output_format="csv")[1]) == ["id,v", "1,z", "2,y", "3,x"]
+
+
+def test_an_object_without_the_key_column_is_not_joined_by_another_column(run, tmp_path):
+    left, right = saved(tmp_path / "a.jsonl", '{"id": 1, "n": 5}\n{"n": 1}'), saved(tmp_path / "b.jsonl", '{"id": 1}')
+    values, outputs = run("join", left, right)
+    assert lines_of(outputs) == ['{"id": 1, "n": 5}'] and "objects without 'id'" in values["warnings"][0]
+
+
+@pytest.mark.parametrize(
+    ("text", "row", "warning"),
+    [
+        ("ink,2\n", {"item": "ink", "n": "2"}, "b.csv seems to have no header"),
+        ("item;n\nink;2\n", {"item": "ink", "n": "2"}, "b.csv is separated by ';'"),
+        ("m,n,item\n0,2,ink\n", {"item": "ink", "n": "2", "m": "0"}, "b.csv have different headers ('m')"),
+    ],
+)
+def test_a_csv_file_that_disagrees_is_read_whole_and_named(run, tmp_path, text, row, warning):
+    saved(tmp_path / "in/a.csv", "item,n\npen,1\n")
+    saved(tmp_path / "in/b.csv", text)
+    values, outputs = run(JOB, tmp_path / "in", split_bytes=4)
+    assert lines_of(outputs) == [str({"item": "pen", "n": "1"}), str(row)]
+    assert [warning in each for each in values["warnings"]] == [True]
+
+
+def test_the_header_of_the_input_settles_a_delimiter_that_one_file_leaves_open(run, tmp_path):
+    saved(tmp_path / "in/a.csv", "item;price, EUR\npen;1\nink;2\n")
+    saved(tmp_path / "in/b.csv", "item;price, EUR\nnib;1,50\n")
+    assert lines_of(run(JOB, tmp_path / "in")[1])[-1] == str({"item": "nib", "price, EUR": "1,50"})
+
+
+@pytest.mark.parametrize("job", [JOB, "sort"])
+def test_a_file_of_another_format_is_named(run, tmp_path, job):
+    saved(tmp_path / "in/README", "hello\n")
+    saved(tmp_path / "in/a.csv", "a,b\n1,2\n")
+    (warning,) = warnings_of(run(job, tmp_path / "in"))
+    assert warning.startswith(str(tmp_path / "in/README")) and "a.csv" in warning
+
+
+def test_a_very_wide_header_is_compared_whole_but_not_sent_whole(run, tmp_path, monkeypatch):
+    monkeypatch.setattr(command, "SHAPES_BYTES", 10)
+    for name, last in (("a", "y"), ("b", "y"), ("c", "z")):
+        saved(tmp_path / f"in/{name}.csv", f"p,q,r,{last}\n1,2,3,4\n")
+    (warning,) = warnings_of(run(JOB, tmp_path / "in"))
+    assert "c.csv have different headers" in warning
+    assert json.loads(run.described(JOB, tmp_path / "in").spec.args)["job"]["shapes"][0]["columns"] == ["p", "q"]
+
+
+@pytest.mark.parametrize(("match", "rows", "warnings"), [(None, 2, 1), (True, 2, 0), (False, 1, 0)])
+def test_empty_keys_match_with_a_warning_unless_an_option_settles_it(run, tmp_path, match, rows, warnings):
+    path = saved(tmp_path / "a.csv", "k,a\n1,a\n,b\n")
+    result = run("join", path, path, options={} if match is None else {"match_empty": match})
+    assert result[0]["records"] == rows
+    assert ["match_empty=false" in each for each in warnings_of(result)] == [True] * warnings
