@@ -10,9 +10,12 @@ from numbers import Real
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
+from msgspec.structs import replace
+
 from tasksprint.api.errors import InvalidJob, JobNotFound
 from tasksprint.api.jobs import control, results
 from tasksprint.api.jobs.definition import app_of, encode_arguments
+from tasksprint.api.jobs.input_report import with_input_warnings
 from tasksprint.api.jobs.logs import read_logs
 from tasksprint.api.jobs.lookup import job_status, list_jobs
 from tasksprint.api.jobs.outages import through_outages
@@ -26,6 +29,7 @@ from tasksprint.submitter import messages
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_follower import wait_for_end
+from tasksprint.wire.messages import JobUpdate
 
 _T = TypeVar("_T")
 
@@ -78,9 +82,14 @@ class Job:
             JobCancelled: The job was cancelled.
             TimeoutError: The job has not ended within `timeout`.
         """
-        return results.result_of(
-            self._wait(lambda connection: wait_for_end(connection, self.id), timeout, keep_waiting)
-        )
+
+        async def ended(connection: ClusterConnection) -> JobUpdate:
+            update = await wait_for_end(connection, self.id)
+            if update.state == "failed":
+                return replace(update, error=await with_input_warnings(connection, self.id, update.error))
+            return update
+
+        return results.result_of(self._wait(ended, timeout, keep_waiting))
 
     def _wait(
         self, work: Callable[[ClusterConnection], Awaitable[_T]], timeout: float | None, keep_waiting: bool

@@ -1,10 +1,13 @@
-"""Report on the input of a job that reads files: how much there is, and the warnings of a job that has failed."""
+"""Describe the input of a job that reads files: its size, whether it is remote, and the warnings after a failure."""
 
 from __future__ import annotations
+
+from typing import Any
 
 from tasksprint.api.jobs.definition import FILE_APPS, JobDefinition, app_of
 from tasksprint.api.jobs.logs import read_logs
 from tasksprint.api.jobs.lookup import job_status
+from tasksprint.apps import App
 from tasksprint.apps.inputs import notices, plan
 from tasksprint.submitter.arguments import arguments_of
 from tasksprint.submitter.connection import ClusterConnection
@@ -14,19 +17,37 @@ from tasksprint.units import counted, size
 
 def input_totals(job: JobDefinition) -> str:
     """Return a line with the number and the size of the job's input files, or "" if the job does not list any."""
-    if job.app is None or job.app.name not in FILE_APPS:
+    if not _reads_files(job.app):
         return ""
-    arguments = arguments_of(job.spec, job.program)
-    listings = arguments.get("inputs") or [arguments.get("files", [])]
-    sizes = [each for listing in listings for _, each, _ in plan.files(listing)]
+    sizes = [each for _, each, _ in _input_files(arguments_of(job.spec, job.program))]
     return f"input: {counted(len(sizes), 'file')}, {size(sum(sizes))}"
+
+
+def uses_store(job: JobDefinition) -> bool:
+    """Return whether the job reads from or writes to a URL."""
+    if not _reads_files(job.app):
+        return False
+    arguments = arguments_of(job.spec, job.program)
+    has_target = isinstance(arguments, dict) and "target" in arguments
+    return has_target or any("://" in str(path) for path, _, _ in _input_files(arguments))
+
+
+def _reads_files(app: App | None) -> bool:
+    return app is not None and app.name in FILE_APPS
+
+
+def _input_files(arguments: Any) -> list[tuple[Any, int, str]]:
+    """Return the listed files. There are none if the user has given arguments of another form with `--args`."""
+    try:
+        return [file for listing in arguments.get("inputs") or [arguments["files"]] for file in plan.files(listing)]
+    except (AttributeError, KeyError, TypeError, ValueError):
+        return []
 
 
 async def with_input_warnings(connection: ClusterConnection, job_id: str, error: str) -> str:
     """Return the error of a failed job followed by the warnings about its input, which often name the cause."""
     try:
-        app = app_of((await job_status(connection, job_id)).get("scheduler", []))
-        if app is None or app.name not in FILE_APPS:
+        if not _reads_files(app_of((await job_status(connection, job_id)).get("scheduler", []))):
             return error
         logs = await read_logs(connection, job_id)
     except ClusterError:

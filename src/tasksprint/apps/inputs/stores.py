@@ -11,7 +11,7 @@ import json
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache, lru_cache
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -19,8 +19,9 @@ from tasksprint.sdk import TaskFailed
 
 # The prefixes of the environment variables from which the libraries of the stores take credentials and endpoints.
 VARIABLE_PREFIXES = ("AWS_", "AZURE_", "FSSPEC_", "GCSFS_", "GOOGLE_", "STORAGE_EMULATOR_")
-# Names a file with the caller's values of those variables. It is set only for the nodes of a local cluster.
-VARIABLES_FILE = "TASKSPRINT_STORE_VARIABLES"
+# The caller's values of those variables as a JSON object, or the path of a file that holds them. This is how they reach
+# the nodes of a local cluster, because a job's command and arguments are stored in the log.
+CALLERS_VARIABLES = "TASKSPRINT_STORE_VARIABLES"
 VERSION_FIELDS = ("ETag", "etag", "generation", "mtime", "LastModified", "last_modified", "modify", "created")
 
 Result = TypeVar("Result")
@@ -29,28 +30,30 @@ Variables = tuple[tuple[str, str], ...]
 _public_buckets: set[tuple[Variables, str]] = set()  # The buckets that could be read only without credentials.
 
 
-def save_variables(folder: Path) -> dict[str, str]:
-    """Save this process's credentials and endpoints in a private file, and return the variable that names the file.
+def variables_for_nodes() -> dict[str, str]:
+    """Return the environment in which a new local cluster gives its nodes this process's credentials and endpoints."""
+    return {CALLERS_VARIABLES: json.dumps(dict(_variables()))}
 
-    They reach the nodes of a local cluster this way, because a job's command and arguments are stored in the log.
+
+def saved_variables(folder: Path) -> str:
+    """Save this process's credentials and endpoints in a private file, for a local cluster that is already running.
+
+    Return the `NAME=VALUE` that the job's nodes need in order to find the file.
     """
     path = folder / "store-variables"
     path.touch(0o600)
-    path.write_text(json.dumps(_variables()))
-    return {VARIABLES_FILE: str(path)}
+    path.write_text(variables_for_nodes()[CALLERS_VARIABLES])
+    return f"{CALLERS_VARIABLES}={path}"
 
 
-@cache
 def adopt_variables() -> None:
-    """In a node of a local cluster, replace the credentials and endpoints with those that the caller has saved."""
-    if path := os.environ.get(VARIABLES_FILE):
-        try:
-            saved = json.loads(Path(path).read_text())
-        except OSError as error:
-            raise TaskFailed(f"cannot read the credentials of the job's caller from {path}: {error.strerror}") from None
+    """In a node of a local cluster, replace the credentials and endpoints with those of the caller."""
+    if given := os.environ.get(CALLERS_VARIABLES):
+        saved = json.loads(given if given.startswith("{") else Path(given).read_text())
         for name, _ in _variables():
             del os.environ[name]
         os.environ.update(saved)
+        del os.environ[CALLERS_VARIABLES]
 
 
 def _variables() -> Variables:

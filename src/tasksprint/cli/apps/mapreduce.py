@@ -22,6 +22,7 @@ from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.job_arguments import parse_assignments
 from tasksprint.cli.jobs.run import cluster_options, run_and_show, trace_option
 from tasksprint.cli.jobs.run_dashboard import dashboard_option
+from tasksprint.cli.jobs.store_variables import use_store_variables
 from tasksprint.cli.jobs.submit import shared_options, submit_and_show
 from tasksprint.cli.shared_options import PathArgument, variable
 
@@ -194,6 +195,7 @@ def run(
     cluster: dict[str, Any],
     **options: Any,
 ) -> None:
+    use_store_variables(options["variables"], is_local=True)
     with tempfile.TemporaryDirectory(prefix="tasksprint-") as folder:
         job = parse_mapreduce_job(words, settings, Path(folder), options)
         run_and_show(job, output, {**cluster, "trace": trace}, dashboard=dashboard)
@@ -217,5 +219,6 @@ def submit(
     **options: Any,
 ) -> None:
     refuse_standard_input(words)
+    use_store_variables(options["variables"], is_local=False)
     job = parse_mapreduce_job(words, settings, Path(), options)
     submit_and_show(cluster, job.retained(name, priority), output, detach)

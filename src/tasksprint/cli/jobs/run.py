@@ -14,11 +14,13 @@ import uvloop
 
 from tasksprint.api.connect import start_local
 from tasksprint.api.jobs.definition import JobDefinition
-from tasksprint.api.jobs.input_report import input_totals
+from tasksprint.api.jobs.input_report import input_totals, uses_store
 from tasksprint.api.jobs.local_run import run_locally
+from tasksprint.apps.inputs.stores import variables_for_nodes
 from tasksprint.cli.jobs.job_arguments import parse_job
 from tasksprint.cli.jobs.job_result import output_folder, show_result
 from tasksprint.cli.jobs.run_dashboard import dashboard_option, show
+from tasksprint.cli.jobs.store_variables import use_store_variables
 from tasksprint.cli.process_exit import cancel_on_signal
 from tasksprint.cli.progress_display import ProgressDisplay, display
 from tasksprint.cli.setup.completion import files, jobs
@@ -134,6 +136,7 @@ def run(
     tasksprint run FOLDER_WITH_TASKSPRINT_TOML
     tasksprint run --scheduler CMD --node CMD
     """
+    use_store_variables(variables, is_local=True)
     job = parse_job(what, words, scheduler=scheduler, node=node, files=files, args=args, seed=seed, variables=variables)
     run_and_show(job, output, {**cluster, "trace": trace}, dashboard=dashboard)
 
@@ -143,6 +146,8 @@ def run_and_show(job: JobDefinition, output: Path | None, cluster: dict[str, Any
     on_end = functools.partial(show_result, app=job.app, target=output_folder(job.spec.name, output))
     if totals := input_totals(job):
         click.echo(totals, err=True)
+    if uses_store(job):
+        cluster = {**cluster, "environment": variables_for_nodes()}
     uvloop.run(run_job(job, cluster, on_end, dashboard=dashboard))
 
 

@@ -23,6 +23,7 @@ from tasksprint.cli.cluster_options import ClusterOptions, job_id_of, on_cluster
 from tasksprint.cli.jobs.job_arguments import parse_job
 from tasksprint.cli.jobs.job_result import output_folder, show_result
 from tasksprint.cli.jobs.run import job_options
+from tasksprint.cli.jobs.store_variables import use_store_variables
 from tasksprint.cli.progress_display import display
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.job_follower import Outcome
@@ -84,6 +85,7 @@ def submit(
             )
         cluster.run(lambda connection: follow_existing(connection, job_id, output))
         return
+    use_store_variables(variables, is_local=False)
     job = parse_job(what, words, scheduler=scheduler, node=node, files=files, args=args, seed=seed, variables=variables)
     submit_and_show(cluster, job.with_command_files().retained(name, priority), output, detach)
 
