@@ -37,12 +37,26 @@ groups:
           summary: The leader changes frequently.
           action: Check the coordinators' logs for the reason. A slow disk is a common cause.
       - alert: TaskSprintNoMachines
-        expr: tasksprint_jobs > 0 and tasksprint_clients == 0
+        expr: tasksprint_tasks_unfinished > 0 and tasksprint_slots == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: Jobs are waiting, but no client is alive.
-          action: Start `tasksprint client` on a machine.
+          summary: Tasks are waiting, but no client with slots is alive.
+          action: "Start `tasksprint client` on a machine. With an autoscaler, `tasksprint status` says why there is none."
+      - alert: TaskSprintAllocationsWait
+        expr: tasksprint_autoscaler_shortage == 1 and on (instance) tasksprint_allocations_live == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The autoscaler has had no machine for 15 minutes: {{ $labels.why }}"
+          action: "Check with `squeue --start` whether the request can be met, and change it with `tasksprint up slurm`."
+      - alert: TaskSprintAutoscalerFails
+        expr: tasksprint_autoscaler_error == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The autoscaler reports: {{ $labels.error }}"
+          action: "Fix the cause, or change the request with `tasksprint up slurm`."
       - alert: TaskSprintJobStandsStill
         expr: tasksprint_job_stalled == 1
         for: 15m

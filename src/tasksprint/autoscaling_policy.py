@@ -1,14 +1,16 @@
 """The autoscaling policy: which allocations to request from a batch system, and which to give back.
 
-An *allocation* is one batch job that runs one client. In each round, `decide` compares the cluster's demand with the
-batch system's queue. This module does no I/O, so the simulator runs it unchanged.
+An *allocation* is one batch job that runs a client on each of its hosts. In each round, `decide` compares the
+cluster's demand with the batch system's queue. This module does no I/O, so the simulator runs it unchanged.
 
 1. The target is the number of allocations that would run all runnable tasks at once, between the minimum and the
    maximum. Tasks that no allocation could run do not count. What an allocation offers is learned from the first one.
-2. Every allocation in the queue counts against the maximum, in whatever state.
+2. Every allocation in the queue counts against the maximum, in whatever state. Towards the target count only those
+   that have a live client, are pending, or have just started.
 3. A running allocation is drained when it has been idle for a while, is near its time limit, or is outdated. Its
    replacement is requested ahead of that, if the maximum allows it.
 4. A failed submission, or an allocation whose client never joins, delays the next submission exponentially.
+5. If there are several kinds of allocation, each task counts for one kind, and these rules apply to each kind.
 
 The queue is the only durable state. `Memory` holds timers and estimates, and a restarted autoscaler begins without
 them. The one thing that the queue may not show is a submission that timed out or was interrupted, because the batch
@@ -18,7 +20,7 @@ system may still accept it. So nothing is submitted for SETTLE_S after such a su
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from enum import Enum
 from itertools import count, islice
 
@@ -35,6 +37,10 @@ from tasksprint.view.state.records import Need
 SETTLE_S = 30.0
 BACKOFF_MAX_S = 900.0
 JOIN_S = 300.0  # A running allocation that has no live client for this long is cancelled.
+# How long a running allocation without a live client is still relied on: before its client has started, and afterwards.
+START_S, LOST_S = 120.0, 15.0
+# An allocation that has lost its client for this long is cancelled if its replacement would exceed the maximum.
+BLOCKING_S = 45.0
 DRAIN_MAX_S = 600.0  # Draining begins this long before the time limit, or a fifth of the limit if that is shorter.
 PENDING_MAX = 16  # The maximum number of allocations that may wait in the batch system's queue at a time.
 
@@ -54,8 +60,15 @@ class Allocation(Struct, frozen=True):
     phase: Phase
     limit_s: float = math.inf
     left_s: float = math.inf
-    client: str = ""  # The id of the allocation's client, or "" until that client has started.
+    clients: tuple[str, ...] = ()  # The ids of the allocation's clients that have started.
     outdated: bool = False  # Whether the allocation was submitted with options that differ from the current ones.
+    kind: str = ""
+    is_suspended: bool = False  # Whether the batch system has started the allocation, but is not running it now.
+
+    @property
+    def has_started(self) -> bool:
+        """Whether the allocation is past its start, so that it should have a live client."""
+        return bool(self.clients) or self.is_suspended
 
     @property
     def drain_s(self) -> float:
@@ -69,8 +82,10 @@ class Rules(Struct, frozen=True):
     minimum: int
     maximum: int
     idle_s: float
-    slots: int = 0  # The slots of one allocation, or 0 if unknown.
-    memory: int = 0  # The memory of one allocation in bytes, or 0 if unknown.
+    slots: int = 0  # The slots of one client, or 0 if unknown.
+    memory: int = 0  # The memory of one client in bytes, or 0 if unknown.
+    labels: tuple[str, ...] = ()  # The labels that each client is known to have, including those for its GPUs.
+    hosts: int = 1  # The number of clients in one allocation.
 
 
 class Memory(Struct, frozen=True):
@@ -121,25 +136,74 @@ def after_new_options(memory: Memory, now_s: float) -> Memory:
     return Memory(not_before_s=min(memory.not_before_s, now_s + SETTLE_S))
 
 
+def decide_for_kinds(
+    rules: Mapping[str, Rules], memories: Mapping[str, Memory], now_s: float, queue: Sequence[Allocation],
+    demand: Demand,
+) -> tuple[dict[str, Memory], dict[str, Plan]]:  # fmt: skip
+    """Run `decide` for each kind of allocation, with its share of the demand. The default kind must come first."""
+    kind_of = {need: _kind_for(rules, memories, need) for need, _ in demand.tasks}
+    taken, after, plans = {one.number for one in queue}, {}, {}
+    for index, kind in enumerate(rules):
+        tasks, clients = [pair for pair in demand.tasks if kind_of[pair[0]] == kind], demand.clients
+        if index and not tasks and any(other is not None for other in kind_of.values()):
+            # The tasks of other kinds run on these clients too, but must not keep them, and their GPUs, allocated.
+            clients = [replace(client, idle_ms=math.ceil(1000 * rules[kind].idle_s)) for client in clients]
+        own = [one for one in queue if one.kind == kind]
+        share = Demand(tasks, clients, 0 if index else demand.voters)
+        after[kind], plans[kind] = decide(rules[kind], memories[kind], now_s, own, share, taken)
+        taken.update(plans[kind].submit)
+    return after, plans
+
+
+def unserved(rules: Mapping[str, Rules], memories: Mapping[str, Memory], demand: Demand) -> list[Need]:
+    """Return the needs of the tasks that no kind of allocation can run."""
+    return [need for need, _ in demand.tasks if _kind_for(rules, memories, need) is None]
+
+
+def _kind_for(rules: Mapping[str, Rules], memories: Mapping[str, Memory], need: Need) -> str | None:
+    """Return the kind that is to run tasks with this need, or None if none can.
+
+    A kind that is known to have the need's labels is best, and then one with few GPUs. If some kinds have no GPUs, a
+    kind with GPUs serves only the tasks that ask for one of its labels.
+    """
+    gpus = {kind: gpu_labels.wanted(own.labels) for kind, own in rules.items()}
+    fitting = [
+        kind
+        for kind, own in rules.items()
+        if _tasks_per_client(own, memories[kind].offers, need)
+        and (not gpus[kind] or all(gpus.values()) or set(need.labels) & set(own.labels))
+    ]
+    return min(fitting, key=lambda kind: (len(set(need.labels) - set(rules[kind].labels)), gpus[kind]), default=None)
+
+
 def decide(
-    rules: Rules, memory: Memory, now_s: float, queue: Sequence[Allocation], demand: Demand
+    rules: Rules, memory: Memory, now_s: float, queue: Sequence[Allocation], demand: Demand, taken: Collection[int] = ()
 ) -> tuple[Memory, Plan]:
-    """Run one round of the autoscaling policy. Return the state for the next round, and the actions to take now."""
-    clients = {client.id: client for client in demand.clients}
+    """Run one round of the autoscaling policy. Return the state for the next round, and the actions to take now.
+
+    `taken` has the numbers of allocations of other kinds.
+    """
+    joined = _joined(queue, demand)
+    queue = [replace(one, phase=Phase.RUNNING) if one.id in joined else one for one in queue]
     running = [one for one in queue if one.phase is Phase.RUNNING]
-    joined = {one.id: clients[one.client] for one in running if one.client in clients}
     memory = _observe(memory, now_s, queue, joined)
     target = max(rules.minimum, math.ceil(min(rules.maximum, _allocations_needed(rules, memory.offers, demand))))
 
-    stuck = [one for one in running if now_s - memory.absent_since_s.get(one.id, now_s) >= JOIN_S]
-    cancel = [(one, "it has no live client") for one in stuck]
-    staying = [one for one in running if one not in stuck and not (one.id in joined and joined[one.id].draining)]
+    absent_s = {id: now_s - since_s for id, since_s in memory.absent_since_s.items()}
+    lost = [one for one in running if one.id in absent_s and absent_s[one.id] >= _patience_s(one)]
+    staying = [one for one in running if one not in lost and not (one.id in joined and joined[one.id].draining)]
     drain = _to_drain(rules, memory, now_s, staying, joined)
     leaving = {one.id for one, _ in drain}
     lasting = sum(one.id not in leaving and not one.outdated and one.left_s > 2 * one.drain_s for one in staying)
 
-    cancel += [(one, "its options are outdated") for one in queue if one.phase is Phase.PENDING and one.outdated]
     pending = [one for one in queue if one.phase is Phase.PENDING and not one.outdated]
+    is_blocked = len(queue) >= rules.maximum and lasting + len(pending) < target
+    cancel = [
+        (one, "it has no live client")
+        for one in lost
+        if absent_s[one.id] >= (BLOCKING_S if is_blocked and one.has_started else JOIN_S)
+    ]
+    cancel += [(one, "its options are outdated") for one in queue if one.phase is Phase.PENDING and one.outdated]
     surplus = min(len(pending), lasting + len(pending) - target)
     # A place in the batch system's queue is valuable, so cancel surplus pending allocations only after the idle
     # timeout, unless the maximum was lowered.
@@ -151,13 +215,28 @@ def decide(
     wanted = max(rules.minimum, min(target, memory.target)) if lasting else target
     batch = 1 if memory.failed_starts else max(1, PENDING_MAX >> 2 * memory.rejections)
     new = min(wanted - lasting - len(pending), rules.maximum - len(queue), PENDING_MAX - len(pending), batch)
-    taken = {one.number for one in queue}
-    free = (number for number in count() if number not in taken)
+    used = {*taken, *(one.number for one in queue)}
+    free = (number for number in count() if number not in used)
     submit = list(islice(free, max(0, new))) if now_s >= memory.not_before_s else []
 
     unproven = memory.unproven - {one.number for one, _ in cancel if one.phase is Phase.PENDING}
     memory = replace(memory, target=target, surplus_since_s=surplus_since_s, unproven=unproven)
     return memory, Plan(submit, cancel, drain)
+
+
+def _joined(queue: Sequence[Allocation], demand: Demand) -> dict[str, ClientLoad]:
+    """Return the combined load of the live clients of each allocation that has any, by the allocation's id."""
+    clients, joined = {client.id: client for client in demand.clients}, {}
+    for one in queue:
+        if one.phase is not Phase.ENDING and (live := [clients[id] for id in one.clients if id in clients]):
+            idle_ms, is_draining = min(client.idle_ms for client in live), all(client.draining for client in live)
+            joined[one.id] = replace(live[0], idle_ms=idle_ms, draining=is_draining)
+    return joined
+
+
+def _patience_s(allocation: Allocation) -> float:
+    """Return for how long a running allocation without a live client is expected to get one."""
+    return 0 if allocation.is_suspended else LOST_S if allocation.has_started else START_S
 
 
 def _backoff_s(failures: int) -> float:
@@ -213,17 +292,20 @@ def _allocations_needed(rules: Rules, offers: frozenset[Need], demand: Demand) -
     """Return how many allocations would run all tasks at once, not rounded."""
     shares, probe = [], 0.0
     for need, tasks in demand.tasks:
-        if offers:
-            fitting = [_capacity(offer, need) for offer in offers if set(need.labels) <= set(offer.labels)]
-            capacity = max(fitting, default=0)
-        else:
-            capacity = _capacity(Need(rules.slots or need.slots, need.labels, rules.memory), need)
-            if capacity and (need.labels or not rules.slots):
-                # Request a single allocation, to learn whether such tasks fit on one, and how many do.
-                capacity, probe = 0, 1.0
-        if capacity:
-            shares.append(tasks / capacity)
-    return max(probe, demand.voters, round(math.fsum(shares), 9))
+        capacity = _tasks_per_client(rules, offers, need)
+        if capacity and not offers and (not set(need.labels) <= set(rules.labels) or not rules.slots):
+            probe = 1.0  # Request a single allocation, to learn whether such tasks fit on one, and how many do.
+        elif capacity:
+            shares.append(tasks / capacity / rules.hosts)
+    return max(probe, demand.voters / rules.hosts, round(math.fsum(shares), 9))
+
+
+def _tasks_per_client(rules: Rules, offers: frozenset[Need], need: Need) -> int:
+    """Return how many such tasks a client can run at once. Until one has joined, assume that it has what is unknown."""
+    if offers:
+        return max((_capacity(offer, need) for offer in offers if set(need.labels) <= set(offer.labels)), default=0)
+    labels = rules.labels if gpu_labels.wanted(rules.labels) else need.labels
+    return _capacity(Need(rules.slots or need.slots, labels, rules.memory), need)
 
 
 def _capacity(offer: Need, need: Need) -> int:

@@ -231,8 +231,8 @@ def test_arguments_of_the_wrong_type_are_explained(cluster, done):
         cluster.job(5)
     with pytest.raises(TypeError, match="number of seconds"):
         done.result("1")
-    with pytest.raises(TypeError, match=r"c\.address"):
-        Executor(cluster)
+    with pytest.raises(TypeError, match="or a Cluster"):
+        Executor(done)
 
 
 def test_a_bad_mapreduce_job_is_rejected(cluster):

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from tasksprint import ActorFailed, Executor, TaskFailed
-from tasksprint.deploy.slurm import autoscaler
+from tasksprint.deploy.slurm import settings as scaling
 from tasksprint.executor.actors import definition
 from tasksprint.executor.actors.step_tasks import Setups
 from tasksprint.executor.options import DEFAULTS
@@ -25,15 +25,17 @@ SETTINGS_OF_0_3 = {
 
 
 def test_the_settings_of_the_autoscaler(tmp_path, monkeypatch):
-    monkeypatch.setattr(autoscaler, "login_folder", lambda cluster: tmp_path)
+    monkeypatch.setattr(scaling, "login_folder", lambda cluster: tmp_path)
     path = tmp_path / "scaling.json"
     path.write_text(json.dumps(SETTINGS_OF_0_3))
-    settings = autoscaler.load_settings("slurm")
+    settings = scaling.load_settings("slurm")
     settings.save("slurm")
-    assert json.loads(path.read_text()) == {**SETTINGS_OF_0_3, "version": 1}
+    saved = json.loads(path.read_text())
+    assert (saved["clusters"], saved["version"]) == ([""], 1)
+    assert all(saved[part].items() >= SETTINGS_OF_0_3[part].items() for part in ("rules", "options"))
     path.write_text(later := '{"version": 2, "rules": []}')
-    for use in (autoscaler.load_settings, settings.save):
-        with pytest.raises(autoscaler.DeployError, match="format version 2"):
+    for use in (scaling.load_settings, settings.save):
+        with pytest.raises(scaling.DeployError, match="format version 2"):
             use("slurm")
     assert path.read_text() == later
 

@@ -6,7 +6,16 @@ from typing import Any
 
 import pytest
 
-from tasksprint.autoscaling_policy import Allocation, Memory, Phase, Rules, after_submission, decide
+from tasksprint.autoscaling_policy import (
+    Allocation,
+    Memory,
+    Phase,
+    Rules,
+    after_submission,
+    decide,
+    decide_for_kinds,
+    unserved,
+)
 from tasksprint.view.placement.demand import ClientLoad, Demand
 from tasksprint.view.state.records import Need
 
@@ -15,11 +24,11 @@ RULES = Rules(0, 10, 60, slots=8)
 
 
 def running(number: int, **changes: Any) -> Allocation:
-    return Allocation(str(number), number, Phase.RUNNING, client=str(number), **changes)
+    return Allocation(str(number), number, Phase.RUNNING, clients=(str(number),), **changes)
 
 
 def demand(tasks: int, *queue: Allocation, idle_ms: int = 0) -> Demand:
-    return Demand([(ONE, tasks)] if tasks else [], [ClientLoad(one.client, OFFER, idle_ms, False) for one in queue])
+    return Demand([(ONE, tasks)] if tasks else [], [ClientLoad(one.id, OFFER, idle_ms, False) for one in queue])
 
 
 @pytest.mark.parametrize(
@@ -83,3 +92,73 @@ def test_an_allocation_that_ends_before_its_client_joins_causes_a_pause() -> Non
 
 def test_a_quorum_gets_enough_allocations_although_one_has_free_slots() -> None:
     assert decide(RULES, Memory(), 0, [], Demand([], [], voters=2))[1].submit == [0, 1]
+
+
+@pytest.mark.parametrize(
+    ("allocation", "replaced_s"),
+    [(running(0), 15), (running(0, is_suspended=True), 0), (Allocation("0", 0, Phase.RUNNING), 120)],
+)
+def test_an_allocation_without_a_live_client_is_not_capacity(allocation: Allocation, replaced_s: int) -> None:
+    memory, submitted = Memory(), []
+    for now_s in range(0, 200, 5):
+        memory, plan = decide(RULES, memory, now_s, [allocation], demand(1))
+        submitted += [now_s] * len(plan.submit)
+        assert not plan.cancel
+    assert submitted[0] == replaced_s
+
+
+def test_an_allocation_that_has_lost_its_client_makes_room_for_its_replacement() -> None:
+    rules, queue = Rules(0, 1, 60), [running(0)]
+    memory, _ = decide(rules, Memory(), 0, queue, demand(1))
+    assert [len(decide(rules, memory, now_s, queue, demand(1))[1].cancel) for now_s in (40, 50)] == [0, 1]
+    assert not decide(rules, memory, 50, queue, demand(0))[1].cancel
+
+
+def test_an_allocation_with_a_live_client_is_capacity_in_any_state() -> None:
+    queue = [running(0, is_suspended=True), Allocation("1", 1, Phase.PENDING, clients=("1",))]
+    memory, plan = decide(RULES, Memory(target=2), 0, queue, demand(16, *queue))
+    assert not plan.submit and len(decide(RULES, memory, 99, queue, demand(0, *queue, idle_ms=99_000))[1].drain) == 2
+
+
+def test_the_hosts_of_an_allocation_share_its_tasks_and_its_idle_time() -> None:
+    rules = Rules(0, 10, 60, slots=8, hosts=2)
+    assert decide(rules, Memory(), 0, [], demand(33))[1].submit == [0, 1, 2]
+    queue = [Allocation("0", 0, Phase.RUNNING, clients=("a", "b"))]
+    memory = Memory(idle_since_s={"0": 0})
+    for idle_ms, drained in ((0, 0), (99_000, 1)):
+        clients = [ClientLoad("a", OFFER, 99_000, False), ClientLoad("b", OFFER, idle_ms, False)]
+        assert len(decide(rules, memory, 99, queue, Demand([], clients))[1].drain) == drained
+
+
+KINDS = {
+    "": Rules(0, 10, 60, slots=8, memory=1000),
+    "four": Rules(0, 10, 60, slots=16, labels=("gpus:1", "gpus:2", "gpus:3", "gpus:4")),
+    "gpu": Rules(0, 10, 60, slots=16, labels=("gpus:1",)),
+    "large": Rules(0, 10, 60, slots=8, memory=9000, labels=("large",)),
+}
+NEW = dict.fromkeys(KINDS, Memory())
+
+
+@pytest.mark.parametrize(
+    ("need", "expected"),
+    [(ONE, {"": 1}), (Need(1, ("gpus:1",), 0), {"gpu": 4}), (Need(1, ("gpus:2",), 0), {"four": 2}),
+     (Need(1, (), 4000), {"large": 2}), (Need(1, ("large",), 0), {"large": 1}), (Need(16, (), 0), {})],
+)  # fmt: skip
+def test_four_tasks_request_only_the_kind_that_suits_them(need: Need, expected: dict[str, int]) -> None:
+    tasks = Demand([(need, 4)], [])
+    _, plans = decide_for_kinds(KINDS, NEW, 0, [], tasks)
+    assert {kind: len(plan.submit) for kind, plan in plans.items() if plan.submit} == expected
+    assert unserved(KINDS, NEW, tasks) == ([] if expected else [need])
+
+
+def test_allocations_of_different_kinds_get_different_numbers() -> None:
+    queue = [Allocation("1", 1, Phase.PENDING, kind="large")]
+    _, plans = decide_for_kinds(KINDS, NEW, 0, queue, Demand([(ONE, 16), (Need(1, ("gpus:1",), 0), 1)], []))
+    assert (plans[""].submit, plans["gpu"].submit) == ([0, 2], [3])
+
+
+def test_tasks_without_gpus_do_not_keep_an_allocation_with_gpus() -> None:
+    queue = [running(0, kind="gpu"), running(1)]
+    memories, _ = decide_for_kinds(KINDS, NEW, 0, queue, demand(16, *queue))
+    _, plans = decide_for_kinds(KINDS, memories, 60, queue, demand(16, *queue))
+    assert [one.number for plan in plans.values() for one, _ in plan.drain] == [0]

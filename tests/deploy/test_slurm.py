@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import errno
 import fcntl
+import itertools
 import math
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -13,14 +15,18 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
+from tasksprint.api.slurm_options import OPTIONS, checked
 from tasksprint.cli.deploy.up_slurm import up_slurm
 from tasksprint.deploy import host
 from tasksprint.deploy.deployment import Deployment, load_deployment, stop_deployment
 from tasksprint.deploy.errors import DeployError
-from tasksprint.deploy.slurm import batch, commands, elastic, fixed, heartbeat, spread
+from tasksprint.deploy.slurm import allocation, autoscaler, batch, commands, elastic, fixed, heartbeat, spread
 from tasksprint.deploy.slurm.batch import BatchOptions
 from tasksprint.deploy.slurm.commands import Element, Rejected, Slurm, with_slurm
 from tasksprint.storage import StorageError, disk
+from tasksprint.view.placement.demand import Demand
+from tasksprint.view.state.records import Need
+from tasksprint.wire.scaling import ScalingStatus
 
 
 @pytest.fixture(autouse=True)
@@ -34,9 +40,14 @@ class Stubs:
     def __init__(self) -> None:
         self.answers: dict[str, list[str | Exception]] = {}
         self.calls: list[tuple[str, ...]] = []
+        self.array_size: int | None = None
 
     async def run(self, *command: str, stdin: str = "") -> str:
         self.calls.append(command)
+        if command[0] == "sbatch" and self.array_size is not None:
+            array = next((word for word in command if word.startswith("--array=")), None)
+            if array and int(array.rpartition("-")[2]) >= self.array_size:
+                raise Rejected("sbatch: error: Batch job submission failed: Invalid job array specification")
         answers = self.answers.get(command[0], [""])
         answer = answers.pop(0) if len(answers) > 1 else answers[0]
         if isinstance(answer, Exception):
@@ -95,7 +106,7 @@ def test_down_fails_while_a_job_is_still_running(stubs: Stubs, monkeypatch: pyte
 
 def test_variables_that_hide_jobs_or_describe_another_job_are_dropped() -> None:
     kept = {"SLURM_CONF": "a", "SBATCH_ACCOUNT": "b", "SBATCH_WAIT_ALL_NODES": "1"}
-    dropped = ["SQUEUE_STATES", "SCANCEL_NAME", "SBATCH_WAIT", "SLURM_JOB_ID", "SLURM_MEM_PER_NODE"]
+    dropped = ["SQUEUE_STATES", "SCANCEL_NAME", "SBATCH_WAIT", "SLURM_JOB_ID", "SLURM_MEM_PER_NODE", "SLURM_GTIDS"]
     assert commands.misleading_variables(kept | dict.fromkeys(dropped, "1")) == dropped
 
 
@@ -128,6 +139,9 @@ def test_all_time_formats_of_sbatch_are_understood(text: str, seconds: float) ->
         (["--sbatch=-c 4"], "#SBATCH -c4", "--exclusive"),
         (["--gpus=2", "--sbatch=--gres=gpu:a100:2"], "--client=--gpus=2", "--gres=gpu:2"),
         (["--time=2"], "#SBATCH --time=2", "--signal"),
+        (["--sbatch=-N 2"], "srun ", "--nodes=1"),
+        (["--sbatch=--nodes=1"], "--signal=B:TERM", "srun "),
+        (["--interface=ib0", "--ports=7100-7110"], "--interface=ib0 --ports=7100-7110", "--listen"),
     ],
 )
 def test_the_script_requests_what_the_user_asked_for(words: list[str], present: str, absent: str) -> None:
@@ -136,8 +150,11 @@ def test_the_script_requests_what_the_user_asked_for(words: list[str], present: 
 
 
 @pytest.mark.parametrize(
-    "words", [[], ["--nodes=2", "--max=2"], ["--nodes=2", "--min=0"], ["--min=3", "--max=2"], ["--max=1", "--memory=x"]]
-)
+    "words",
+    [[], ["--nodes=2", "--max=2"], ["--nodes=2", "--min=0"], ["--min=3", "--max=2"], ["--max=1", "--memory=x"],
+     ["--max=1", "--ports=9-8"], ["--nodes=1", "--kind", "gpu", "--gpus 1"], ["--max=1", "--kind", "gpu", "--nodes 1"],
+     ["--max=1", "--kind", "gpu", "--gpu 1"], ["--max=1", "--kind", "a/b", ""], ["--max=1", "--kind", "a", "--min 2"]],
+)  # fmt: skip
 def test_contradictory_options_are_usage_errors(words: list[str]) -> None:
     assert CliRunner().invoke(up_slurm, words).exit_code == 2
 
@@ -169,10 +186,10 @@ def test_a_file_system_without_locks_is_reported_as_such(tmp_path: Path, monkeyp
 def test_an_allocation_ends_only_after_the_heartbeats_have_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
     beats = [heartbeat.Heartbeat("login", second) for second in range(50)]
     clock = iter(range(0, 10**6, 100))
-    monkeypatch.setattr(heartbeat, "_read", lambda cluster: beats.pop(0) if beats else None)
-    monkeypatch.setattr(heartbeat, "time", type("Clock", (), {"monotonic": lambda: next(clock)}))
+    monkeypatch.setattr(heartbeat, "read", lambda cluster: beats.pop(0) if beats else None)
+    monkeypatch.setattr(allocation, "time", type("Clock", (), {"monotonic": lambda: next(clock)}))
     monkeypatch.setattr(heartbeat, "BEAT_S", 0)
-    asyncio.run(heartbeat.wait_until_gone("lab", print))
+    asyncio.run(allocation.follow_autoscaler("lab", Path(), print))
     assert not beats
 
 
@@ -182,3 +199,136 @@ def test_an_autoscaler_on_another_login_host_is_found_by_its_heartbeat(time_s: f
     beat = heartbeat.Heartbeat("elsewhere", time_s)
     (heartbeat.login_folder("lab") / "heartbeat.json").write_bytes(msgspec.json.encode(beat))
     assert heartbeat.other_host("lab") == expected
+
+
+@pytest.mark.parametrize(("sign_of_life", "expected"), [("none", ""), ("beats", "elsewhere"), ("answers", "elsewhere")])
+def test_only_a_dead_autoscaler_on_another_login_host_is_replaced(
+    sign_of_life: str, expected: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path, clock = heartbeat.login_folder("lab") / "heartbeat.json", itertools.count()
+    path.parent.mkdir(parents=True)
+    path.write_text('{"host": "elsewhere", "time_s": 1e12}')
+
+    async def answers(cluster: str) -> bool:
+        if sign_of_life == "beats":
+            path.write_text('{"host": "elsewhere", "time_s": 2e12}')
+        return sign_of_life == "answers"
+
+    monkeypatch.setattr(heartbeat, "coordinator_answers", answers)
+    monkeypatch.setattr(heartbeat, "time", type("Clock", (), {"monotonic": lambda: next(clock), "time": lambda: 0}))
+    monkeypatch.setattr(heartbeat, "BEAT_S", 0)
+    asyncio.run(heartbeat.remove_if_dead("lab"))
+    assert heartbeat.other_host("lab") == expected
+
+
+def test_an_orphan_of_a_script_cancels_the_pending_allocations(stubs: Stubs, monkeypatch: pytest.MonkeyPatch) -> None:
+    settings = msgspec.structs.replace(elastic.settings_for(checked({"max": 2})), is_temporary=True)
+    settings.save("lab")
+    monkeypatch.setattr(allocation, "SCRIPT_ORPHAN_S", 0)
+    asyncio.run(allocation.follow_autoscaler("lab", Path(), print))
+    assert [call[:2] for call in stubs.calls] == [("scancel", "--state=PENDING")]
+
+
+@pytest.mark.parametrize(("array_size", "count", "sizes"), [(0, 2, [1, 1]), (1001, 1003, [1001, 1, 1])])
+def test_machines_that_no_array_can_hold_become_jobs_of_their_own(
+    stubs: Stubs, array_size: int, count: int, sizes: list[int]
+) -> None:
+    stubs.array_size, stubs.answers = array_size, {"sbatch": ["7", "8", "9"]}
+
+    async def work(slurm: Slurm) -> list[list[Element]]:
+        return [new async for new in slurm.submit(batch.submission("lab", range(count), BatchOptions()))]
+
+    jobs = with_slurm(work)
+    assert [len(job) for job in jobs] == sizes and [one.number for job in jobs for one in job] == list(range(count))
+    folder, last = stubs.calls[-1][-1].removeprefix("--chdir="), jobs[-1][0]
+    stubs.answers["squeue"] = [f"{last.job} N/A PENDING None|UNLIMITED|UNLIMITED|{folder}\n5 N/A RUNNING None|1|1|/tmp"]
+    assert with_slurm(lambda slurm: slurm.find()) == [last] and last.id == last.job
+
+
+def test_waiting_for_slurm_queries_it_less_and_less_often() -> None:
+    assert list(itertools.islice(commands.poll_pauses(), 6)) == [1, 2, 4, 8, 15, 15]
+
+
+@pytest.mark.parametrize(
+    ("setup", "last_line"),
+    [(["export WORD='a b'", "WORD=$WORD!"], "a b!"), (["(exit 3)", "true"], "`(exit 3)` failed with exit code 3")],
+)
+def test_the_setup_runs_first_and_stops_the_job_if_it_fails(setup: list[str], last_line: str) -> None:
+    options = batch.options_for(checked({"nodes": 1, "setup": setup, "tasksprint": "sh -c 'echo $WORD'"}))
+    script = batch.submission("lab", [0], options).script
+    done = subprocess.run(["sh", "-c", f"SLURM_ARRAY_TASK_ID=0\n{script}"], capture_output=True, text=True, check=False)
+    assert (done.stdout + done.stderr).strip().endswith(last_line)
+
+
+def test_a_job_runs_this_installation_whatever_its_path_and_directory(tmp_path: Path) -> None:
+    (tmp_path / "tasksprint.py").write_text("raise SystemExit(9)")
+    command = ["/bin/sh", "-c", f"{batch.this_installation()} --version"]
+    assert b"version" in subprocess.check_output(command, cwd=tmp_path, env={"PATH": "/usr/bin:/bin"})
+
+
+def test_a_kind_inherits_the_options_that_it_does_not_set() -> None:
+    words = ["--max=9", "--slots=2", "--sbatch=-Alab", "--kind", "gpu", "--max 1 --gpus 1 --sbatch=-pgpu", "--print"]
+    _, default, gpu = CliRunner().invoke(up_slurm, words).output.split("#!/bin/bash")
+    assert "gres" not in default and all(word in gpu for word in ("--gres=gpu:1", "-Alab", "-pgpu", "per-task=2"))
+
+
+def test_the_command_has_every_option_of_the_method() -> None:
+    assert {parameter.name for parameter in up_slurm.params} == {*OPTIONS, "kinds", "only_print"}
+
+
+@pytest.mark.parametrize(
+    ("values", "error", "says"),
+    [
+        ({"slot": 2}, TypeError, "did you mean 'slots'"),
+        ({"partition": "long"}, TypeError, 'sbatch="--partition=long"'),
+        ({"slots": True}, TypeError, "slots must be an integer"),
+        ({"time": 60}, TypeError, "time must be a string"),
+        ({"time": "1\nrm x"}, ValueError, "line break"),
+        ({"setup": [1]}, TypeError, "a string or a list of strings"),
+        ({"slots": 0}, ValueError, "slots must be from 1"),
+        ({"cluster": "../x"}, ValueError, "up to 40 letters"),
+        ({"kinds": ["gpu"]}, TypeError, "must map names to options"),
+    ],
+)
+def test_wrong_options_of_the_method_are_explained(values: dict[str, Any], error: type[Exception], says: str) -> None:
+    with pytest.raises(error, match=says):
+        checked({"max": 1, **values})
+
+
+class Coordinator:
+    """Stands in for the connection to a coordinator that has one waiting task, and keeps the latest report."""
+
+    def __init__(self) -> None:
+        self.status = ScalingStatus(0)
+
+    async def query(self, query: object) -> Any:
+        return msgspec.to_builtins(Demand([(Need(1, (), 0), 1)], []))
+
+    async def answer(self, make: Any) -> None:
+        self.status = msgspec.convert(msgspec.to_builtins(make(1).status), ScalingStatus)
+
+
+@pytest.mark.parametrize(
+    ("answers", "why"),
+    [
+        ({"squeue": ["", "7 0 PENDING PartitionDown|1:00|1:00"]}, "waiting in Slurm's queue (reason: PartitionDown)"),
+        ({"squeue": ["", "7 0 SUSPENDED None|1:00|1:00"]}, "allocation 7_0 is SUSPENDED, and has no live client"),
+        ({"squeue": ["", "7 0 RUNNING None|1:00|1:00"]}, "their clients have not joined yet"),
+        ({}, "an allocation ended before its client joined: python: not found (see "),
+        ({"sbatch": [Rejected("over the\x1b limit")]}, "could not be submitted: over the? limit"),
+        ({"squeue": [Rejected("no controller")]}, "the autoscaler has failed: no controller"),
+        ({"squeue": [Rejected("no controller"), ""]}, "waiting in Slurm's queue"),
+    ],
+)
+def test_the_autoscaler_reports_why_there_is_no_machine(stubs: Stubs, answers: dict[str, Any], why: str) -> None:
+    stubs.answers, coordinator = {"sbatch": ["7"], **answers}, Coordinator()
+    elastic.settings_for(checked({"max": 1, "slots": 4})).save("lab")
+    batch.machine_log("lab", 0).write_text("loading\npython: not found\n")
+
+    async def two_rounds(slurm: Slurm) -> None:
+        scaler = autoscaler.Autoscaler("lab", slurm, print)
+        for _ in range(2):
+            await scaler.scale(coordinator)
+
+    with_slurm(two_rounds)
+    assert why in coordinator.status.why and "; " not in coordinator.status.why and coordinator.status.spare_slots == 4

@@ -178,7 +178,7 @@ def test_a_child_gets_a_clean_environment(
 
 
 @pytest.mark.parametrize("value", ["2", ""])
-@pytest.mark.parametrize("name", ["CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "LD_LIBRARY_PATH", "SLURM_MEM_PER_CPU"])
+@pytest.mark.parametrize("name", ["CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "LD_LIBRARY_PATH"])
 def test_a_child_inherits_its_share_of_the_machine(name: str, value: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(name, value)
     assert clean_environment()[name] == value

@@ -6,13 +6,14 @@ import asyncio
 import os
 import weakref
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from tasksprint import limits
 from tasksprint.api.admin import drain
 from tasksprint.api.admin.members import list_members
-from tasksprint.api.blocking import BlockingConnection
+from tasksprint.api.blocking import CLOSED, BlockingConnection
 from tasksprint.api.connect import ClusterAddress, resolve_address, start_local
 from tasksprint.api.errors import InvalidJob
 from tasksprint.api.job import Job, as_json_value
@@ -21,6 +22,8 @@ from tasksprint.api.jobs.definition import JobDefinition
 from tasksprint.api.jobs.output_state import add_output_states
 from tasksprint.api.jobs.submission import submitted
 from tasksprint.api.records import ClientInfo, JobSummary, MemberInfo
+from tasksprint.api.slurm_options import checked
+from tasksprint.api.slurm_process import SlurmProcess
 from tasksprint.api.status import add_client_activity, list_clients, printable_query
 from tasksprint.apps import APPS
 from tasksprint.local.cluster import LocalCluster
@@ -37,10 +40,10 @@ _T = TypeVar("_T")
 class Cluster:
     """A connection to a cluster, for submitting and managing jobs.
 
-    `Cluster()` connects to a long-running cluster, and `Cluster.local()` starts a cluster on this machine. Use a
-    Cluster as a context manager, or call `close`. All methods block, and may be called from several threads or from a
-    notebook. Each method raises `ClusterError` if the cluster refuses the request, and `ClusterUnavailable` if no
-    coordinator answers.
+    `Cluster()` connects to a long-running cluster, `Cluster.local()` starts a cluster on this machine, and
+    `Cluster.slurm()` starts one on Slurm. `Executor(cluster)` runs Python functions on any of them. Use a Cluster as a
+    context manager, or call `close`. All methods block, and may be called from several threads or from a notebook. Each
+    method raises `ClusterError` if the cluster refuses the request, and `ClusterUnavailable` if no coordinator answers.
 
     Parameters:
         address: The coordinators as `"host:port,host:port"`. The default is the value of `TASKSPRINT_COORDINATORS`, or
@@ -118,16 +121,58 @@ class Cluster:
         self._address = ClusterAddress(tuple(local.coordinators), local.identity.cluster, local.folder / "secret")
         return self
 
-    def _open(self, connection: BlockingConnection, check: Callable[[ClusterConnection], Awaitable[object]]) -> None:
-        """Take ownership of the connection, and run `check` to report an unusable cluster at once."""
-        self._connection = connection
+    @classmethod
+    def slurm(cls, **options: Any) -> Self:
+        """Start a cluster whose machines Slurm allocates while there is work. Call this on a login node.
+
+        It returns before any machine has started. The allocations are cancelled and the cluster's data is deleted when
+        the Cluster is closed or this process ends, even if it is killed. Your login is not changed.
+
+        Parameters:
+            options: The options of `tasksprint up slurm`, such as `max=50, slots=32, time="2:00:00"`, with underscores
+                for hyphens. `sbatch` and `setup` take a string or a list. `nodes` sets both `min` and `max`. `kinds`
+                maps the names of further kinds of machine to their options: `{"gpu": {"max": 4, "gpus": 1}}`.
+
+        Raises:
+            TypeError: An option is unknown, or has the wrong type.
+            ValueError: A value is out of range, or two options contradict each other.
+            ClusterError: Slurm is missing or rejects the request, or the coordinator cannot start.
+        """
+        process = SlurmProcess(checked(options))
+        self = cls.__new__(cls)
+        self._is_local = False
+        try:
+            self._address = process.address()
+            self._open(BlockingConnection(self._address.connect()), list_members, process.close)
+        except BaseException:
+            process.close()
+            raise
+        return self
+
+    def _open(
+        self,
+        connection: BlockingConnection,
+        check: Callable[[ClusterConnection], Awaitable[object]],
+        stop: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Take ownership of the connection, and run `check` to report an unusable cluster at once.
+
+        `stop` is called after the connection has been closed.
+        """
+        self._connection, self._stop = connection, stop
         # Close the connection when this Cluster is garbage collected, or when the interpreter exits.
-        weakref.finalize(self, connection.close)
+        self._finalizer = weakref.finalize(self, _close, connection, stop)
         try:
             connection.call(check)
         except BaseException:
             connection.close()
             raise
+
+    def _locate(self) -> ClusterAddress:
+        """Return the address for an Executor. It refers to this Cluster, which therefore stays open."""
+        if not self._finalizer.alive:
+            raise RuntimeError(CLOSED)
+        return replace(self._address, owner=self)
 
     def _call(self, work: Callable[[ClusterConnection], Awaitable[_T]], timeout: float | None = None) -> _T:
         """Run `work(connection)` and return its result.
@@ -137,8 +182,9 @@ class Cluster:
         return self._connection.call(work, timeout)
 
     def close(self) -> None:
-        """Disconnect, and stop a local cluster. Jobs on a long-running cluster continue."""
-        self._connection.close()
+        """Disconnect, and stop a cluster that this object has started. Jobs on a long-running cluster continue."""
+        self._finalizer.detach()
+        _close(self._connection, self._stop)
 
     def __enter__(self) -> Self:
         return self
@@ -346,6 +392,13 @@ class Cluster:
         if not client:  # Reject an empty string, which would match every client as a prefix of its id.
             raise ValueError("client is empty: give an id, an address or a host name from `clients()`")
         return self._call(lambda connection: drain.set_draining(connection, client, draining))
+
+
+def _close(connection: BlockingConnection, stop: Callable[[], None]) -> None:
+    try:
+        connection.close()
+    finally:
+        stop()
 
 
 def _from_source(source: StrPath, arguments: Any, seed: int) -> JobDefinition:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from tasksprint import limits
 from tasksprint.names import login_name
@@ -20,6 +22,8 @@ from tasksprint.transport.secret import SecretError, read_secret
 if TYPE_CHECKING:
     from tasksprint.local.cluster import LocalCluster
 
+MOVED_POLL_S = 2.0
+
 
 @dataclass(frozen=True, slots=True)
 class ClusterAddress:
@@ -28,6 +32,10 @@ class ClusterAddress:
     coordinators: tuple[str, ...]  # The addresses of the coordinators, each as "host:port".
     name: str
     secret_file: Path
+    # Returns the addresses at which the coordinators were last seen by other means. If all of them have moved at once,
+    # as the only coordinator does when it restarts on another login host, none is left to announce the new addresses.
+    latest: Callable[[], Sequence[str]] = field(default=tuple, compare=False)
+    owner: object = field(default=None, compare=False)  # An object that stops the cluster when it is collected.
 
     def read_secret(self) -> bytes:
         """Return the secret or credential. Raises ClusterError if its file is missing or other users can read it."""
@@ -41,34 +49,63 @@ class ClusterAddress:
         """Yield a connection whose requests fail when no coordinator answers for `timeout_ms`."""
         identity = Identity(self.read_secret(), self.name, "command", login_name())
         async with session(list(self.coordinators), identity, patience_ms=timeout_ms) as connection:
-            yield connection
+            following = asyncio.create_task(self._follow_moves(connection))
+            try:
+                yield connection
+            finally:
+                following.cancel()
+
+    async def _follow_moves(self, connection: ClusterConnection) -> None:
+        seen = set(self.coordinators)
+        while True:
+            await asyncio.sleep(MOVED_POLL_S)
+            latest = self.latest()
+            if new := [address for address in latest if address not in seen and address not in connection.coordinators]:
+                connection.coordinators.extend(new)
+            seen = set(latest)
 
 
-def resolve_address(address: str, name: str | None, secret_file: str | os.PathLike[str] | None) -> ClusterAddress:
+@runtime_checkable
+class OpenCluster(Protocol):
+    """A `Cluster`, which can be given wherever an address can."""
+
+    def _locate(self) -> ClusterAddress: ...
+
+
+def _logged_in_addresses(cluster: str) -> list[str]:
+    login = read_login()
+    return login.coordinators if login is not None and login.cluster == cluster else []
+
+
+def resolve_address(
+    address: str | OpenCluster, name: str | None, secret_file: str | os.PathLike[str] | None
+) -> ClusterAddress:
     """Return a ClusterAddress, with defaults for a missing `name` or `secret_file`.
 
     As on the command line, a default comes from an environment variable, or else from the saved login.
 
     Parameters:
         address: The coordinators as `"host:port,host:port"`, or `"login"` for the coordinators that `tasksprint login`
-            has saved.
+            has saved, or a `Cluster`.
         name: The name of the cluster.
         secret_file: The file with the cluster's secret or the user's credential.
 
     Raises:
         ValueError: The address is malformed, or it is `"login"` and the user has not logged in.
-        TypeError: The address is not a string.
+        TypeError: The address is neither a string nor a `Cluster`.
     """
+    if isinstance(address, OpenCluster):
+        if name is not None or secret_file is not None:
+            raise ValueError("cluster and secret_file cannot be given with a Cluster, which has its own")
+        return address._locate()
     if not isinstance(address, str):
-        raise TypeError(
-            f'the address must be a string such as "host:port" or "login", not {address!r}; '
-            "for a Cluster c, give c.address, cluster=c.name, secret_file=c.secret_file"
-        )
+        raise TypeError(f'the address must be a string such as "host:port" or "login", or a Cluster, not {address!r}')
+    latest: Callable[[], Sequence[str]] = tuple
     if address == LOGIN:
         login = read_login()
         if login is None:
             raise ValueError("which cluster? Choose one with `tasksprint login TOKEN`, or name its coordinators")
-        address = ",".join(login.coordinators)
+        address, latest = ",".join(login.coordinators), partial(_logged_in_addresses, login.cluster)
     coordinators = tuple(part.strip() for part in address.split(",") if part.strip())
     if not coordinators:
         raise ValueError(f"{address!r} names no coordinator: write host:port, or host:port,host:port")
@@ -81,6 +118,7 @@ def resolve_address(address: str, name: str | None, secret_file: str | os.PathLi
         coordinators,
         name or os.environ.get("TASKSPRINT_CLUSTER") or default_cluster_name(),
         Path(secret_file or os.environ.get("TASKSPRINT_SECRET_FILE") or default_secret_file()),
+        latest,
     )
 
 

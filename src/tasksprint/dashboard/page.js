@@ -1,3 +1,4 @@
+import { showAllocations } from './allocations.js'
 import { createDetail } from './job_detail.js'
 import { byId, colour, create, duration, getJson, headline, number } from './shown.js'
 import { addActivity, pause, showMachines, start, timelineQuery } from './timeline.js'
@@ -134,6 +135,7 @@ function show(state) {
   byId('total-machines').textContent = number(rows.length)
   byId('total-leader').textContent = state.coordinators.find(({ said }) => said?.leading)?.said.id ?? 'none'
   showActors(state)
+  showAllocations(state.cluster.autoscaler)
   showMachines(rows)
   showCoordinators(state)
 }

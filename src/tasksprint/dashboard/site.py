@@ -15,6 +15,7 @@ from starlette.requests import Request
 from starlette.responses import FileResponse, JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
+from tasksprint.dashboard.scaling_metrics import scaling_metrics
 from tasksprint.dashboard.watch import ClusterWatcher, State
 from tasksprint.names import is_id
 from tasksprint.submitter.errors import ClusterError
@@ -33,7 +34,7 @@ HEADERS = {
 # The labels of the per-job metrics. Both `job` and `job_id` hold the job's id, because Prometheus reserves the label
 # `job` for itself and renames ours to `exported_job`.
 JOB_LABELS = ("job", "job_id", "name")
-FILES = ("page.css", "page.js", "job_detail.js", "shown.js", "timeline.js", "icon.svg")
+FILES = ("page.css", "page.js", "allocations.js", "job_detail.js", "shown.js", "timeline.js", "icon.svg")
 
 
 def site(watch: ClusterWatcher, hosts: Collection[str]) -> Starlette:
@@ -143,6 +144,7 @@ class Metrics:
             ("slots", "Total slots of all clients", _sum(clients, "slots")),
             ("slots_busy", "Slots that are running a task", sum(row["slots"] * row["share"] for row in clients)),
             ("tasks_ready", "Tasks that are running or ready to run on clients", _sum(clients, "ready")),
+            ("tasks_unfinished", "Tasks that have not ended", _sum(jobs, "tasks_running") + _sum(jobs, "tasks_queued")),
             ("jobs", "Jobs that have not ended", len(jobs)),
         ):
             yield GaugeMetricFamily(f"tasksprint_{name}", meaning, value=value)
@@ -157,6 +159,7 @@ class Metrics:
                 metric.add_metric([job["job"], job["job"], job["name"]], job[field])
             yield metric
         yield from self._machines(clients)
+        yield from scaling_metrics(state["cluster"].get("autoscaler", {}))
 
     def _coordinators(self, coordinators: list[State]) -> Iterator[Metric]:
         responding = [each["said"] for each in coordinators if each["said"]]

@@ -59,6 +59,8 @@ class HostOptions:
     listen: str | None  # This machine's address, without a port. None lets the daemons detect it.
     client_arguments: tuple[str, ...]
     grace_s: float  # The maximum time for draining the client before it is stopped.
+    interface: str | None = None  # The daemons' --interface, which replaces `listen`.
+    ports: str | None = None  # The daemons' --ports.
 
 
 class ClusterNotReady(Exception):
@@ -128,7 +130,8 @@ def run_host(
 ) -> None:  # fmt: skip
     """Run the daemons until SIGTERM or SIGINT arrives, or until none of them is left. The caller must hold the lock.
 
-    Only SIGTERM drains the client first.
+    Only SIGTERM drains the client first. SIGURG has the same effect, and is for senders that signal all processes,
+    because the daemons and nodes ignore it.
 
     Parameters:
         folder: The host's directory.
@@ -193,7 +196,8 @@ async def _supervise(
 
     write_private(folder / "pid", f"{os.getpid()}\n".encode())
     terminated, interrupted = asyncio.Event(), asyncio.Event()
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, terminated.set)
+    for number in (signal.SIGTERM, signal.SIGURG):
+        asyncio.get_running_loop().add_signal_handler(number, terminated.set)
     asyncio.get_running_loop().add_signal_handler(signal.SIGINT, interrupted.set)
     async with DaemonSupervisor(folder) as machine:
         starting = asyncio.create_task(_start_daemons(machine, folder, options, report))
@@ -244,9 +248,9 @@ async def _start_coordinator(
     machine: DaemonSupervisor, folder: Path, options: HostOptions, report: Report
 ) -> dict[str, Any]:
     name = re.sub("[^0-9A-Za-z_-]", "-", folder.name)[:ID_CHARS].strip("-_")
-    command = ["coordinator", "--name", name, "--data-dir", str(folder / "coordinator")]
+    command = ["coordinator", "--name", name, "--data-dir", str(folder / "coordinator"), *_network_arguments(options)]
     is_new = not (folder / "coordinator" / "member.json").exists()
-    first_command = [*command, *(_listen_arguments(options.listen) if is_new or _has_moved(folder) else [])]
+    first_command = [*command, *(_listen_arguments(options) if is_new or _has_moved(folder) else [])]
     if options.shared:
         ready = await _start_with_retries(
             machine, lambda: [*first_command, *_discovery_arguments(folder, options.cluster, is_new)], command, report
@@ -270,10 +274,8 @@ def _has_moved(folder: Path) -> bool:
 async def _start_client(
     machine: DaemonSupervisor, folder: Path, options: HostOptions, report: Report
 ) -> dict[str, Any]:
-    from tasksprint.transport.server import join_address
-
-    listen = ["--listen", join_address(options.listen, 0)] if options.listen else []
-    command = ["client", "--data-dir", str(folder / "client"), *listen, *options.client_arguments]
+    network = [*_listen_arguments(options), *_network_arguments(options)]
+    command = ["client", "--data-dir", str(folder / "client"), *network, *options.client_arguments]
     if options.shared:
         return await _start_with_retries(machine, lambda: [*command, "--join", _token_file(folder)], command, report)
     # A client that has already joined does not use the stored token again, because the token may have expired.
@@ -335,15 +337,20 @@ async def _drain(machine: DaemonSupervisor, folder: Path, client: str, grace_s: 
         await machine.command(["drain", client, *coordinators, *cluster], grace_s)
 
 
-def _listen_arguments(listen: str | None) -> list[str]:
-    """Return the `--listen` option for a new coordinator.
+def _network_arguments(options: HostOptions) -> list[str]:
+    values = {"--interface": options.interface, "--ports": options.ports}
+    return [f"{name}={value}" for name, value in values.items() if value]
+
+
+def _listen_arguments(options: HostOptions) -> list[str]:
+    """Return the `--listen` option for a client or a new coordinator.
 
     With port 0, the coordinator picks its default port or another free one just before it listens, and keeps that port
     on later starts.
     """
     from tasksprint.transport.server import join_address
 
-    return ["--listen", join_address(listen, 0)] if listen else []
+    return ["--listen", join_address(options.listen, 0)] if options.listen and not options.interface else []
 
 
 def _join_token(folder: Path) -> str:

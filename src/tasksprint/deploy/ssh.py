@@ -49,6 +49,11 @@ def configure(deployment: Deployment, program: str | None, ssh_command: str | No
         raise DeployError("--ssh is empty: give a command, such as 'ssh -p 2222'")
 
 
+def configure_network(deployment: Deployment, interface: str | None, ports: str | None) -> None:
+    """Set the --interface and --ports of all machines. None keeps the recorded value."""
+    deployment.settings |= {name: value for name, value in (("interface", interface), ("ports", ports)) if value}
+
+
 def unconfirmed(deployment: Deployment) -> list[str]:
     """Return the machines that may have processes or data of the cluster, but have never reported that they are up."""
     return [host for host in json.loads(deployment.settings.get("unconfirmed", "[]")) if host not in deployment.places]
@@ -167,6 +172,8 @@ def _stop_arguments(forget: bool) -> list[str]:
 def _command(deployment: Deployment, host: str, *arguments: str) -> list[str]:
     """Return the `ssh` command that runs `tasksprint host` with these arguments on a machine."""
     words = ["host", "--cluster", deployment.cluster, "--name", host, *arguments]
+    if "--detach" in arguments:
+        words += [f"--{name}={value}" for name, value in deployment.settings.items() if name in ("interface", "ports")]
     remote = " ".join([deployment.command, *map(remote_shell.quote, words)])
     options = [word for option in OPTIONS for word in ("-o", option)]
     return [*shlex.split(deployment.settings["ssh"]), *options, host, remote]

@@ -40,6 +40,7 @@ from tasksprint.worker import inner
 from tasksprint.worker.pickling import given
 
 if TYPE_CHECKING:
+    from tasksprint.api.cluster import Cluster
     from tasksprint.executor.collection import Collection
 
 NO_NESTED_ACTORS = "only the script can create, find and save actors: pass the handle of an actor as an argument"
@@ -56,9 +57,9 @@ class Executor(futures.ProcessPoolExecutor):
     It is a `ProcessPoolExecutor` for libraries that accept only those, but shares no code with it.
 
     Parameters:
-        address: The coordinators of a running cluster as `"host:port,host:port"`, or `"login"` for the cluster of
-            `tasksprint login`. By default the Executor starts a cluster on this machine, and stops it at shutdown. An
-            integer is taken as `max_workers`.
+        address: A `Cluster`, the coordinators of a running cluster as `"host:port,host:port"`, or `"login"` for the
+            cluster of `tasksprint login`. By default the Executor starts a cluster on this machine, and stops it at
+            shutdown. An integer is taken as `max_workers`.
         name: Makes the calls outlive this process. A later Executor with the same name gets their results.
         max_workers: How many calls run at a time. The default is the number of cores, or of the cluster's slots.
         seed: The seed from which the random seeds of all calls are derived. None chooses a new one, which you can read
@@ -87,7 +88,7 @@ class Executor(futures.ProcessPoolExecutor):
 
     def __init__(
         self,
-        address: str | int | None = None,
+        address: str | Cluster | int | None = None,
         *,
         name: str = "",
         max_workers: int | None = None,
@@ -129,7 +130,7 @@ class Executor(futures.ProcessPoolExecutor):
                 name, seed, workers=max_workers or 0, in_flight_max=max_workers or 0, grace_s=grace_s
             )
             backend = RemoteBackend(resolve_address(address, cluster, secret_file))
-        self._where = "this machine" if address is None else address
+        self._where = "this machine" if address is None else str(address)
         self._session = session = Session(backend, settings)
         session.start()
         _sessions.add(session)
@@ -656,7 +657,7 @@ class Executor(futures.ProcessPoolExecutor):
 
     @property
     def slots(self) -> int:
-        """The number of calls that can run at a time."""
+        """The number of calls that can run at a time, including on the machines that an autoscaler would add next."""
         return self._submission.slots
 
     @property

@@ -18,6 +18,7 @@ from typing import Any
 from tasksprint import exit_codes
 from tasksprint.local.errors import LocalError
 from tasksprint.local.log import ClusterLog, exit_reason
+from tasksprint.programs import slurm_allocation
 from tasksprint.programs.child import describe_exit
 from tasksprint.programs.processes import Child, SystemProcesses
 
@@ -149,7 +150,7 @@ class DaemonSupervisor:
         daemon.child = self._processes.start(
             [*self.program, *daemon.words, "--owned"],
             folder=self.folder,
-            environment=daemon.environment,
+            environment={**slurm_allocation.variables(), **(daemon.environment or {})},
             on_output=lambda data: self._on_output(daemon, data),
             on_stderr=lambda data: self._log.add(daemon.name, data),
             on_exit=lambda code: self._exited(daemon, code),

@@ -1,9 +1,13 @@
-"""Starts a service that outlives this process and its terminal."""
+"""Starts services that outlive this process and its terminal."""
 
 from __future__ import annotations
 
+import contextlib
 import os
-from collections.abc import Sequence
+import site
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 
@@ -20,3 +24,40 @@ def start_detached(command: Sequence[str], log: Path) -> int:
 def has_exited(pid: int) -> bool:
     """Return whether a child of this process has exited. This reaps the child, so do not call it again after True."""
     return os.waitpid(pid, os.WNOHANG)[0] != 0
+
+
+def import_root() -> str:
+    """Return the directory that another interpreter needs on its PYTHONPATH to import this installation, or ""."""
+    root = str(Path(__file__).resolve().parents[2])
+    return "" if root in map(os.path.realpath, site.getsitepackages()) else root
+
+
+class OwnedService:
+    """A module of this installation that runs in a new session, and exchanges lines with this process.
+
+    Unlike other children, it is not killed with this process, so that it can clean up. Raises OSError.
+    """
+
+    def __init__(self, module: str) -> None:
+        path = os.pathsep.join(filter(None, (import_root(), os.environ.get("PYTHONPATH"))))
+        self._process = subprocess.Popen(
+            [sys.executable, "-P", "-m", module], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+            env={**os.environ, **({"PYTHONPATH": path} if path else {})}, start_new_session=True,
+        )  # fmt: skip
+
+    def send(self, line: bytes) -> None:
+        """Send a line, unless the service has exited."""
+        assert self._process.stdin is not None
+        with contextlib.suppress(BrokenPipeError):
+            self._process.stdin.write(line + b"\n")
+            self._process.stdin.flush()
+
+    def lines(self) -> Iterator[bytes]:
+        """Yield the lines of the service's output until it exits."""
+        assert self._process.stdout is not None
+        yield from self._process.stdout
+
+    def close(self) -> int:
+        """Close the pipes, wait until the service has exited, and return its exit code."""
+        self._process.communicate()
+        return self._process.returncode

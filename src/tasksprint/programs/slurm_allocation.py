@@ -43,6 +43,14 @@ def allocation() -> Allocation | None:
     return Allocation(max(cpus // tasks, 1), memory_mib * MIB // tasks, gpus)
 
 
+def variables() -> dict[str, str]:
+    """Return the variables that describe the allocation, for a daemon that this process starts.
+
+    Tasks do not get them. They describe the whole job, and make libraries assume that `srun` has started the task.
+    """
+    return {name: os.environ[name] for name in VARIABLES if name in os.environ}
+
+
 def _number(name: str) -> int:
     value = os.environ.get(name, "")
     return int(value) if value.isdecimal() else 0

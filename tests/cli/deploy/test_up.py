@@ -44,6 +44,13 @@ def test_print_shows_the_ssh_commands_without_running_them(tmp_path: Path) -> No
     assert not (tmp_path / "clusters").exists()
 
 
+def test_all_machines_keep_the_network_of_an_earlier_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path))
+    Deployment("ssh", "ssh", {"a": 1}, settings={"interface": "ib0"}).save()
+    lines = run(tmp_path, "up", "ssh", "b", "--ports", "7100-7110", "--print").stdout.splitlines()
+    assert ["--interface=ib0" in line and "--ports=7100-7110" in line for line in lines] == [True, True]
+
+
 def test_an_unreachable_cluster_error_says_how_to_restart_the_cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -13,9 +13,10 @@ from typing import Any
 import click
 
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.daemons.join_options import join_option
+from tasksprint.cli.daemons.join_options import interface_host, interface_option, join_option, ports_option
 from tasksprint.deploy import host as hosts
 from tasksprint.local.errors import LocalError
+from tasksprint.names import is_loopback
 
 
 @click.command()
@@ -24,13 +25,16 @@ from tasksprint.local.errors import LocalError
 @join_option("host")
 @click.option("--no-coordinator", "client_only", is_flag=True, help="Run only a client.")
 @click.option("--listen", metavar="HOST", help="The address at which others reach this machine.  [default: detected]")
+@click.option("--towards", metavar="HOST", help="Listen on the address that has a route to this host.")
+@interface_option
+@ports_option
 @click.option("--shared", is_flag=True, help="Find the other machines through a home directory that all of them share.")
 @click.option("--grace", "grace_s", type=float, default=0, help="Seconds to drain the client before it is stopped.")
 @click.option(
     "--client", "client_arguments", multiple=True, metavar="ARGUMENT", help="An argument for `tasksprint client`."
 )
 @click.option("--autoscale", is_flag=True, help="Also run the autoscaler that `up slurm --max` has configured.")
-@click.option("--autoscaled", is_flag=True, help="Exit if the cluster's autoscaler has been gone for ten minutes.")
+@click.option("--autoscaled", is_flag=True, help="Follow the cluster's autoscaler, and exit if it is gone for good.")
 @click.option("--detach", is_flag=True, help="Run in the background. Return and print a token when the host is ready.")
 @click.option("--show", is_flag=True, help="Start nothing, and print a token of the host that is running.")
 @click.option("--stop", is_flag=True, help="Stop the host that is running on this machine.")
@@ -40,6 +44,7 @@ def host(
     name: str | None,
     join: str | None,
     listen: str | None,
+    towards: str | None,
     autoscale: bool,
     autoscaled: bool,
     detach: bool,
@@ -61,12 +66,15 @@ def host(
     if detach and hosts.has_stopped_daemon(folder):
         hosts.stop_host(folder, forget=False)  # Restart the whole host, so that its daemons get the new options.
     hosts.create_folder(folder, sys.stdin.readline() if join == "-" else join)
-    options = hosts.HostOptions(cluster, joins=join is not None, listen=listen or hosts.ssh_server_address(), **others)
+    options = hosts.HostOptions(cluster, joins=join is not None, listen=listen or _address(towards), **others)
+    if options.interface is not None:
+        interface_host(options.interface)  # Fail now, because a host with a shared directory retries its daemons.
     until: hosts.Until | None = None
     if autoscale or autoscaled:
-        from tasksprint.deploy.slurm import autoscaler, heartbeat
+        from tasksprint.deploy.slurm import allocation, autoscaler
 
-        until = partial(autoscaler.run if autoscale else heartbeat.wait_until_gone, cluster, _report)
+        follow = partial(allocation.follow_autoscaler, cluster, folder, _report)
+        until = partial(autoscaler.run, cluster, _report) if autoscale else follow
     with hosts.try_lock(folder) as has_lock:
         if has_lock:
             _run(folder, options, _detach(folder) if detach else ParentPipe(None), until)
@@ -77,6 +85,13 @@ def host(
             f"`tasksprint host --cluster {cluster} --name {folder.name} --stop`"
         )
     click.echo(json.dumps(hosts.wait_until_ready(folder)))
+
+
+def _address(towards: str | None) -> str | None:
+    """Return the address to listen on if none is given, or None to let the daemons detect it."""
+    from tasksprint.transport.addresses import own_host
+
+    return hosts.ssh_server_address() if towards is None or is_loopback(towards) else own_host(towards)
 
 
 class ParentPipe:

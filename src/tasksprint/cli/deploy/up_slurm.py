@@ -1,4 +1,4 @@
-"""The `tasksprint up slurm` command."""
+"""The `tasksprint up slurm` command. Its options are defined in `api.slurm_options`."""
 
 from __future__ import annotations
 
@@ -8,58 +8,56 @@ from typing import Any
 
 import click
 
+from tasksprint.api.slurm_options import OPTIONS, Option, checked
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.deploy.options import launcher_options, report
+from tasksprint.cli.deploy.options import print_option, report
 from tasksprint.deploy.deployment import open_deployment
-from tasksprint.limits import GPUS_MAX
-
-IDLE_S = 120.0
-MACHINES_MAX = 10_000
 
 
-@click.command("slurm", short_help="On machines that Slurm allocates.")
-@click.option("--nodes", type=click.IntRange(1, MACHINES_MAX), help="A fixed number of machines.")
+def _flag(name: str) -> str:
+    return "--kind" if name == "kinds" else f"--{name.replace('_', '-')}"
+
+
+def _parameter(name: str, option: Option) -> click.Option:
+    kind: Any = str if option.type is tuple else option.type
+    if option.bounds is not None:
+        kind = (click.IntRange if option.type is int else click.FloatRange)(*option.bounds)
+    return click.Option(
+        [_flag(name)], type=kind, multiple=option.type is tuple, metavar=option.metavar, help=option.help
+    )
+
+
+def _parameters() -> list[click.Parameter]:
+    return [_parameter(name, option) for name, option in OPTIONS.items()]
+
+
+def _parse_kinds(context: click.Context, option: click.Parameter, pairs: tuple[tuple[str, str], ...]) -> dict[str, Any]:
+    """Return the options that each kind sets, by the kind's name."""
+    parser, kinds = click.Command("kind", params=_parameters(), add_help_option=False), {}
+    for name, text in pairs:
+        if name in kinds:
+            raise click.BadParameter(f"{name} is given twice")
+        try:
+            values = parser.make_context(name, shlex.split(text)).params
+        except (click.UsageError, ValueError) as error:
+            reason = error.format_message() if isinstance(error, click.UsageError) else error
+            raise click.BadParameter(f"{name}: {reason}") from None
+        kinds[name] = {key: value for key, value in values.items() if value not in (None, ())}
+    return kinds
+
+
+@click.command("slurm", short_help="On machines that Slurm allocates.", params=_parameters())
 @click.option(
-    "--max",
-    "maximum",
-    type=click.IntRange(1, MACHINES_MAX),
-    help="Scale with the waiting tasks, up to this many machines, including those in Slurm's queue.",
+    "--kind",
+    "kinds",
+    nargs=2,
+    multiple=True,
+    metavar="NAME OPTIONS",
+    callback=_parse_kinds,
+    help="With --max: a further kind of machine, for the tasks that need it, such as: gpu '--max 4 --gpus 1'.",
 )
-@click.option(
-    "--min", "minimum", type=click.IntRange(0, MACHINES_MAX), help="With --max: the fewest machines.  [default: 0]"
-)
-@click.option(
-    "--idle-timeout",
-    "idle_s",
-    type=click.FloatRange(1, 7 * 86_400),
-    metavar="SECONDS",
-    help=f"With --max: release a machine that has been idle for this long.  [default: {IDLE_S:g}]",
-)
-@click.option(
-    "--listen",
-    metavar="HOST",
-    help="With --max: the address at which the machines reach this host.  [default: the one with a route to them]",
-)
-@click.option("--gpus", type=click.IntRange(0, GPUS_MAX), help="GPUs per machine.  [default: those allocated]")
-@click.option(
-    "--time", "time_limit", metavar="TIME", help="The time limit, as for `sbatch --time`.  [default: the partition's]"
-)
-@click.option("--sbatch", multiple=True, metavar="OPTION", help="An option for `sbatch`, such as --partition=long.")
-@click.option(
-    "--tasksprint",
-    "program",
-    default="tasksprint",
-    show_default=True,
-    help="The command that runs TaskSprint on the machines.",
-)
-@click.option(
-    "--wait", "wait_s", type=float, default=120, show_default=True, help="Seconds to wait for the first machine."
-)
-@launcher_options("slurm")
-def up_slurm(
-    nodes: int | None, maximum: int | None, minimum: int | None, idle_s: float | None, listen: str | None,
-    wait_s: float, cluster: str, only_print: bool, **machine: Any,
-) -> None:  # fmt: skip
+@print_option
+def up_slurm(only_print: bool, **values: Any) -> None:
     """Start a cluster on machines that Slurm allocates: a fixed number (--nodes), or as many as its tasks need (--max).
 
     A machine is one Slurm job, which requests --slots CPUs, --memory and --gpus. Without --slots, it takes a whole
@@ -68,35 +66,30 @@ def up_slurm(
     With --max, the coordinator and the autoscaler run in the background on this host. Run the command again to change
     their settings.
     """
-    from tasksprint.autoscaling_policy import Rules
-    from tasksprint.cli.daemons.daemons import size_of
     from tasksprint.deploy.slurm import batch, elastic, fixed
 
-    if (nodes is None) == (maximum is None):
-        raise click.UsageError("give either --nodes for a fixed number of machines, or --max to scale with the tasks")
-    if maximum is None and (minimum, idle_s, listen) != (None, None, None):
-        raise click.UsageError("--min, --idle-timeout and --listen need --max instead of --nodes")
-    if maximum is not None and (minimum or 0) > maximum:
-        raise click.UsageError(f"--min {minimum} is greater than --max {maximum}")
-    options = batch.BatchOptions(
-        machine["program"], machine["time_limit"], batch.split_options(machine["sbatch"]), machine["slots"] or 0,
-        size_of("--memory", machine["memory"]), machine["gpus"], machine["labels"],
-    )  # fmt: skip
+    try:
+        options = checked(values, _flag)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+    cluster, nodes = options.cluster or "slurm", options.nodes
     deployment = open_deployment("slurm", cluster)
     if only_print:
-        first = (
-            batch.submission(cluster, range(nodes), options) if nodes else elastic.first_submission(cluster, options)
-        )
-        click.echo(first.script, nl=False)
+        if nodes:
+            submissions = [batch.submission(cluster, range(nodes), batch.options_for(options))]
+        else:
+            submissions = elastic.first_submissions(cluster, elastic.settings_for(options))
+        click.echo("\n".join(submission.script for submission in submissions), nl=False)
         return
-    if deployment.places and elastic.is_elastic(deployment) == (maximum is None):
+    if elastic.OWNER in deployment.settings:
+        raise Failure(f"cluster {cluster!r} belongs to a script: choose another --cluster")
+    if deployment.places and elastic.is_elastic(deployment) == bool(nodes):
         raise Failure(
             f"cluster {cluster!r} was started with {'--max' if nodes else '--nodes'}: choose another --cluster, or "
             f"delete it with `tasksprint down {cluster} --forget`"
         )
     deployment.settings["again"] = shlex.join(["tasksprint", *sys.argv[1:]])
-    if maximum is None:
-        fixed.start(deployment, nodes or 1, options, wait_s, report)
+    if nodes:
+        fixed.start(deployment, nodes, batch.options_for(options), options.wait, report)
     else:
-        rules = Rules(minimum or 0, maximum, idle_s or IDLE_S, options.slots, options.memory)
-        elastic.start(deployment, rules, options, listen, wait_s, report)
+        elastic.start(deployment, options, report)

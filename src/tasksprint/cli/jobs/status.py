@@ -16,6 +16,7 @@ from tasksprint.api.reports import cluster_report, job_report
 from tasksprint.api.status import LIVE
 from tasksprint.cli.cluster_options import ClusterOptions, job_id_of, on_cluster
 from tasksprint.cli.jobs import status_tables
+from tasksprint.cli.jobs.autoscaler_status import show_autoscaler
 from tasksprint.cli.jobs.tables import all_option, cell_text, show_rows
 from tasksprint.cli.terminal import bytes_for_stdout
 from tasksprint.limits import MIB
@@ -55,6 +56,8 @@ def show(report: dict[str, Any]) -> None:
         show_actors(report["cluster"])
         click.echo()
         show_clients(report["cluster"], report["jobs"])
+        if "autoscaler" in report["cluster"]:
+            show_autoscaler(report["cluster"]["autoscaler"])
     click.echo()
     show_coordinators(report["coordinators"], with_records="jobs" in report)
 

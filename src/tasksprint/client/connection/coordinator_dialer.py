@@ -13,6 +13,7 @@ from tasksprint.client.connection.wait_warnings import WaitWarnings
 from tasksprint.client.core.client import ClientCore
 from tasksprint.client.core.effects import Dial
 from tasksprint.client.core.redial import Overload
+from tasksprint.client.data_dir import known_coordinators
 from tasksprint.client.program_cache import ProgramCache
 from tasksprint.limits import CONNECT_MS, FETCH_UNKNOWN_MS
 from tasksprint.transport import (
@@ -33,6 +34,7 @@ OVERLOADS: dict[type[LinkError], Overload] = {LinkFull: Overload.FULL, LinkDropp
 class DialerOwner(Protocol):
     """The parts of the agent that `CoordinatorDialer` uses."""
 
+    config: Any
     core: ClientCore
     identity: Identity
     logger: logging.LoggerAdapter[logging.Logger]
@@ -56,6 +58,7 @@ class CoordinatorDialer:
         self._dialled = ""  # The address of the latest connection attempt.
         self.wait_warnings = WaitWarnings(coordinators, agent.now_ms())
         self._refusals = Refusals(coordinators)
+        self._stored = known_coordinators(agent.config.folder)
 
     def dial(self, effect: Dial) -> None:
         if self._is_wanted(effect):
@@ -99,6 +102,7 @@ class CoordinatorDialer:
             return
         except LinkError as error:
             self.adopt_timeouts()
+            self._adopt_stored_addresses()
             self._refusals.failed(effect.address)
             self._failed(effect.address, str(error))
             self._ended(effect, overload=OVERLOADS.get(type(error)))
@@ -111,6 +115,14 @@ class CoordinatorDialer:
         self.link, self.address = link, effect.address
         agent.programs.resend_requests()
         agent.soon()
+
+    def _adopt_stored_addresses(self) -> None:
+        """Add the addresses that the client's host has stored, as it does when the only coordinator has moved."""
+        config, search = self._agent.config, self._agent.core.session.search
+        if config.learns_coordinators and (stored := known_coordinators(config.folder)) != self._stored:
+            self._stored = stored
+            if not set(stored) <= set(search.coordinators):
+                search.learn([*search.coordinators, *stored])
 
     def _failed(self, address: str, reason: str) -> None:
         self._agent.logger.debug(

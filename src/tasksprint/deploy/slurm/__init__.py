@@ -1,12 +1,14 @@
 """Starts and stops a cluster on Slurm, as a job array in which each job runs `tasksprint host`.
 
-In this package, a *machine* is one such job with the resources that Slurm allocates to it, and a *host* is the computer
-on which it runs. Several machines can share a host. The machines find each other through the user's home directory,
-which they must share (see `shared_folder`).
+In this package, a *machine* is one such job with the resources that Slurm allocates to it, and a *host* is a computer
+on which it runs. Several machines can share a host, and one can have several. The machines find each other through the
+user's home directory, which they must share (see `shared_folder`).
 
 - `fixed` submits a given number of machines, three of them with coordinators, which `spread` keeps on different hosts.
 - `elastic` starts and stops a cluster whose coordinator runs on the login host. There, `autoscaler` submits and
-  releases machines as `tasksprint.autoscaling_policy` decides, and `heartbeat` shows that the autoscaler is alive.
+  releases machines as `tasksprint.autoscaling_policy` decides within its `settings`, and reports a `scaling_status`.
+  `heartbeat` shows that the autoscaler is alive, and `allocation` follows it from each machine.
+- `for_script` runs such a cluster for `Cluster.slurm`, and deletes it when the script ends.
 - `batch` builds the batch script, and `commands` runs Slurm's commands.
 """
 
@@ -14,9 +16,11 @@ from __future__ import annotations
 
 import shutil
 
+from tasksprint.deploy import host
 from tasksprint.deploy.deployment import Deployment, Report
 from tasksprint.deploy.slurm import elastic, fixed
 from tasksprint.deploy.slurm.batch import cluster_folder
+from tasksprint.deploy.slurm.heartbeat import login_folder
 
 
 def describe_stop(deployment: Deployment, forget: bool) -> list[str]:
@@ -27,7 +31,12 @@ def describe_stop(deployment: Deployment, forget: bool) -> list[str]:
 
 def stop(deployment: Deployment, forget: bool, report: Report) -> None:
     """Cancel the cluster's Slurm jobs, and with `forget` delete its data. Raises DeployError."""
-    (elastic if elastic.is_elastic(deployment) else fixed).stop(deployment)
+    if elastic.is_elastic(deployment):
+        elastic.stop(deployment, report)
+    else:
+        fixed.stop(deployment)
     if forget:
+        if elastic.is_elastic(deployment):
+            host.delete_folder(login_folder(deployment.cluster))  # This also deletes the coordinator's own login.
         shutil.rmtree(cluster_folder(deployment.cluster), ignore_errors=True)
     report(f"cluster {deployment.cluster} is down" + (", and its data is deleted" if forget else ""))

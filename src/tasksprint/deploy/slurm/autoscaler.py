@@ -2,7 +2,7 @@
 
 It runs inside the `tasksprint host` process on Slurm's login machine, and uses these files in that host's directory:
 
-- `scaling.json` has the settings. `up slurm` replaces the file, and the autoscaler rereads it in each round.
+- `scaling.json` has the settings (see `settings`).
 - `submitting` exists while the outcome of a submission is unknown.
 - `stop` is created by `tasksprint down`, possibly on another login machine.
 """
@@ -10,126 +10,82 @@ It runs inside the `tasksprint host` process on Slurm's login machine, and uses 
 from __future__ import annotations
 
 import asyncio
-import hashlib
-import json
 import time
 from contextlib import suppress
 from pathlib import Path
 
 import msgspec
-from msgspec import Struct
 
 from tasksprint import autoscaling_policy
-from tasksprint.autoscaling_policy import Allocation, Phase, Plan, Rules
-from tasksprint.deploy import shared_folder
+from tasksprint.autoscaling_policy import Allocation, Memory, Phase, Plan, Rules
 from tasksprint.deploy.deployment import Report
 from tasksprint.deploy.errors import DeployError
-from tasksprint.deploy.slurm import batch, commands, heartbeat
+from tasksprint.deploy.slurm import batch, commands, heartbeat, scaling_status
 from tasksprint.deploy.slurm.batch import BatchOptions
 from tasksprint.deploy.slurm.commands import Element, Slurm
 from tasksprint.deploy.slurm.heartbeat import login_folder
-from tasksprint.storage.unreadable import why_too_new
-from tasksprint.submitter.connection import ClusterConnection, session
+from tasksprint.deploy.slurm.settings import job_name, list_elements, load_settings
+from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.submitter.login import write_private
-from tasksprint.transport import Identity
 from tasksprint.units import counted
 from tasksprint.view.placement.demand import Demand
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
 
-# The bounds on the pause between two scaling rounds, which is otherwise a quarter of the idle timeout.
-ROUND_MIN_S, ROUND_MAX_S = 1.0, 10.0
-QUIET_S = 120.0  # The interval between queries to Slurm while there are neither tasks nor allocations.
-STOP_POLL_S = 0.5
+# The bounds on the pause between two rounds that run `squeue`, which is otherwise a quarter of the idle timeout.
+ROUND_MIN_S, ROUND_MAX_S = 5.0, 10.0
+# While there are neither tasks nor allocations, the coordinator is asked often, so that the first task does not wait
+# for a round, and Slurm is asked rarely.
+QUIET_ROUND_S, QUIET_S = 1.0, 120.0
+STOP_POLL_S = 0.2
 PHASES = {"PENDING": Phase.PENDING, "CONFIGURING": Phase.PENDING, "COMPLETING": Phase.ENDING}
-SETTINGS_VERSION = 1
-
-
-class ScalingSettings(Struct, frozen=True):
-    """The contents of `scaling.json`."""
-
-    rules: Rules
-    options: BatchOptions
-    # Every value that sbatch's --clusters option has had ("" if not given). Our jobs may be on any of these Slurm
-    # clusters.
-    clusters: tuple[str, ...] = ()
-    version: int = SETTINGS_VERSION  # Release 0.3 wrote none.
-
-    def save(self, cluster: str) -> None:
-        """Replace the settings. Raises DeployError if a later release has written them."""
-        path = login_folder(cluster) / "scaling.json"
-        _check_version(path)
-        write_private(path, msgspec.json.format(msgspec.json.encode(self)) + b"\n")
-
-
-def _check_version(path: Path) -> None:
-    with suppress(OSError):
-        if reason := why_too_new(path.read_bytes(), SETTINGS_VERSION):
-            raise DeployError(f"{path} cannot be read: {reason}; use the later release")
-
-
-def load_settings(cluster: str) -> ScalingSettings:
-    path = login_folder(cluster) / "scaling.json"
-    _check_version(path)
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=ScalingSettings)
-    except (OSError, msgspec.DecodeError) as error:
-        raise DeployError(f"{path} cannot be read ({error}): run `tasksprint up slurm` with --max again") from None
 
 
 def stop_file(cluster: str) -> Path:
     return login_folder(cluster) / "stop"
 
 
-def job_name(cluster: str) -> str:
-    """Return the name of the cluster's Slurm jobs.
-
-    The name includes a hash of the cluster's directory, to distinguish clusters that have the same name.
-    """
-    return f"tasksprint-{cluster}-{hashlib.sha256(bytes(batch.cluster_folder(cluster).resolve())).hexdigest()[:6]}"
-
-
-async def list_elements(slurm: Slurm, cluster: str, clusters: tuple[str, ...]) -> list[Element]:
-    """Return the Slurm jobs of the TaskSprint cluster `cluster`, searching the Slurm clusters named in `clusters`."""
-    found = {}
-    for name in clusters or ("",):
-        for element in await slurm.find(*commands.cluster_options(name), f"--name={job_name(cluster)}"):
-            found[element.id] = element
-    return list(found.values())
-
-
 async def run(cluster: str, report: Report) -> None:
     """Scale the cluster until `down` is run, and then cancel its allocations. Raises DeployError."""
-    if other := heartbeat.other_host(cluster):
-        raise DeployError(f"the autoscaler of cluster {cluster} is already running on {other}")
 
     async def beat() -> None:
-        while True:
+        while not (other := heartbeat.other_host(cluster)):
             heartbeat.write(cluster)
             await asyncio.sleep(heartbeat.BEAT_S)
+        raise DeployError(f"the autoscaler of cluster {cluster} is already running on {other}")
 
-    beating = asyncio.create_task(beat())
-    try:
-        with Slurm() as slurm:
-            await Autoscaler(cluster, slurm, report).run()
-    finally:
-        beating.cancel()
-        heartbeat.remove(cluster)
+    with Slurm() as slurm:
+        tasks = [asyncio.create_task(beat()), asyncio.create_task(Autoscaler(cluster, slurm, report).run())]
+        try:
+            for task in (await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))[0]:
+                task.result()
+        finally:
+            for task in tasks:
+                task.cancel()
+            if not heartbeat.other_host(cluster):
+                heartbeat.remove(cluster)
 
 
 class Autoscaler:
-    """Periodically reads the cluster's demand and Slurm's queue, and does what `autoscaling_policy.decide` returns."""
+    """Periodically reads the cluster's demand and Slurm's queue, and does what `autoscaling_policy` decides."""
 
     def __init__(self, cluster: str, slurm: Slurm, report: Report) -> None:
         self._cluster, self._slurm, self._report = cluster, slurm, report
         self._settings = load_settings(cluster)
         self._submitting = login_folder(cluster) / "submitting"
-        self._memory = autoscaling_policy.initial_memory(time.monotonic(), was_submitting=self._submitting.exists())
+        memory = autoscaling_policy.initial_memory(time.monotonic(), was_submitting=self._submitting.exists())
+        self._memories = dict.fromkeys(self._settings.kinds, memory)
+        self._queue: list[tuple[Element, Allocation]] = []  # Slurm's queue in the latest round.
         self._quiet_until_s = 0.0
+        # The errors that have not been resolved yet, latest last, by the action that has failed and the kind's name.
+        self._errors: dict[tuple[str, str], str] = {}
         self._last_message = ""
         # The reasons that Slurm last gave for why jobs are pending. Only new reasons are logged.
         self._reasons: set[str] = set()
+
+    @property
+    def _rules(self) -> dict[str, Rules]:
+        return {name: kind.rules for name, kind in self._settings.kinds.items()}
 
     async def run(self) -> None:
         folder, stop = login_folder(self._cluster), stop_file(self._cluster)
@@ -137,80 +93,130 @@ class Autoscaler:
         while not stop.exists():
             if time.monotonic() >= next_round_s and (folder / "host.json").exists():
                 try:
-                    await self._connect_and_scale(folder)
-                except (ClusterError, OSError) as error:
+                    async with heartbeat.connect(self._cluster) as connection:
+                        await self.scale(connection)
+                except ClusterError as error:
                     self._log(f"{error}; retrying")
-                next_round_s = time.monotonic() + min(ROUND_MAX_S, max(ROUND_MIN_S, self._settings.rules.idle_s / 4))
+                next_round_s = time.monotonic() + self._pause_s()
             await asyncio.sleep(STOP_POLL_S)
         # Cancel the allocations while the coordinator still runs, so that their clients can deregister and no attempt
         # counts as lost.
         await self._slurm.cancel(lambda: list_elements(self._slurm, self._cluster, self._settings.clusters))
 
-    async def _connect_and_scale(self, folder: Path) -> None:
-        member = shared_folder.member_file(folder)
-        if member is None:
-            raise DeployError(f"the coordinator's member.json in {folder} cannot be read")
-        addresses = list(shared_folder.addresses([member]).values())
-        async with session(addresses, Identity(member.secret.encode(), member.cluster, "command")) as connection:
-            await self.scale(connection)
+    def _pause_s(self) -> float:
+        if time.monotonic() < self._quiet_until_s:
+            return QUIET_ROUND_S
+        return min(ROUND_MAX_S, max(ROUND_MIN_S, min(rules.idle_s for rules in self._rules.values()) / 4))
 
     async def scale(self, connection: ClusterConnection) -> None:
-        """Perform one scaling round. Nothing is changed unless both the TaskSprint cluster and Slurm answer."""
-        settings = load_settings(self._cluster)
-        if settings.options != self._settings.options:
-            self._memory = autoscaling_policy.after_new_options(self._memory, time.monotonic())
-        self._settings = settings
+        """Perform one scaling round, and report the outcome to the coordinator."""
         demand = msgspec.convert(await connection.query(queries.MeasureDemand()), Demand)
-        has_work = bool(demand.tasks or settings.rules.minimum)
+        await self._publish(connection, demand)  # Slurm's commands may take long.
+        try:
+            await self._act(connection, demand)
+            self._errors.pop(("round", ""), None)
+        except (ClusterError, OSError) as error:
+            self._quiet_until_s = 0
+            self._fail("round", "", f"the autoscaler has failed: {error}", "retrying")
+        await self._publish(connection, demand)
+
+    async def _publish(self, connection: ClusterConnection, demand: Demand) -> None:
+        error = next(reversed(self._errors.values()), "")
+        state = (self._rules, self._memories, time.monotonic(), self._queue, demand)
+        status = scaling_status.describe(self._cluster, *state, error)
+        await connection.answer(lambda request: wire.ReportScaling(request, status))
+
+    async def _act(self, connection: ClusterConnection, demand: Demand) -> None:
+        """Submit and release allocations. Nothing is changed unless both the TaskSprint cluster and Slurm answer."""
+        self._reload_settings()
+        has_work = bool(demand.tasks or demand.voters) or any(rules.minimum for rules in self._rules.values())
         # Take the time before reading Slurm's queue, so that the listing is at least this recent.
         now_s = time.monotonic()
         if not has_work and now_s < self._quiet_until_s:
             return
-        elements = await list_elements(self._slurm, self._cluster, settings.clusters)
+        elements = await list_elements(self._slurm, self._cluster, self._settings.clusters)
         self._quiet_until_s = 0 if has_work or elements else now_s + QUIET_S
         reasons = {element.reason for element in elements if element.state == "PENDING"} - {"None"}
         for reason in sorted(reasons - self._reasons):
             self._log(f"allocations are waiting in Slurm's queue (reason: {reason})")
         self._reasons = reasons
-        failed_starts = self._memory.failed_starts
-        queue = [self._allocation(element) for element in elements]
-        self._memory, plan = autoscaling_policy.decide(settings.rules, self._memory, now_s, queue, demand)
-        if self._memory.failed_starts > failed_starts:
-            logs = batch.cluster_folder(self._cluster) / "slurm-*.log"
-            self._log(f"an allocation ended before its client joined (see {logs}); {self._retry_text()}")
-        if plan.submit:
-            await self._submit(plan.submit)
-        await self._release(connection, plan)
+        self._queue = [(element, self._allocation(element)) for element in elements]
+        before, queue = self._memories, [allocation for _, allocation in self._queue]
+        self._memories, plans = autoscaling_policy.decide_for_kinds(self._rules, before, now_s, queue, demand)
+        for kind, plan in plans.items():
+            self._check_starts(kind, before[kind])
+            if plan.submit:
+                await self._submit(kind, plan.submit)
+        for plan in plans.values():
+            await self._release(connection, plan, demand)
+
+    def _reload_settings(self) -> None:
+        """Adopt the stored settings, and forget what was learned about the kinds that have changed."""
+        old, self._settings = self._settings.kinds, load_settings(self._cluster)
+        new = self._settings.kinds
+        same = {name for name in new if name in old and new[name].options == old[name].options}
+        memories = {name: self._memories.get(name, Memory()) for name in new}
+        self._memories = {
+            name: memory if name in same else autoscaling_policy.after_new_options(memory, time.monotonic())
+            for name, memory in memories.items()
+        }
+        self._errors = {key: error for key, error in self._errors.items() if key[1] in same}
+        self._queue = [pair for pair in self._queue if pair[1].kind in new]
 
     def _allocation(self, element: Element) -> Allocation:
-        folder, client, outdated = batch.machine_folder(self._cluster, element.number), "", False
+        kinds, options = self._settings.kinds, self._settings.options
         with suppress(OSError, ValueError):
-            outdated = (folder / "options.json").read_bytes() != msgspec.json.encode(self._settings.options)
-        with suppress(OSError, ValueError):
-            client = json.loads((folder / "host.json").read_text())["client"]
+            stored = (batch.machine_folder(self._cluster, element.number) / "options.json").read_bytes()
+            options = msgspec.json.decode(stored, type=BatchOptions)
+        kind = options.kind if options.kind in kinds else ""
         phase = PHASES.get(element.state, Phase.RUNNING)
-        return Allocation(element.id, element.number, phase, element.limit_s, element.left_s, client, outdated)
+        return Allocation(
+            element.id, element.number, phase, element.limit_s, element.left_s,
+            clients=batch.clients_of(self._cluster, element.number, options), outdated=options != kinds[kind].options,
+            kind=kind, is_suspended=phase is Phase.RUNNING and element.state != "RUNNING",
+        )  # fmt: skip
 
-    async def _submit(self, numbers: list[int]) -> None:
-        cluster, options = self._cluster, self._settings.options
+    def _check_starts(self, kind: str, before: Memory) -> None:
+        """Record an error if an allocation has ended before its client joined, until a later one has joined."""
+        memory = self._memories[kind]
+        if memory.failed_starts > before.failed_starts:
+            log = batch.log_summary(batch.machine_log(self._cluster, min(before.unproven - memory.unproven)))
+            self._fail("start", kind, f"an allocation ended before its client joined: {log}", self._retry_text(kind))
+        elif not memory.failed_starts:
+            self._errors.pop(("start", kind), None)
+
+    async def _submit(self, kind: str, numbers: list[int]) -> None:
+        cluster, options = self._cluster, self._settings.kinds[kind].options
         batch.prepare_folders(cluster, numbers)
         for number in numbers:
             (batch.machine_folder(cluster, number) / "options.json").write_bytes(msgspec.json.encode(options))
         self._submitting.touch()
+        accepted: list[int] = []
         try:
-            job = await self._slurm.submit(batch.submission(cluster, numbers, options, autoscaled_as=job_name(cluster)))
+            submission = batch.submission(cluster, numbers, options, autoscaled_as=job_name(cluster))
+            async for new in self._slurm.submit(submission):
+                accepted += [element.number for element in new]
+                self._queue += [(element, self._allocation(element)) for element in new]
+                self._log(f"submitted Slurm job {new[0].job} for {counted(len(new), f'{kind} allocation'.strip())}")
         except DeployError as error:
-            self._memory = autoscaling_policy.after_submission(self._memory, time.monotonic(), [])
-            self._log(f"{error}; {self._retry_text()}")
+            if accepted:
+                self._record_submission(kind, accepted)
+            self._record_submission(kind, [])
+            self._fail("submit", kind, f"an allocation could not be submitted: {error}", self._retry_text(kind))
             return
-        self._memory = autoscaling_policy.after_submission(self._memory, time.monotonic(), numbers)
+        self._record_submission(kind, accepted)
+        self._errors.pop(("submit", kind), None)
         self._submitting.unlink()
-        self._log(f"submitted Slurm job {job} for {counted(len(numbers), 'allocation')}")
 
-    async def _release(self, connection: ClusterConnection, plan: Plan) -> None:
+    def _record_submission(self, kind: str, numbers: list[int]) -> None:
+        self._memories[kind] = autoscaling_policy.after_submission(self._memories[kind], time.monotonic(), numbers)
+
+    async def _release(self, connection: ClusterConnection, plan: Plan, demand: Demand) -> None:
+        live = {client.id for client in demand.clients}
         for allocation, reason in plan.drain:
             self._log(f"draining allocation {allocation.id}, because {reason}")
-            await _drain(connection, allocation.client)
+            for client in sorted(live.intersection(allocation.clients)):
+                await _drain(connection, client)
         for allocation, reason in plan.cancel:
             self._log(f"cancelling allocation {allocation.id}, because {reason}")
             # Cancel a pending allocation only if it is still pending. If it has started since, the next round decides
@@ -219,8 +225,13 @@ class Autoscaler:
             ((cluster, ids),) = commands.by_cluster([allocation.id])
             await self._slurm.run("scancel", *cluster, *only, *ids)
 
-    def _retry_text(self) -> str:
-        return f"the next submission waits for {self._memory.not_before_s - time.monotonic():.0f} s"
+    def _retry_text(self, kind: str) -> str:
+        return f"the next submission waits for {self._memories[kind].not_before_s - time.monotonic():.0f} s"
+
+    def _fail(self, action: str, kind: str, error: str, consequence: str) -> None:
+        self._errors.pop((action, kind), None)
+        self._errors[action, kind] = " ".join(error.split())
+        self._log(f"{error}; {consequence}")
 
     def _log(self, message: str) -> None:
         if message != self._last_message:

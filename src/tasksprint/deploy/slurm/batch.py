@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import json
 import math
 import re
 import shlex
+import sys
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
 
+from tasksprint.api.slurm_options import SlurmOptions
 from tasksprint.deploy.deployment import COORDINATORS
 from tasksprint.deploy.errors import DeployError
 from tasksprint.limits import MIB
+from tasksprint.programs.detached import import_root
+from tasksprint.sdk.sizes import in_bytes
 from tasksprint.submitter.login import home
 
 GRACE_S = 60  # How long before Slurm's time limit a client starts to hand its results to other clients.
@@ -27,6 +33,9 @@ CPU_OPTIONS = (
 # The variables that the batch script unsets. They describe the login session or another cluster, and would mislead the
 # daemons.
 UNSET = "SSH_CONNECTION TASKSPRINT_COORDINATORS TASKSPRINT_CLUSTER TASKSPRINT_SECRET_FILE"
+LOG_END_BYTES = 4096
+# `module` is a shell function. A job that does not inherit it from the login shell finds it in the system's profile.
+DEFINE_MODULE = "command -v module > /dev/null || . /etc/profile"
 
 
 class BatchOptions(Struct, frozen=True):
@@ -39,6 +48,29 @@ class BatchOptions(Struct, frozen=True):
     memory: int = 0  # The memory in bytes, or 0 if not given.
     gpus: int | None = None
     labels: str | None = None
+    setup: tuple[str, ...] = ()  # Shell commands that run first.
+    interface: str | None = None
+    ports: str | None = None
+    kind: str = ""
+
+    @property
+    def hosts(self) -> int:
+        """The least number of hosts that one job gets."""
+        found = re.match(r"\d+", self.value_of("-N", "--nodes") or "")
+        return max(1, int(found[0])) if found else 1
+
+    @property
+    def may_span_hosts(self) -> bool:
+        return self.value_of("-N", "--nodes") not in (None, "1", "1-1")
+
+    @property
+    def known_gpus(self) -> int:
+        """The number of GPUs that each client will offer, or 0 if the options do not say."""
+        if self.gpus is not None or not (request := _gpu_request(self)):
+            return self.gpus or 0
+        count = request.rpartition(":")[2]
+        per_job = int(count) if count.isdecimal() else 1
+        return max(1, per_job // self.hosts) if self.value_of("-G", "--gpus") == request else per_job
 
     @property
     def takes_whole_host(self) -> bool:
@@ -49,6 +81,20 @@ class BatchOptions(Struct, frozen=True):
         """Return the value of the last of the user's `sbatch` options with one of these names, or None."""
         values = [value for name, value in map(parse_option, self.sbatch) if name in names]
         return values[-1] if values else None
+
+
+def options_for(given: SlurmOptions, kind: str = "") -> BatchOptions:
+    """Return the settings for each machine of a kind. Raises DeployError."""
+    return BatchOptions(
+        given.tasksprint or this_installation(), given.time, split_options(given.sbatch), given.slots or 0,
+        in_bytes(given.memory or 0), given.gpus, given.labels, given.setup, given.interface, given.ports, kind,
+    )  # fmt: skip
+
+
+def this_installation() -> str:
+    """Return a shell command that runs this TaskSprint, whatever the PATH and the working directory are."""
+    command, root = f"{shlex.quote(sys.executable)} -P -m tasksprint", import_root()
+    return f'env PYTHONPATH={shlex.quote(root)}"${{PYTHONPATH:+:$PYTHONPATH}}" {command}' if root else command
 
 
 def parse_option(option: str) -> tuple[str, str]:
@@ -105,38 +151,85 @@ def machine_log(cluster: str, number: int) -> Path:
     return cluster_folder(cluster) / f"slurm-{number}.log"
 
 
+def number_of(folder: str) -> int | None:
+    """Return the number of the machine whose directory this is, or None."""
+    found = re.search(r"/node-(\d+)$", folder)
+    return int(found[1]) if found else None
+
+
 def prepare_folders(cluster: str, numbers: Iterable[int]) -> None:
-    """Create the data directories for the Slurm jobs with these array indexes, before they are submitted."""
+    """Create the data directories for the machines with these numbers, before they are submitted."""
     for number in numbers:
-        folder = machine_folder(cluster, number)
-        folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-        # An earlier Slurm job that was killed may have left this file behind.
-        (folder / "host.json").unlink(missing_ok=True)
+        machine_folder(cluster, number).mkdir(parents=True, exist_ok=True, mode=0o700)
+        for folder in _host_folders(cluster, number):
+            # An earlier Slurm job that was killed may have left this file behind.
+            (folder / "host.json").unlink(missing_ok=True)
+
+
+def _host_folders(cluster: str, number: int) -> list[Path]:
+    """Return the directories of a machine's hosts. Those after the first have their index as a suffix."""
+    first = machine_folder(cluster, number)
+    return [first, *sorted(first.parent.glob(f"{first.name}.*"))]
+
+
+def clients_of(cluster: str, number: int, options: BatchOptions) -> tuple[str, ...]:
+    """Return the ids of the clients that have started on a machine's hosts."""
+    clients = []
+    for folder in _host_folders(cluster, number) if options.may_span_hosts else [machine_folder(cluster, number)]:
+        with suppress(OSError, ValueError):
+            clients.append(json.loads((folder / "host.json").read_text())["client"])
+    return tuple(clients)
+
+
+def last_line(path: Path) -> str:
+    """Return the last line of a log, for an error message."""
+    text = ""
+    with suppress(OSError), open(path, "rb") as log:
+        log.seek(max(0, path.stat().st_size - LOG_END_BYTES))
+        text = log.read().decode(errors="replace")
+    return text.strip().rpartition("\n")[2].removeprefix("tasksprint: ") or "its log is empty"
 
 
 def log_summary(path: Path) -> str:
-    """Return the last line of a log and the log's path, for an error message."""
-    lines = path.read_text(errors="replace").split("\n") if path.exists() else []
-    return f"{next((line for line in reversed(lines) if line.strip()), 'its log is empty')} (see {path})"
+    return f"{last_line(path)} (see {path})"
 
 
 class Submission(Struct, frozen=True):
-    """The input of one `sbatch` command."""
+    """The input of one `sbatch` command: a job array with one job for each machine, or a job for a single machine."""
 
-    options: list[str]
+    cluster: str
+    numbers: Sequence[int]  # The numbers of the machines, in ascending order.
+    requests: list[str]  # The options that do not depend on the numbers.
     body: list[str]
     # The computers on which Slurm must not run the jobs. They are listed in the script, because they may be too many
     # for a command line.
     excluded: Sequence[str] = ()
+    is_array: bool = True
+
+    @property
+    def options(self) -> list[str]:
+        numbers, folder = self.numbers, str(cluster_folder(self.cluster)).replace("%", "%%")
+        if self.is_array:
+            is_range = numbers[-1] - numbers[0] < len(numbers)
+            array = f"{numbers[0]}-{numbers[-1]}" if is_range else ",".join(map(str, numbers))
+            return [f"--array={array}", f"--output={folder}/slurm-%a.log", *self.requests]
+        # Without an array index, the working directory shows in Slurm's queue which machine the job is.
+        chdir = f"--chdir={machine_folder(self.cluster, numbers[0])}"
+        return [f"--output={folder}/slurm-{numbers[0]}.log", *self.requests, chdir]
 
     @property
     def script(self) -> str:
         options = [*self.options, *([f"--exclude={','.join(self.excluded)}"] if self.excluded else [])]
-        return "\n".join(["#!/bin/sh", *(f"#SBATCH {_quote(option)}" for option in options), *self.body]) + "\n"
+        start = ["tasksprint_machine=$SLURM_ARRAY_TASK_ID"]
+        if not self.is_array:
+            folder = shlex.quote(BatchOptions(sbatch=tuple(self.requests)).value_of("-D", "--chdir") or ".")
+            start = [f"tasksprint_machine={self.numbers[0]}", f'cd "$SLURM_SUBMIT_DIR" && cd {folder}']
+        directives = [f"#SBATCH {_quote(option)}" for option in options]
+        return "\n".join(["#!/bin/bash", *directives, *start, *self.body]) + "\n"
 
 
 def submission(
-    cluster: str, numbers: Sequence[int], options: BatchOptions, *, autoscaled_as: str = "", avoid: Sequence[str] = ()
+    cluster: str, numbers: Sequence[int], options: BatchOptions, *, autoscaled_as: str = "", login_address: str = ""
 ) -> Submission:
     """Return the `sbatch` input for a job array. Each job of the array is one *machine* of the cluster.
 
@@ -147,30 +240,59 @@ def submission(
         numbers: The array indexes of the jobs, in ascending order.
         options: The resources that each job requests.
         autoscaled_as: The job name, if the jobs belong to an autoscaler. They then run no coordinators.
-        avoid: Hosts on which the jobs must not run, in addition to those that the user excludes.
+        login_address: The daemons listen on the network that has a route to this address.
     """
-    array = f"{numbers[0]}-{numbers[-1]}" if numbers[-1] - numbers[0] < len(numbers) else ",".join(map(str, numbers))
     limit = options.value_of("-t", "--time") or options.time_limit
     is_warned = not 0 < parse_time(limit or "") < WARNED_MIN_S
+    # Slurm signals either the batch script or every process that `srun` has started. Only a host reacts to SIGURG.
+    warning = "URG" if options.may_span_hosts else "B:TERM"
     excludes = ("-x", "--exclude")
-    directives = [
-        f"--job-name={autoscaled_as or f'tasksprint-{cluster}'}", f"--array={array}", "--nodes=1",
+    requests = [
+        f"--job-name={autoscaled_as or f'tasksprint-{cluster}'}",
+        *([] if options.value_of("-N", "--nodes") else ["--nodes=1"]),
         "--no-requeue" if autoscaled_as else "--requeue", "--open-mode=append",
-        f"--output={str(cluster_folder(cluster)).replace('%', '%%')}/slurm-%a.log",
-        *([f"--signal=B:TERM@{GRACE_S + 10}"] if is_warned else []),
+        *([f"--signal={warning}@{GRACE_S + 10}"] if is_warned else []),
         *([f"--time={options.time_limit}"] if options.time_limit else []), *_resource_options(options),
         *(option for option in options.sbatch if parse_option(option)[0] not in excludes),
     ]  # fmt: skip
-    arguments = ["--cluster", cluster, "--shared", "--grace", str(GRACE_S), *_client_arguments(options)]
-    role = f'[ "$SLURM_ARRAY_TASK_ID" -lt {COORDINATORS} ] && role= || role=--no-coordinator'
-    name = '"node-$(printf %04d "$SLURM_ARRAY_TASK_ID")"'
+    arguments = ["--cluster", cluster, "--shared", "--grace", str(GRACE_S), *_host_arguments(options, login_address)]
     body = [
+        *_setup_lines(options.setup),
         f"export TASKSPRINT_HOME={shlex.quote(str(home().absolute()))}",
         f"unset {UNSET}",
-        "role='--no-coordinator --autoscaled'" if autoscaled_as else role,
-        f"exec {options.program} host --name {name} $role {shlex.join(arguments)}",
+        *_start_lines(options, arguments, is_autoscaled=bool(autoscaled_as)),
     ]
-    return Submission(directives, body, [host for host in (options.value_of(*excludes), *avoid) if host])
+    return Submission(cluster, numbers, requests, body, [hosts] if (hosts := options.value_of(*excludes)) else [])
+
+
+def _setup_lines(commands: Sequence[str]) -> list[str]:
+    """Return lines that run the user's commands. If one fails, the job ends, and its last line says why."""
+    lines = [DEFINE_MODULE] if any(re.search(r"\b(module|ml)\b", command) for command in commands) else []
+    for command in commands:
+        error = shlex.quote(f"tasksprint: the setup command `{' '.join(command.split())}` failed with exit code")
+        lines.append(f"eval {shlex.quote(command)} || {{ echo {error} $? >&2; exit 1; }}")
+    return lines
+
+
+def _start_lines(options: BatchOptions, arguments: list[str], *, is_autoscaled: bool) -> list[str]:
+    """Return lines that run `tasksprint host` on each host of the job."""
+    role = f'[ "$tasksprint_machine" -lt {COORDINATORS} ] && role= || role=--no-coordinator'
+    lines = [
+        'name="node-$(printf %04d "$tasksprint_machine")"',
+        "role='--no-coordinator --autoscaled'" if is_autoscaled else role,
+    ]
+    start = f'exec {options.program} host --name "$name" $role {shlex.join(arguments)}'
+    if not options.may_span_hosts:
+        return [*lines, start]
+    further = '[ "$SLURM_NODEID" = 0 ] || { name="$name.$SLURM_NODEID"; role="$role --no-coordinator"; }'
+    srun = (
+        'srun --nodes="$SLURM_JOB_NUM_NODES" --ntasks="$SLURM_JOB_NUM_NODES" --ntasks-per-node=1 '
+        '${SLURM_CPUS_PER_TASK:+--cpus-per-task="$SLURM_CPUS_PER_TASK"} --export=ALL --mpi=none --wait=0 '
+        "--kill-on-bad-exit=0"
+    )
+    on_each_host = shlex.quote("\n".join(["tasksprint_machine=$1", *lines, further, start]))
+    # `down` interrupts the batch script. When that exits, Slurm stops the hosts.
+    return [f'{srun} /bin/sh -c {on_each_host} sh "$tasksprint_machine" &', "trap exit INT", "wait $!"]
 
 
 def _resource_options(options: BatchOptions) -> list[str]:
@@ -180,21 +302,24 @@ def _resource_options(options: BatchOptions) -> list[str]:
         *([f"--cpus-per-task={options.slots}"] if options.slots else []),
         *([f"--mem={math.ceil(options.memory / MIB)}M"] if options.memory else []),
         # Add no GPU request if the user passes one with --sbatch, for example to choose the type of GPU.
-        *([f"--gres=gpu:{options.gpus}"] if options.gpus and not _requests_gpus(options) else []),
+        *([f"--gres=gpu:{options.gpus}"] if options.gpus and not _gpu_request(options) else []),
     ]
 
 
-def _requests_gpus(options: BatchOptions) -> bool:
-    return "gpu" in (options.value_of("--gres") or "") or bool(options.value_of("-G", "--gpus", "--gpus-per-node"))
+def _gpu_request(options: BatchOptions) -> str:
+    """Return the user's request for GPUs in the options for `sbatch`, such as "gpu:a100:2", or ""."""
+    resources = [one for one in (options.value_of("--gres") or "").split(",") if "gpu" in one]
+    return resources[0] if resources else options.value_of("-G", "--gpus", "--gpus-per-node", "--gpus-per-task") or ""
 
 
-def _client_arguments(options: BatchOptions) -> list[str]:
-    """Return the client options that the user gave, for `tasksprint host`. The client detects the other values."""
+def _host_arguments(options: BatchOptions, login_address: str) -> list[str]:
+    """Return the options that the user gave, for `tasksprint host`. The daemons detect the other values."""
     values = {
-        "--slots": options.slots or None, "--memory": options.memory or None, "--gpus": options.gpus,
-        "--labels": options.labels,
+        "--client=--slots": options.slots or None, "--client=--memory": options.memory or None,
+        "--client=--gpus": options.gpus, "--client=--labels": options.labels,
+        "--interface": options.interface, "--ports": options.ports, "--towards": login_address or None,
     }  # fmt: skip
-    return [f"--client={name}={value}" for name, value in values.items() if value is not None]
+    return [f"{name}={value}" for name, value in values.items() if value is not None]
 
 
 def _quote(option: str) -> str:

@@ -11,25 +11,31 @@ import os
 import re
 import shutil
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
+from msgspec.structs import replace
+
 from tasksprint.deploy.errors import DeployError
-from tasksprint.deploy.slurm.batch import Submission, parse_time
+from tasksprint.deploy.slurm.batch import Submission, number_of, parse_time
 from tasksprint.programs.child import StartError
 from tasksprint.programs.processes import SystemProcesses
+from tasksprint.transport.addresses import is_own, own_host
 
 COMMAND_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 45.0  # How long to wait for cancelled Slurm jobs to leave the queue.
-POLL_S = 1.0
-QUEUE_FORMAT = "%F %K %T %r|%l|%L"
+# The pause between two runs of `squeue` while waiting. It doubles each time, because all users share the controller.
+POLL_S, POLL_MAX_S = 1.0, 15.0
+QUEUE_FORMAT = "%F %K %T %r|%l|%L|%Z"
+ARRAY_SIZE = 1001  # Slurm's default for MaxArraySize. Array indexes must be lower.
 # Prefixes of environment variables that are removed for Slurm's commands. The user's defaults for `squeue`, `scancel`
 # and `sinfo` could hide our jobs, and SBATCH_WAIT would make `sbatch` block until the jobs end.
 _HARMFUL = ("SQUEUE_", "SCANCEL_", "SINFO_", "SBATCH_WAIT=")
 # Prefixes of variables that describe the Slurm job in which this process runs, if any. New jobs would inherit the
 # variables, and their clients would mistake them for their own allocation.
-_OF_THIS_JOB = ("SLURM_MEM_", "SLURM_CPUS_", "SLURM_GPUS", "SLURM_JOB_", "SLURM_STEP_", "CUDA_VISIBLE_DEVICES=")
+_OF_THIS_JOB = ("SLURM_", "SLURMD_", "SRUN_", "PMI_", "PMIX_", "CUDA_VISIBLE_DEVICES=")
+_SETTINGS = ("SLURM_CONF", "SLURM_CLUSTERS=", "SLURM_JWT=")  # These describe the site instead.
 
 _Result = TypeVar("_Result")
 
@@ -39,7 +45,7 @@ class Rejected(DeployError):
 
 
 class Element(NamedTuple):
-    """One job of a job array in Slurm's queue. It provides one machine of the TaskSprint cluster."""
+    """One job in Slurm's queue, usually of a job array. It provides one machine of the TaskSprint cluster."""
 
     # The id of the job array. A job that was submitted again belongs to a different array than the original jobs.
     job: str
@@ -48,11 +54,12 @@ class Element(NamedTuple):
     reason: str = "None"  # Slurm's reason why the element is pending.
     limit_s: float = math.inf
     left_s: float = math.inf
+    is_array: bool = True
 
     @property
     def id(self) -> str:
         array, separator, cluster = self.job.partition(";")
-        return f"{array}_{self.number}{separator}{cluster}"
+        return f"{array}_{self.number}{separator}{cluster}" if self.is_array else self.job
 
 
 def by_cluster(jobs: Iterable[str]) -> list[tuple[list[str], list[str]]]:
@@ -79,7 +86,15 @@ def cancel_commands(selection: list[str]) -> list[list[str]]:
 def misleading_variables(environment: Mapping[str, str]) -> list[str]:
     """Return the names of the variables that would mislead Slurm's commands or our jobs."""
     dropped = (*_HARMFUL, *(_OF_THIS_JOB if "SLURM_JOB_ID" in environment else ()))
-    return [name for name in environment if f"{name}=".startswith(dropped)]
+    return [name for name in environment if f"{name}=".startswith(dropped) and not f"{name}=".startswith(_SETTINGS)]
+
+
+def poll_pauses() -> Iterator[float]:
+    """Yield the pauses, in seconds, between the runs of `squeue` that wait for one event."""
+    pause_s = POLL_S
+    while True:
+        yield pause_s
+        pause_s = min(2 * pause_s, POLL_MAX_S)
 
 
 def with_slurm(work: Callable[[Slurm], Awaitable[_Result]]) -> _Result:
@@ -104,8 +119,33 @@ class Slurm:
     def __exit__(self, *error: object) -> None:
         self._processes.close()
 
-    async def submit(self, submission: Submission, *, dry_run: bool = False) -> str:
-        """Submit a job array, and return its id. A dry run only checks that Slurm would accept the job."""
+    async def check(self, submission: Submission) -> None:
+        """Raise Rejected if Slurm would not accept the first job."""
+        async for _ in self.submit(replace(submission, numbers=submission.numbers[:1]), dry_run=True):
+            pass
+
+    async def submit(self, submission: Submission, *, dry_run: bool = False) -> AsyncIterator[list[Element]]:
+        """Submit the machines, and yield the elements of each job as soon as Slurm has accepted it.
+
+        That is one job array, unless the site has disabled arrays or limits their indexes. The machines that no array
+        can hold become jobs of their own.
+        """
+        try:
+            job = await self._sbatch(submission, dry_run)
+        except Rejected as error:
+            # Slurm has no exit code for this, and not every site lets users read its configuration.
+            if not (submission.is_array and re.search("job array|MaxArraySize", str(error), re.IGNORECASE)):
+                raise
+        else:
+            yield [Element(job, number, "PENDING", is_array=submission.is_array) for number in submission.numbers]
+            return
+        low = [number for number in submission.numbers if number < ARRAY_SIZE <= submission.numbers[-1]]
+        singles = (replace(submission, numbers=[number], is_array=False) for number in submission.numbers[len(low) :])
+        for part in (*([replace(submission, numbers=low)] if low else []), *singles):
+            async for elements in self.submit(part, dry_run=dry_run):
+                yield elements
+
+    async def _sbatch(self, submission: Submission, dry_run: bool) -> str:
         # Repeat the options on the command line, because variables such as SBATCH_TIMELIMIT override those in the
         # script.
         mode = "--test-only" if dry_run else "--parsable"
@@ -117,7 +157,7 @@ class Slurm:
         return jobs[-1] if jobs else ""
 
     async def queue(self, jobs: Iterable[str]) -> list[Element]:
-        """Return the unfinished elements of these job arrays."""
+        """Return the unfinished elements of these jobs."""
         elements = []
         for cluster, ids in by_cluster(jobs):
             try:
@@ -128,7 +168,7 @@ class Slurm:
         return elements
 
     async def find(self, *filters: str) -> list[Element]:
-        """Return the unfinished array elements of this user that match the options of `squeue`."""
+        """Return the unfinished machines of this user that match the options of `squeue`."""
         # Without --all, `squeue` omits the jobs in hidden partitions.
         options = ["--noheader", "--array", "--all", f"--user={os.getuid()}", f"--format={QUEUE_FORMAT}"]
         cluster = next((one.partition("=")[2] for one in filters if one.startswith("--clusters=")), "")
@@ -136,29 +176,31 @@ class Slurm:
         for line in (await self.run("squeue", *options, *filters)).splitlines():
             if line.startswith("CLUSTER: "):
                 cluster = line.split()[1]
-            elif found := re.fullmatch(r"(\d+) (\d+) (\S+) (.*?)(?:\|([^|]*)\|([^|]*))?", line.strip()):
-                job, number, state, reason, limit, left = found.groups("")
+            elif found := re.fullmatch(r"(\d+) (\S+) (\S+) (.*?)(?:\|([^|]*)\|([^|]*)(?:\|(.*))?)?", line.strip()):
+                job, index, state, reason, limit, left, folder = found.groups("")
                 job += f";{cluster}" if cluster else ""
                 # The time left is INVALID once a job has exceeded its limit.
                 left_s = 0 if left == "INVALID" else parse_time(left)
-                elements.append(Element(job, int(number), state, reason, parse_time(limit), left_s))
+                if (number := int(index) if index.isdecimal() else number_of(folder)) is not None:
+                    elements.append(Element(job, number, state, reason, parse_time(limit), left_s, index.isdecimal()))
         return elements
 
     async def cancel(self, listing: Callable[[], Awaitable[list[Element]]]) -> None:
         """End the jobs that `listing` returns, and wait until they have left the queue."""
-        error = ""
+        error, left = "", await listing()
         for step, wait_s in enumerate((0, STOP_TIMEOUT_S, STOP_TIMEOUT_S)):
-            for cluster, ids in by_cluster(element.job for element in await listing()):
+            for cluster, ids in by_cluster(element.job for element in left):
                 try:
                     await self.run(*cancel_commands([*cluster, *ids])[step])
                 # The job may have ended meanwhile, so report this error only if the job stays in the queue.
                 except Rejected as rejected:
                     error = f"; {rejected}"
-            deadline_s = time.monotonic() + wait_s
-            while (left := await listing()) and time.monotonic() < deadline_s:  # noqa: ASYNC110
-                await asyncio.sleep(POLL_S)
-            if not left:
-                return
+            deadline_s, pauses = time.monotonic() + wait_s, poll_pauses()
+            while left and step:
+                await asyncio.sleep(next(pauses))
+                left = await listing()
+                if time.monotonic() >= deadline_s:
+                    break
         if left := [element for element in left if element.state != "COMPLETING"]:
             raise DeployError(f"Slurm job {left[0].id} is still {left[0].state}: run `tasksprint down` again{error}")
 
@@ -169,6 +211,12 @@ class Slurm:
             rows = [line.split() for line in (await self.run("sinfo", *options)).splitlines()]
             return [row for row in rows if len(row) == len(fields.split()) and row[0] != "CLUSTER:"]
         return []
+
+    async def own_address(self, clusters: str | None) -> str:
+        """Return this machine's address on the compute hosts' network, which often differs from its public address."""
+        addresses = [address for (address,) in await self.hosts(clusters, "%o")]
+        remote = next((address for address in addresses if not is_own(address)), None)
+        return own_host() if remote is None else own_host(remote)
 
     async def run(self, *command: str, stdin: str = "") -> str:
         """Run a Slurm command, and return its standard output."""

@@ -10,19 +10,23 @@ import shlex
 import time
 from contextlib import suppress
 
+from msgspec.structs import replace
+
 from tasksprint.deploy import shared_folder
 from tasksprint.deploy.deployment import COORDINATORS, Deployment, Report
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.host import try_lock
 from tasksprint.deploy.slurm import batch, commands, spread
-from tasksprint.deploy.slurm.batch import BatchOptions
+from tasksprint.deploy.slurm.batch import BatchOptions, Submission
 from tasksprint.deploy.slurm.commands import Element, Rejected, Slurm, with_slurm
 from tasksprint.deploy.tokens import log_in
+from tasksprint.submitter.errors import ClusterUnavailable
 from tasksprint.units import counted
 
 # How long pending coordinators wait for a host of their own. After that, once any machine is running, they may share a
 # host.
 SPREAD_WAIT_S = 30.0
+READY_POLL_S = 0.2
 
 
 def start(deployment: Deployment, count: int, options: BatchOptions, wait_s: float, report: Report) -> None:
@@ -34,7 +38,14 @@ def start(deployment: Deployment, count: int, options: BatchOptions, wait_s: flo
 
     with_slurm(work)
     cluster = deployment.cluster
-    log_in(shared_folder.token(batch.machine_folder(cluster, 0)))
+    try:
+        log_in(shared_folder.token(batch.machine_folder(cluster, 0)))
+    except ClusterUnavailable as error:
+        raise DeployError(
+            f"the machines are running, but this host cannot connect to them ({error}). Cancel them with `tasksprint "
+            f"down {cluster} --forget`. Then choose a network with --interface, or use --min and --max instead of "
+            "--nodes, with which the machines connect to this host"
+        ) from None
     deployment.record_login()
     report(f"cluster {cluster} is up: your commands now use it, and `tasksprint down {cluster}` stops it")
 
@@ -58,26 +69,27 @@ async def submit(slurm: Slurm, deployment: Deployment, count: int, options: Batc
     rest = [number for number in missing if number not in apart]
     jobs = list(dict.fromkeys(element.job for element in queued))
     known = len(jobs)
+    login_address = await slurm.own_address(options.value_of("-M", "--clusters"))
     for numbers in filter(None, [*([number] for number in apart), rest]):
-        jobs.append(await _submit_array(slurm, cluster, numbers, options, apart.get(numbers[0], [])))
-        # Record each job at once, so that `down` finds it even if the next submission fails.
-        deployment.settings["job"] = ",".join(jobs)
-        deployment.places |= {f"node-{number:04d}": int(number < COORDINATORS) for number in numbers}
-        deployment.save()
+        anywhere = batch.submission(cluster, numbers, options, login_address=login_address)
+        async for elements in slurm.submit(await _avoiding(slurm, anywhere, apart.get(numbers[0], []))):
+            # Record each job at once, so that `down` finds it even if the next submission fails.
+            jobs.append(elements[0].job)
+            deployment.settings["job"] = ",".join(jobs)
+            deployment.places |= {f"node-{one.number:04d}": int(one.number < COORDINATORS) for one in elements}
+            deployment.save()
     new = jobs[known:]
     report(f"submitted Slurm job{'s' * (len(new) > 1)} {', '.join(new)} for {counted(len(missing), 'machine')}")
 
 
-async def _submit_array(slurm: Slurm, cluster: str, numbers: list[int], options: BatchOptions, avoid: list[str]) -> str:
-    if avoid:
-        apart = batch.submission(cluster, numbers, options, avoid=avoid)
-        try:
-            await slurm.submit(apart, dry_run=True)
-        except Rejected:
-            pass  # No host outside `avoid` has the requested resources, so submit without that restriction.
-        else:
-            return await slurm.submit(apart)
-    return await slurm.submit(batch.submission(cluster, numbers, options))
+async def _avoiding(slurm: Slurm, anywhere: Submission, hosts: list[str]) -> Submission:
+    """Return the submission with these hosts excluded, unless no other host has the requested resources."""
+    if hosts:
+        apart = replace(anywhere, excluded=[*anywhere.excluded, *hosts])
+        with suppress(Rejected):
+            await slurm.check(apart)
+            return apart
+    return anywhere
 
 
 async def wait_until_up(
@@ -86,8 +98,11 @@ async def wait_until_up(
     """Wait until the first machine is ready. Raises DeployError if it fails or takes longer than `wait_s`."""
     cluster, started_s = deployment.cluster, time.monotonic()
     log = batch.machine_log(cluster, 0)
-    may_crowd = not options.takes_whole_host
+    may_crowd, pauses, next_query_s = not options.takes_whole_host, commands.poll_pauses(), started_s
     while not (batch.machine_folder(cluster, 0) / "host.json").exists():
+        if time.monotonic() < next_query_s:
+            await asyncio.sleep(READY_POLL_S)
+            continue
         queued = await slurm.queue(_jobs(deployment))
         first = next((element for element in queued if element.number == 0), None)
         if first is None:
@@ -104,7 +119,7 @@ async def wait_until_up(
                 f"job {first.job} {state}; repeat this command later, or cancel the job with "
                 f"`tasksprint down {cluster}`"
             )
-        await asyncio.sleep(commands.POLL_S)
+        next_query_s = min(time.monotonic() + next(pauses), started_s + wait_s)
 
 
 async def _allow_any_host(slurm: Slurm, queued: list[Element], options: BatchOptions, report: Report) -> None:
@@ -123,12 +138,12 @@ async def settled_queue(slurm: Slurm, jobs: list[str]) -> list[Element]:
 
     A machine that is shutting down, as after `scancel`, still uses its directory, so it cannot be resubmitted yet.
     """
-    deadline_s = time.monotonic() + commands.STOP_TIMEOUT_S
+    deadline_s, pauses = time.monotonic() + commands.STOP_TIMEOUT_S, commands.poll_pauses()
     while True:
         queued = await slurm.queue(jobs)
         if not any(element.state == "COMPLETING" for element in queued) or time.monotonic() > deadline_s:
             return queued
-        await asyncio.sleep(commands.POLL_S)
+        await asyncio.sleep(next(pauses))
 
 
 def describe_stop(deployment: Deployment) -> list[str]:

@@ -10,23 +10,29 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 
 import msgspec
 from msgspec import Struct
 
 from tasksprint.atomic_files import replacing
-from tasksprint.deploy.deployment import Report
+from tasksprint.deploy import shared_folder
+from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.slurm.batch import cluster_folder
+from tasksprint.submitter.connection import ClusterConnection, session
+from tasksprint.submitter.errors import ClusterError
+from tasksprint.transport import Identity
+from tasksprint.wire import queries
 
 # The name of the `tasksprint host` process that runs the autoscaler. Among the processes of a new cluster, the one
 # whose name sorts first creates the cluster, and "login" sorts before the Slurm jobs' "node-NNNN".
 LOGIN_HOST = "login"
-BEAT_S = 10.0
+BEAT_S = 5.0
 # The age at which a heartbeat no longer counts. It allows for NFS caching and for clock differences between hosts.
 STALE_S = 120.0
-ORPHAN_S = 600.0
+MISSED_BEATS = 4  # An autoscaler is dead if it has missed this many heartbeats, and its coordinator does not answer.
+ANSWER_MS = 3_000
 
 
 class Heartbeat(Struct, frozen=True):
@@ -44,33 +50,50 @@ def write(cluster: str) -> None:
         new.write_bytes(msgspec.json.encode(Heartbeat(os.uname().nodename, time.time())))
 
 
+def read(cluster: str) -> Heartbeat | None:
+    try:
+        return msgspec.json.decode(_path(cluster).read_bytes(), type=Heartbeat)
+    except (OSError, msgspec.DecodeError):
+        return None
+
+
 def remove(cluster: str) -> None:
     _path(cluster).unlink(missing_ok=True)
 
 
 def other_host(cluster: str) -> str:
     """Return the name of the machine on which the cluster's autoscaler runs, or "" if it runs here or nowhere."""
-    beat = _read(cluster)
+    beat = read(cluster)
     is_elsewhere = beat is not None and beat.host != os.uname().nodename
     return beat.host if beat is not None and is_elsewhere and time.time() - beat.time_s < STALE_S else ""
 
 
-async def wait_until_gone(cluster: str, report: Report) -> None:
-    """Return when the autoscaler has shown no new heartbeat for ORPHAN_S."""
-    last, changed_s = _read(cluster), time.monotonic()
-    while time.monotonic() - changed_s < ORPHAN_S:
-        await asyncio.sleep(BEAT_S)
-        if (beat := _read(cluster)) != last:
-            last, changed_s = beat, time.monotonic()
-    report(f"the autoscaler has been gone for {ORPHAN_S:g} s, so this allocation ends")
+async def remove_if_dead(cluster: str) -> None:
+    """Watch the heartbeat of an autoscaler on another machine, and remove it if that autoscaler has been killed."""
+    last, deadline_s = read(cluster), time.monotonic() + MISSED_BEATS * BEAT_S
+    while not await coordinator_answers(cluster) and read(cluster) == last:
+        if time.monotonic() >= deadline_s:
+            remove(cluster)
+            return
+        await asyncio.sleep(BEAT_S / 5)
+
+
+def connect(cluster: str) -> AbstractAsyncContextManager[ClusterConnection]:
+    """Return a session with the coordinator beside the autoscaler. Raises DeployError if there has never been one."""
+    member = shared_folder.member_file(login_folder(cluster))
+    if member is None:
+        raise DeployError(f"the coordinator's member.json in {login_folder(cluster)} cannot be read")
+    return session([member.address], Identity(member.secret.encode(), member.cluster, "command"), patience_ms=ANSWER_MS)
+
+
+async def coordinator_answers(cluster: str) -> bool:
+    try:
+        async with connect(cluster) as connection:
+            await connection.query(queries.CoordinatorStatus())
+    except ClusterError:
+        return False
+    return True
 
 
 def _path(cluster: str) -> Path:
     return login_folder(cluster) / "heartbeat.json"
-
-
-def _read(cluster: str) -> Heartbeat | None:
-    try:
-        return msgspec.json.decode(_path(cluster).read_bytes(), type=Heartbeat)
-    except (OSError, msgspec.DecodeError):
-        return None

@@ -8,8 +8,9 @@ import operator
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from types import MappingProxyType
-from typing import Any, NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
 
+from tasksprint.api.connect import OpenCluster
 from tasksprint.executor.executor import Executor
 from tasksprint.executor.pool.dispatcher import Dispatcher
 from tasksprint.executor.pool.iterators import ResultIterator
@@ -19,6 +20,9 @@ from tasksprint.executor.settings import DefaultSeed
 from tasksprint.worker.integrations.pool_functions import Chunk, Plain, StarChunk
 from tasksprint.worker.integrations.task_seeds import derive
 from tasksprint.worker.pickling import given
+
+if TYPE_CHECKING:
+    from tasksprint.api.cluster import Cluster
 
 CHUNKS_PER_SLOT = 4  # The standard pool divides a map into this many chunks for each worker.
 # The arguments of `Executor` that a Pool passes on.
@@ -38,8 +42,8 @@ class Pool:
         initargs: The arguments for `initializer`.
         maxtasksperchild: The number of calls or chunks after which a worker process is replaced.
         context: Accepted for compatibility, and ignored.
-        address: The coordinators of a running cluster as `"host:port,host:port"`, or `"login"` for the cluster of
-            `tasksprint login`. By default the Pool starts a cluster on this machine.
+        address: A `Cluster`, the coordinators of a running cluster as `"host:port,host:port"`, or `"login"` for the
+            cluster of `tasksprint login`. By default the Pool starts a cluster on this machine.
         **settings: `cluster`, `secret_file`, `seed`, `environment`, `requirements`, `files` and `grace_s`, as for
             `Executor`. The default seed depends on how many Pools the script has created before.
 
@@ -61,7 +65,7 @@ class Pool:
         maxtasksperchild: int | None = None,
         context: object = None,
         *,
-        address: str | None = None,
+        address: str | Cluster | None = None,
         **settings: Any,
     ) -> None:
         if isinstance(processes, str):
@@ -70,8 +74,8 @@ class Pool:
             raise ValueError("Number of processes must be at least 1")
         if maxtasksperchild is not None and (not isinstance(maxtasksperchild, int) or maxtasksperchild < 1):
             raise ValueError("maxtasksperchild must be a positive int or None")
-        if address is not None and not isinstance(address, str):
-            raise TypeError(f'address must be a string such as "host:port", not {address!r}')
+        if address is not None and not isinstance(address, str | OpenCluster):
+            raise TypeError(f'address must be a string such as "host:port", or a Cluster, not {address!r}')
         if unknown := sorted(settings.keys() - EXECUTOR_SETTINGS):
             raise TypeError(f"Pool() got an unexpected keyword argument {unknown[0]!r}")
         if given.is_node:

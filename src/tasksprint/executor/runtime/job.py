@@ -62,7 +62,9 @@ class ExecutorJob:
         await self.cluster.result().connection.answer(lambda request: CancelRequest(request, self.calls.job_id))
 
     async def count_slots(self) -> None:
-        self.workers = sum(row["slots"] for row in (await self.clients.get()).values()) or 1
+        # Include what an autoscaler can add. It sees only the calls that were sent, and `map` sends a few per worker.
+        live = sum(row["slots"] for row in (await self.clients.get()).values())
+        self.workers = live + self.clients.spare_slots or 1
 
     async def follow_slots(self, is_busy: Callable[[], bool]) -> None:
         while True:

@@ -3,28 +3,28 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from collections.abc import Callable
 from typing import Any
 
 from tasksprint.executor.futures import Call
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.submitter.errors import ClusterError
+from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
 from tasksprint.view.vocabulary import MAIL, Obstacle
 from tasksprint.wire import queries
 
 # The time without progress after which the cluster is asked for the reason. The delay doubles after each query, from
 # CHECK_S up to CHECK_MAX_S.
 CHECK_S, CHECK_MAX_S = 1.0, 30.0
+# With an autoscaler, it is normal to wait this long for a machine. It is also the longest delay, as the reason changes.
+AUTOSCALED_S = 5.0
 _logger = logging.getLogger("tasksprint")
+
+Fail = Callable[[Call[Any], str], None]
 
 
 async def report_stalls(
-    connection: ClusterConnection,
-    job_id: str,
-    calls: dict[int, Call[Any]],
-    fail: Callable[[Call[Any], str], None] | None,
+    connection: ClusterConnection, job_id: str, calls: dict[int, Call[Any]], fail: Fail | None
 ) -> None:
     """Watch for stalls until cancelled, and report each reason once.
 
@@ -35,34 +35,71 @@ async def report_stalls(
         fail: Called with a call that no machine can run and the reason, instead of logging a warning. It is given only
             for a local cluster, which cannot gain machines.
     """
-    reported: set[tuple[int, str]] = set()
-    has_reported_limit = False
-    last, stalled_s, delay_s = (0, 0), 0.0, CHECK_S
+    warnings = StallWarnings(calls, fail)
+    last, stalled_s, delay_s, due_s = (0, 0), 0.0, CHECK_S, CHECK_S
     while True:
         await asyncio.sleep(CHECK_S)
         now = len(calls), next(reversed(calls), 0)  # Any progress changes this pair.
         if not now[0] or now != last:
-            last, stalled_s, delay_s = now, 0.0, CHECK_S
+            last, stalled_s, delay_s, due_s = now, 0.0, CHECK_S, CHECK_S
             continue
         stalled_s += CHECK_S
-        if stalled_s < delay_s:
+        if stalled_s < due_s:
             continue
-        stalled_s, delay_s = 0.0, min(2 * delay_s, CHECK_MAX_S)
-        with contextlib.suppress(ClusterError):  # Connection errors are reported through the calls' futures.
-            report = await connection.query(queries.JobStatus(job_id))
-            for row, sentence in zip(report.get("unplaceable_tasks", ()), report.get("unplaceable", ()), strict=False):
-                call, reason = calls.get(row["task"]), row["reason"]
-                # A task that collects the calls of actors is for one client, and is killed once that has left.
-                if (row["task"], reason) in reported or row.get("name") == MAIL:
-                    continue
-                reported.add((row["task"], reason))
-                if call is not None and fail is not None and row["code"] == Obstacle.NO_SUITABLE_CLIENT:
-                    fail(call, reason)
-                # Do not warn that a local cluster has no client, since its client is just still starting.
-                elif fail is None or row["code"] != Obstacle.NO_CLIENT:
-                    _logger.warning("%s", f"{call} {reason}" if call is not None else sentence)
-            # Waiting for a limit is normal, so one warning is enough.
-            for row in report.get("limited_tasks", ()) if fail is None else ():
-                if not has_reported_limit and (call := calls.get(row["task"])) is not None:
-                    has_reported_limit = True
-                    _logger.warning("%s %s", call, row["reason"])
+        try:
+            warnings.read(await connection.query(queries.JobStatus(job_id)), stalled_s)
+        except ClusterUnavailable:
+            warnings.warn_of_outage()
+        except ClusterError:
+            pass  # The calls' futures report that the job is over.
+        delay_s = min(2 * delay_s, AUTOSCALED_S if warnings.is_autoscaled else CHECK_MAX_S)
+        due_s = stalled_s + delay_s
+
+
+class StallWarnings:
+    """Turns the status of a stalled job into warnings that have not been given yet."""
+
+    def __init__(self, calls: dict[int, Call[Any]], fail: Fail | None) -> None:
+        self._calls, self._fail = calls, fail
+        self._reported: set[tuple[int, str]] = set()
+        self._has_reported_limit = self._has_reported_outage = False
+        self._autoscaler_error = ""  # The latest one that was reported.
+        self.is_autoscaled = False
+
+    def read(self, status: dict[str, Any], stalled_s: float) -> None:
+        autoscaler = status.get("autoscaler", {})
+        self.is_autoscaled, self._has_reported_outage = bool(autoscaler), False
+        why, error = autoscaler.get("why", ""), autoscaler.get("error", "")
+        if error or not autoscaler or stalled_s >= AUTOSCALED_S:
+            rows = zip(status.get("unplaceable_tasks", ()), status.get("unplaceable", ()), strict=False)
+            for row, sentence in rows:
+                self._report_unplaceable(row, sentence, why and f"; {why}")
+                self._autoscaler_error = error
+        if error not in ("", self._autoscaler_error):
+            self._autoscaler_error = error
+            _logger.warning("the cluster may get fewer machines than it needs: %s", error)
+        # Waiting for a limit is normal, so one warning is enough.
+        for row in status.get("limited_tasks", ()) if self._fail is None else ():
+            if not self._has_reported_limit and (call := self._calls.get(row["task"])) is not None:
+                self._has_reported_limit = True
+                _logger.warning("%s %s", call, row["reason"])
+
+    def _report_unplaceable(self, row: dict[str, Any], sentence: str, suffix: str) -> None:
+        call, reason = self._calls.get(row["task"]), row["reason"] + suffix
+        # A task that collects the calls of actors is for one client, and is killed once that has left.
+        if (row["task"], reason) in self._reported or row.get("name") == MAIL:
+            return
+        self._reported.add((row["task"], reason))
+        if call is not None and self._fail is not None and row["code"] == Obstacle.NO_SUITABLE_CLIENT:
+            self._fail(call, reason)
+        # Do not warn that a local cluster has no client, since its client is just still starting.
+        elif self._fail is None or row["code"] != Obstacle.NO_CLIENT:
+            _logger.warning("%s", f"{call} {reason}" if call is not None else sentence + suffix)
+
+    def warn_of_outage(self) -> None:
+        if self._fail is None and not self._has_reported_outage:
+            self._has_reported_outage = True
+            _logger.warning(
+                "no coordinator answers, so the calls wait for up to `grace_s` seconds; if `tasksprint up` has started "
+                "the cluster, run that command again"
+            )

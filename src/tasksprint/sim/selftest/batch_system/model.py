@@ -30,6 +30,7 @@ class BatchJob:
     # While the job runs, the time at which it reaches its limit. Afterwards, the time at which it leaves the queue.
     ends_s: float = math.inf
     joins_s: float = math.inf  # The time at which the job's client joins the cluster.
+    has_joined: bool = False
     done_s: float = 0
     draining: bool = False
     tasks: list[ModelTask] = field(default_factory=list)
@@ -78,9 +79,12 @@ class BatchModel:
 
     def queue(self) -> list[Allocation]:
         return [
-            Allocation(job.id, job.number, job.phase, self.limit_s, min(self.limit_s, job.ends_s - self.now_s), job.id)
+            Allocation(
+                job.id, job.number, job.phase, self.limit_s, min(self.limit_s, job.ends_s - self.now_s),
+                (job.id,) if job.has_joined else (),
+            )
             for job in self.jobs.values()
-        ]
+        ]  # fmt: skip
 
     def tasks(self) -> list[ModelTask]:
         return [*self.waiting, *(task for job in self.jobs.values() for task in job.tasks)]
@@ -102,6 +106,7 @@ class BatchModel:
 
     def _run(self, job: BatchJob) -> None:
         now_s = self.now_s
+        job.has_joined |= job.joins_s <= now_s
         if any(task.ends_s <= now_s for task in job.tasks):
             job.tasks, job.done_s = [task for task in job.tasks if task.ends_s > now_s], now_s
         if now_s >= job.ends_s or (job.draining and not job.tasks):
