@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import platform
@@ -10,6 +11,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from typing import Any
+from unittest import mock
 
 import pytest
 from tests.cli.by_hand import TASKSPRINT, done_here
@@ -17,8 +19,10 @@ from tests.cluster.token_cluster import TokenCluster
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Cluster, Executor
+from tasksprint.api.connect import resolve_address
 from tasksprint.dashboard.task_list import attempt_rows
-from tasksprint.wire import task_log
+from tasksprint.dashboard.watch import ClusterWatcher
+from tasksprint.wire import queries, task_log
 
 pytestmark = pytest.mark.cluster
 
@@ -229,3 +233,34 @@ def test_jobs_says_when_outputs_are_damaged_or_offline(cluster: TokenCluster, mo
         start_client(cluster)
         wait_until(lambda: job.status().outputs == "damaged")
         assert [(each.host, each.python) for each in api.clients()] == [(HOST, platform.python_version())]
+
+
+def test_only_a_jobs_owner_sees_its_variables(cluster: TokenCluster) -> None:
+    (cluster.folder / "keyed.py").write_text(PROGRAM.replace('"the output"', 'os.environ["KEY"][::-1]'))
+    owner, viewer = log_in(cluster, "submitter", "kim"), log_in(cluster, "viewer", "vic")
+
+    def as_owner(*words):
+        done = done_here(*words, folder=cluster.folder, environment=owner)
+        assert done.returncode == 0, done.stderr
+        return done.stdout + done.stderr
+
+    as_owner("submit", "keyed.py", "--env", "KEY=top=secret", "--name", "keyed", "--output", "keyed")
+    job = json.loads(as_owner("status", "keyed", "--json"))["job"]
+    assert job["node"][:2] == job["scheduler"][:2] == ["env", "KEY=top=secret"]
+    assert "the same result as in the original run" in as_owner("replay", "keyed", "1")
+
+    async def seen_by(home):
+        """Return the coordinator's own answer, and the dashboard's."""
+        with mock.patch.dict(os.environ, home):
+            connection = resolve_address("login", None, None).connect()
+        watcher = ClusterWatcher(connection)
+        try:
+            return await connection.query(queries.JobStatus(job["job"])), await watcher.job(job["job"])
+        finally:
+            watcher.close()
+            await connection.close()
+
+    (log,) = cluster.folder.glob(f"**/logs/{job['job']}/log.tasks")
+    shown = [asyncio.run(seen_by(viewer))[0], asyncio.run(seen_by(owner))[1], log.read_text()]
+    for text in map(str, [*shown, cluster.command("status", "keyed", "--json")]):
+        assert "KEY=(hidden)" in text and "top=secret" not in text

@@ -213,6 +213,9 @@ def test_the_same_command_with_the_same_data_directory_resumes_the_job(tmp_path:
     assert (done.returncode, json.loads(done.stdout)) == (0, {"folder": tmp_path.name})
     assert "resuming job" in done.stderr
     assert (tmp_path / "steps-out" / "begun.txt").read_text() == "abb", "the finished step must not run again"
+    replay = [*TASKSPRINT, "replay", "last", "1", "--data-dir", "data"]
+    done = subprocess.run(replay, cwd=tmp_path, capture_output=True, timeout=200, text=True)
+    assert (done.returncode, (tmp_path / "begun").read_text()) == (0, "abba"), "the replay must get the job's variable"
 
 
 def test_replay_runs_a_task_again_after_the_job_has_ended(tmp_path: Path) -> None:

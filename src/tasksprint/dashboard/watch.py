@@ -13,6 +13,7 @@ from tasksprint.api.jobs.why import complete, query_explanation
 from tasksprint.api.status import LIVE, add_task_counts, client_names, coordinator_statuses
 from tasksprint.dashboard import task_list
 from tasksprint.dashboard.machines import ActivityMonitor
+from tasksprint.job_variables import hidden_in_status
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import scheduler_log
@@ -99,7 +100,10 @@ class ClusterWatcher:
     async def job(self, job_id: str) -> State:
         """Return the status of a job, and what it is waiting for. Raise ClusterError if there is no such job."""
         job, state = await self.query(queries.JobStatus(job_id)), await self.state()
-        return {"job": job, "why": await self._why(job_id, job["number"], _clients(state), state.get("jobs", []))}
+        return {
+            "job": hidden_in_status(job),
+            "why": await self._why(job_id, job["number"], _clients(state), state.get("jobs", [])),
+        }
 
     async def _why(self, job_id: str, number: int, clients: list[State], jobs: list[State]) -> str:
         return str(complete(await query_explanation(self.query, job_id), number, clients, jobs)["why"])

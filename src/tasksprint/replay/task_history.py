@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -16,7 +16,9 @@ from typing import Any
 import msgspec
 
 from tasksprint.client.logs.job_logs import TASKS
+from tasksprint.job_variables import HIDDEN
 from tasksprint.replay.errors import ReplayError
+from tasksprint.storage import ended_jobs
 from tasksprint.stored_names import CALLS_NODE
 from tasksprint.wire import queries
 from tasksprint.wire.task_log import JobLine, TaskLine, decode
@@ -37,6 +39,23 @@ class JobHistory:
     @property
     def is_executor_job(self) -> bool:
         return CALLS_NODE in self.about.node
+
+    @property
+    def hidden_variables(self) -> list[str]:
+        """The names of the job's variables whose values are unknown. Task logs do not have them."""
+        return [word.partition("=")[0] for word in self.about.node if word.endswith(f"={HIDDEN}")]
+
+    def reveal(self, status: Mapping[str, Any]) -> None:
+        """Take the values of the job's variables from its status."""
+        self.about = msgspec.structs.replace(self.about, node=status.get("node", self.about.node))
+
+    def take_variables(self, environment: Mapping[str, str]) -> None:
+        """Give the variables whose values are unknown those of `environment`, or leave them unset."""
+        known = {
+            f"{name}={HIDDEN}": f"{name}={environment[name]}" for name in self.hidden_variables if name in environment
+        }
+        words = (known.get(word, word) for word in self.about.node)
+        self.reveal({"node": [word for word in words if not word.endswith(f"={HIDDEN}")]})
 
     def is_step(self, line: TaskLine) -> bool:
         """Return whether a task is a step of an actor or a stream, whose result depends on the earlier steps."""
@@ -108,7 +127,11 @@ async def from_cluster(connection: Any, job_id: str) -> JobHistory:
     addresses = [row["address"] for row in status["clients"]]
     texts = await asyncio.gather(*(ask(address, "tasks") for address in addresses))
     programs = await asyncio.gather(*(ask(address, "program") for address in addresses))
-    return merge_task_logs(job_id, texts, next(filter(None, programs), b""))
+    found = merge_task_logs(job_id, texts, next(filter(None, programs), b""))
+    if found.hidden_variables:
+        with contextlib.suppress(ClusterError):
+            found.reveal(await connection.query(queries.JobStatus(job_id)))
+    return found
 
 
 def from_folder(folder: Path, job_id: str) -> JobHistory:
@@ -119,6 +142,12 @@ def from_folder(folder: Path, job_id: str) -> JobHistory:
         found.program = next(
             (path.read_bytes() for path in folder.glob(f"client-*/programs/{found.about.program}")), b""
         )
+    for archive in folder.glob(f"coordinator-*/jobs/{ended_jobs.NAME}") if found.hidden_variables else ():
+        from tasksprint.coordinator.requests.ended_jobs import status_of
+
+        with contextlib.closing(ended_jobs.EndedJobs(archive.parent)) as jobs:
+            if record := jobs.record(job_id):
+                found.reveal(status_of(record))
     return found
 
 

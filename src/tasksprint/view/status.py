@@ -197,6 +197,7 @@ def job(state: ClusterState, job: JobState) -> dict[str, Any]:
     return {
         **job_row(state, job),
         "scheduler": job.spec.scheduler,
+        "node": job.spec.node,
         "fingerprint": fingerprint(job.spec),
         "generation": job.generation,
         "events": job.last_event,

@@ -326,6 +326,7 @@ class StatusRequest(WireMessage, tag="status", frozen=True, gc=False):
     request: int
     what: Text  # The wire form of the query: see `queries`.
     user: Text = ""  # Set by the receiving coordinator if the requester may access only its own jobs.
+    is_viewer: bool = False  # Set by the receiving coordinator if the requester may not see the variables of jobs.
 
     @property
     def query(self) -> queries.Query | None:

@@ -19,7 +19,7 @@ class JobLine(Struct, frozen=True):
 
     job: str
     name: str
-    node: list[str]
+    node: list[str]  # The node's command, without the values of the job's variables.
     program: str  # The hash of the packed program files, or "" if there are none.
     seed: int
     owner: str = ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import msgspec
 import pytest
 from tests.view.stage import ViewHarness, spec
 
@@ -121,7 +122,7 @@ def test_the_archived_record_of_a_job_is_restricted_to_its_owner(stage: ViewHarn
 def test_a_viewer_can_see_everything_and_change_nothing(stage: ViewHarness) -> None:
     viewer = credential(VIEWER)
     question = wire.StatusRequest(1, "jobs")
-    assert admitted(viewer, question, stage.machine) is question
+    assert admitted(viewer, question, stage.machine) == msgspec.structs.replace(question, is_viewer=True)
     for message in (*ABOUT_A_JOB[:-1], wire.SubmitJob(1, "new", spec()), wire.ChangeMembers(1, 0, revoke="t")):
         with pytest.raises(Refused, match="bob is a viewer here, and may not"):
             admitted(viewer, message, stage.machine)

@@ -22,6 +22,7 @@ from tasksprint import limits
 from tasksprint.api.errors import InvalidJob, MissingDependency
 from tasksprint.apps import APPS, App
 from tasksprint.apps.inputs.listing import InputError
+from tasksprint.job_variables import with_variables
 from tasksprint.storage import StorageError
 from tasksprint.storage.programs import PackedFile, content_hash, pack_files, pack_program
 from tasksprint.submitter import arguments as stored_arguments
@@ -75,10 +76,8 @@ class JobDefinition:
 
     def with_environment(self, assignments: Sequence[str]) -> JobDefinition:
         """Return a copy of this job whose scheduler and node get these environment variables, each as NAME=VALUE."""
-        if not assignments:
-            return self
-        prefix = ["env", *assignments]  # `env` is a standard program, so every client has it.
-        return self.with_spec(scheduler=prefix + self.spec.scheduler, node=prefix + self.spec.node)
+        scheduler, node = (with_variables(each, assignments) for each in (self.spec.scheduler, self.spec.node))
+        return self.with_spec(scheduler=scheduler, node=node)
 
     def with_command_files(self) -> JobDefinition:
         """Return a copy of this job that includes the local files its commands name, for use on other machines."""

@@ -6,6 +6,7 @@ import re
 
 from tasksprint.api.errors import JobNotFound
 from tasksprint.api.status import Row, printable_query
+from tasksprint.job_variables import hidden_in_status
 from tasksprint.names import INPUT_FILES_JOB
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport import Identity
@@ -20,9 +21,9 @@ _ID_PREFIX = re.compile(r"[0-9a-f]{4,32}")
 
 
 async def job_status(connection: ClusterConnection, job_id: str) -> Row:
-    """Return the full status of a running or ended job."""
+    """Return the full status of a running or ended job. Only its owner sees the values of its variables."""
     status: Row = await printable_query(connection, queries.JobStatus(job_id))
-    return status
+    return status if status.get("owner", "") in ("", user_of(connection.identity)) else hidden_in_status(status)
 
 
 async def list_jobs(connection: ClusterConnection, *, mine: bool = False, internal: bool = True) -> list[Row]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import json
+import os
 import shlex
 import shutil
 import tempfile
@@ -111,6 +112,9 @@ def replay(job: str, task: int, pdb: bool, output: Path | None, **source: Any) -
     debugged: list[list[str]] = []
 
     async def work(connection: Any, jobs: list[Any]) -> None:
+        if names := jobs[0].hidden_variables:
+            click.echo(f"tasksprint: the job's values of {', '.join(names)} are unknown, so yours are used", err=True)
+            jobs[0].take_variables(os.environ)
         replayer = TaskReplayer(jobs[0], folder, connection, lambda text: click.echo(text, err=True, nl=False))
         try:
             if pdb:

@@ -23,6 +23,7 @@ from tasksprint.client.logs.recent_activity import OTHERS, Answer, RecentActivit
 from tasksprint.client.logs.report_buffer import ReportBuffer
 from tasksprint.client.logs.task_times import TaskTimes
 from tasksprint.client.task_inputs import STEP_INPUTS
+from tasksprint.job_variables import hidden
 from tasksprint.names import folder_name
 from tasksprint.view.client_changes import JobInfo
 from tasksprint.wire.call_reports import CallReport
@@ -69,7 +70,7 @@ class TaskLog:
         self._waiting_bytes = 0
         self._bytes = path.stat().st_size if path.exists() else 0
         if not self._bytes:
-            self._add(encode(JobLine(info.job_id, info.name, info.node, info.program, info.seed, info.owner)))
+            self._add(encode(JobLine(info.job_id, info.name, hidden(info.node), info.program, info.seed, info.owner)))
 
     def begun(self, run: Run, now_s: float) -> None:
         self._running[run.assign.task, run.assign.attempt] = SentRun(run, now_s)

@@ -90,6 +90,8 @@ def admitted(
         raise Refused(
             f"{bearer.user} is a {bearer.role} here, and may not list tokens: that requires a coordinator's token"
         )
+    if bearer.role == VIEWER and isinstance(message, wire.StatusRequest):
+        return replace(message, is_viewer=True)
     if bearer.role == CLIENT:
         _check_client(client_id(bearer.key), message, machine, leads=leads)
     if bearer.role != SUBMITTER:

@@ -18,6 +18,7 @@ from tasksprint.coordinator.core.effects import KeepJob
 from tasksprint.coordinator.requests.explain import why_job
 from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.coordinator.requests.requests import OUTPUTS_PER_UPDATE, not_yours, update_of
+from tasksprint.job_variables import hidden_in_status
 from tasksprint.view import JobState, Machine
 from tasksprint.wire import queries
 from tasksprint.wire.messages import Answer, FromCoordinator, JobUpdate, Output, StatusRequest, WatchJob
@@ -71,6 +72,11 @@ def outputs_of(ended: EndedJob, first: int, holders: list[tuple[str, str]]) -> l
     return [Output(task, key, 0, holders, file=name) for (task, key), name in islice(rows, offset, None)]
 
 
+def status_of(data: bytes) -> dict[str, object]:
+    """Return the job's status from its archived record."""
+    return _decode(data).status
+
+
 def row_of(status: dict[str, object]) -> dict[str, object]:
     """Return the fields of a job's status that appear in job listings."""
     return {name: status[name] for name in ROW if name in status}
@@ -103,5 +109,6 @@ def answer(machine: Machine, data: bytes, question: StatusRequest | WatchJob) ->
         unknown = max(update.published_count - question.published, 0)
         published = update.published[-unknown:] if unknown else []
         return replace(update, request=question.request, outputs=outputs, published=published, keepers=names)
-    result = ended.status if isinstance(question.query, queries.JobStatus) else ended.why
+    status = hidden_in_status(ended.status) if question.is_viewer else ended.status
+    result = status if isinstance(question.query, queries.JobStatus) else ended.why
     return Answer(question.request, "", json.dumps(result).encode())

@@ -16,6 +16,7 @@ from tasksprint.coordinator.requests.callers import Callers, spans
 from tasksprint.coordinator.requests.explain import explain_actors, explain_job, explain_task, why_job
 from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.coordinator.requests.validation import Refused, why_refused
+from tasksprint.job_variables import hidden_in_status
 from tasksprint.members import NOBODY, OLD_COORDINATOR
 from tasksprint.view import JobState, Machine
 from tasksprint.view.client_changes import AnyChange, Assign, JobInfo, Keep, Suppliers
@@ -532,6 +533,7 @@ def _status_answer(
             if error := not_yours(query.job_id, job.spec.owner, user):
                 return error, b""
             answer = _job_answer(machine, job, query, progress)
+            answer = hidden_in_status(answer) if question.is_viewer and isinstance(answer, dict) else answer
         case _:
             return f"unknown status request {question.what!r}", b""
     return "", json.dumps(answer).encode()

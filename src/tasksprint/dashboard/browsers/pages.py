@@ -10,6 +10,7 @@ from typing import Annotated, Unpack
 import msgspec
 from msgspec import Meta, Struct
 
+from tasksprint.job_variables import hidden
 from tasksprint.limits import MIB, STDERR_TAIL_BYTES
 from tasksprint.programs.child import StartError
 from tasksprint.programs.processes import Start
@@ -110,7 +111,8 @@ class Page:
 
     def start(self, command: Sequence[str], **how: Unpack[Start]) -> WebWorker:
         if len(command) < 2 or command[0] != "node":
-            raise StartError(f"this client is a browser, which runs `node SCRIPT.js` only, and not {' '.join(command)}")
+            shown = " ".join(hidden(command))
+            raise StartError(f"this client is a browser, which runs `node SCRIPT.js` only, and not {shown}")
         self._last += 1
         number = self._last
 

@@ -1,0 +1,28 @@
+"""A job's environment variables, which may be credentials. They travel in its commands, as `env NAME=VALUE ...`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+HIDDEN = "(hidden)"
+
+
+def with_variables(command: Sequence[str], assignments: Sequence[str]) -> list[str]:
+    """Return a command that sets these variables, each given as NAME=VALUE. Every machine has the program `env`."""
+    return ["env", *assignments, *command] if assignments else list(command)
+
+
+def hidden(command: Sequence[str]) -> list[str]:
+    """Return a command without the values of its variables. Other programs may be wrapped around `env`."""
+    words, is_assignment = [], False
+    for word in command:
+        name, sign, _ = word.partition("=")
+        words.append(f"{name}={HIDDEN}" if is_assignment and sign else word)
+        is_assignment = word == "env" or (is_assignment and bool(sign))
+    return words
+
+
+def hidden_in_status(status: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a job's status without the values of its variables."""
+    return {key: hidden(value) if key in ("scheduler", "node") else value for key, value in status.items()}
