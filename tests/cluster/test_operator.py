@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import platform
@@ -252,13 +253,10 @@ def test_only_a_jobs_owner_sees_its_variables(cluster: TokenCluster) -> None:
     async def seen_by(home):
         """Return the coordinator's own answer, and the dashboard's."""
         with mock.patch.dict(os.environ, home):
-            connection = resolve_address("login", None, None).connect()
-        watcher = ClusterWatcher(connection)
-        try:
-            return await connection.query(queries.JobStatus(job["job"])), await watcher.job(job["job"])
-        finally:
-            watcher.close()
-            await connection.close()
+            address = resolve_address("login", None, None)
+        async with address.connect() as connection:
+            with contextlib.closing(ClusterWatcher(connection)) as watcher:
+                return await connection.query(queries.JobStatus(job["job"])), await watcher.job(job["job"])
 
     (log,) = cluster.folder.glob(f"**/logs/{job['job']}/log.tasks")
     shown = [asyncio.run(seen_by(viewer))[0], asyncio.run(seen_by(owner))[1], log.read_text()]
