@@ -207,6 +207,8 @@ EVENTS_WITHOUT_SAVE_BYTES: Final = 128 * MIB
 SAVE_EVERY_EVENTS: Final = 5_000  # A scheduler that can save its state is asked to do so after this many events.
 SCHEDULER_CRASHES: Final = 3  # A job fails if its scheduler crashes this many times on the same event.
 CLIENT_DEATHS: Final = 3  # A task fails if this many clients died while it was running or queued on them.
+TIME_LIMIT_CHANCES: Final = 3  # A task fails when this many allocations have been too short for it.
+RAISED_SUMMARY_CHARS: Final = 200  # The log holds this much of the exception of a call.
 # A job fails after this many leaders stepped down within HANDOVERS_MS because they could not run its scheduler.
 HANDOVERS_MAX: Final = 5
 RUNNING_MAX: Final = 2_000  # The maximum number of running attempts that a client reports when it registers again.

@@ -26,6 +26,7 @@ uvicorn = pytest.importorskip("uvicorn")
 pytestmark = [pytest.mark.skipif(not browser.PATH, reason="Chromium is not installed"), pytest.mark.slow]
 
 NAME = "<img src=x onerror=alert(1)>"
+LONG_NAME = "package.module.Class.<locals>.function_" * 5
 MACHINES = 200
 SLOTS = 4
 JOB = "5" * 32
@@ -40,7 +41,7 @@ FRAME_MS = """new Promise((done) => {
 class FakeConnection:
     """A fake `ClusterConnection` with one job that makes progress and one that is stalled."""
 
-    coordinators = ("10.0.0.1:7700",)
+    coordinators = members = ("10.0.0.1:7700",)
     identity = None
 
     query = ClusterConnection.query
@@ -69,7 +70,7 @@ class FakeConnection:
         return {"client": f"{number:016x}", "address": f"10.0.1.{number}:1", "paused": [], **counts}
 
     def job(self, job: str, name: str, done: int) -> dict[str, Any]:
-        stages = {"look": [2 * done, done, 0, 0], name: [done, 0, 0, 0]}
+        stages = {"look": [2 * done, done, 0, 0], name: [done, 0, 0, 0], LONG_NAME: [0, 0, 0, 0]}
         counts = {"started": 3 * done, "done": done, "failed": 0, "age_ms": 9_000}
         counts |= {"number": int(job[0]), "owner": "anna"}
         return {"job": job, "name": name, "state": "running", "error": "", "stages": stages, **counts}
@@ -103,7 +104,7 @@ class FakeActivity(ActivityMonitor):
         lines = [
             JobLine(job_id, "job", [], "", 0),
             TaskLine(1, 1, "look", 0, Raw(b"null"), digest="ab", peak_bytes=300 << 20),
-            TaskLine(2, 1, "look", 0, Raw(b"null"), error=f"ValueError: {NAME}\nTraceback"),
+            TaskLine(2, 1, LONG_NAME, 0, Raw(b"null"), error=f"ValueError: {NAME}\nTraceback"),
         ]
         log = b"".join(encode(line) + b"\n" for line in lines) if what else b"all is well\nWARNING: low on tea\n"
         return {f"{0:016x}": log}, []
@@ -202,3 +203,18 @@ def test_the_page_does_not_scroll_sideways_on_a_phone(page: Browser) -> None:
     page.resize(360, 740, mobile=True)
     assert page.until("document.documentElement.scrollWidth") <= 360
     page.resize(1300, 900)
+
+
+@pytest.mark.parametrize("width", [1300, 900])
+def test_long_names_leave_the_numbers_and_errors_in_view(address: str, width: int) -> None:
+    page = Browser(width)
+    try:
+        page.open(f"http://{address}/")
+        page.until("document.querySelectorAll('.job').length === 2")
+        page.value("document.querySelector('.job > button').click(); document.querySelector('.tasks button').click()")
+        page.until("['.tasks tbody tr', '.summary table'].every((each) => document.querySelector(each))")
+        boxes = "[document.documentElement, ...document.querySelectorAll('.summary > *, .tasks .list')]"
+        assert page.value(f"{boxes}.filter((box) => box.scrollWidth > box.clientWidth + 1).length") == 0
+        assert page.value("document.querySelector('.tasks .label').title") == LONG_NAME
+    finally:
+        page.close()

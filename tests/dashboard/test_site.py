@@ -51,7 +51,7 @@ def job(number: int, state: str, done: int) -> dict[str, Any]:
 class FakeConnection:
     """A fake `ClusterConnection` that records its queries."""
 
-    coordinators = ("10.0.0.1:7700", "10.0.0.3:7700")
+    coordinators = members = ("10.0.0.1:7700", "10.0.0.3:7700")
     identity = None
 
     def __init__(self) -> None:

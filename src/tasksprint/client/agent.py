@@ -84,6 +84,7 @@ class Config:
     calendar: Callable[[], float] = time.time
     disk: int = 0  # The disk budget for results, in bytes. No new task starts once it is used up. 0 means no budget.
     cache: int = limits.CLIENT_CACHE_BYTES  # The disk budget for the results of cached calls, in bytes.
+    ends_s: float = 0  # The Unix time at which a batch system will end this client, or 0.
 
 
 class Agent:
@@ -186,6 +187,8 @@ class Agent:
             held=self.result_store.held,
         )
         self.core.session.processor = config.processor
+        if config.ends_s:
+            self.core.session.ends_ms = self.now_ms() + int((config.ends_s - config.calendar()) * 1_000)
         self.core.slots.gpus = len(config.gpus)
         self.turns.begin(self.core)
 
@@ -194,7 +197,8 @@ class Agent:
         if self.core.leaving:
             self.end("stopped", exit_codes.STOPPED)
             return
-        self.core.leave(self.now_ms())
+        busy = [node for node in self._nodes.values() if node.runs]
+        self.core.leave(self.now_ms(), [(*self._attempt(node, node.runs[0])[:2], node.running_ms) for node in busy])
         wait_ms = self.identity.timeouts.to_coordinator(limits.LEAVE_MS)
         self.loop.call_later(wait_ms / 1000, self.end, "the cluster did not answer")
         self.soon()
@@ -470,8 +474,8 @@ class Agent:
             self._trace.add(self.loop.time(), "done", *attempt_id)
         if run_us >= peak_memory.MEASURED_US or done.raised:
             self.logs.add_details(attempt_id, RunDetails(self._peak_bytes(node), done.raised))
-        if done.unfit or not done.cache:
-            self.core.result_marked(attempt_id, done.unfit, cacheable=done.cache)
+        if done.unfit or done.raised or not done.cache:
+            self.core.result_marked(attempt_id, done.unfit, cacheable=done.cache, raised=done.raised)
         # A call returns its exception as its result, and a missing or corrupt input may have caused that exception.
         keep = partial(self.result_builder.result, attempt_id, run, done, run_us)
         is_call = self._is_called(attempt_id[0])

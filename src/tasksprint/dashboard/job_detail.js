@@ -7,7 +7,8 @@ const SEARCH_DELAY_MS = 200
 const HEADING = '--- ' // The prefix of a heading in a job's log. A heading names the source of the lines below it.
 
 const titled = (title, className, ...content) => create('div', { className }, create('h3', {}, title), ...content)
-const dotted = (name) => create('span', {}, create('span', { className: 'dot', 'data-c': colour(name) }), name)
+const label = (text) => create('span', { className: 'label', title: text }, text)
+const dotted = (name) => create('span', { className: 'label', title: name }, create('span', { className: 'dot', 'data-c': colour(name) }), name)
 
 // `numeric` has the indexes of the columns that are aligned to the right.
 function table(heads, rows, numeric) {
@@ -25,7 +26,7 @@ function errorCell(error) {
 
 function taskRow(row) {
   const state = create('span', { className: `task-${row.state}` }, row.state)
-  return [number(row.task), dotted(row.name), state, number(row.attempt), row.host, row.peak_bytes ? bytes(row.peak_bytes) : '–', errorCell(row.error)]
+  return [number(row.task), dotted(row.name), state, number(row.attempt), label(row.host), row.peak_bytes ? bytes(row.peak_bytes) : '–', errorCell(row.error)]
 }
 
 function taskCount({ tasks, matching, all, unread }) {
@@ -100,7 +101,7 @@ function createOutput(id) {
 
 function summaryParts({ job, why }) {
   const stages = Object.entries(job.stages ?? {}).map(([name, [all, done, failed]]) => [dotted(name), number(all), number(done), number(failed)])
-  const running = (job.running ?? []).slice(0, 12).map((each) => [`${each.name} ${each.task}`, each.client.slice(0, 8), `${Math.round(100 * each.fraction)} %`])
+  const running = (job.running ?? []).slice(0, 12).map((each) => [label(`${each.name} ${each.task}`), each.client.slice(0, 8), `${Math.round(100 * each.fraction)} %`])
   const parts = [titled('Status', '', create('p', {}, headline(why, job.job)))]
   if (stages.length) parts.push(titled('Stages', '', table(['task', 'started', 'done', 'failed'], stages, [1, 2, 3])))
   if (running.length) parts.push(titled('Progress of running tasks', '', table(['task', 'client', 'progress'], running, [2])))

@@ -182,7 +182,7 @@ class ClusterWatcher:
         # this idle time does not count as a stall.
         if job.get("waits_for_caller"):
             seen.clear()
-        seen.append((now, job["done"]))
+        seen.append((now, job["done"] + job["failed"]))
         while now - seen[0][0] > RATE_S and len(seen) > 2:
             seen.popleft()
         (first_s, first), (last_s, last) = seen[0], seen[-1]

@@ -308,6 +308,11 @@ class NodeProcess(UserProcess):
 
     # --- Time and memory limits ---
 
+    @property
+    def running_ms(self) -> int:
+        """For how long the node has been working on the first of its `runs`."""
+        return int((self._loop.time() - self._head_since) * 1_000)
+
     def _new_head(self) -> None:
         self._head_since, self._head_stderr = self._loop.time(), b""
         if self.closing:

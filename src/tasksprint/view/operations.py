@@ -274,6 +274,7 @@ class Done(Report, tag="done", frozen=True, gc=False):
     unfit: str = ""
     cacheable: bool = True
     is_cached: bool = False  # Whether the client keeps the result beyond its job, under `Assign.cache_key`.
+    raised: str = ""  # A summary of the exception that a call has returned as its result, or "".
 
 
 class Failed(Report, tag="failed", frozen=True, gc=False):
@@ -431,6 +432,7 @@ class Register(Operation, tag="register", frozen=True, gc=False):
     running: list[Running] = []
     memory: int = 0  # The machine's memory in bytes, or 0 if unknown.
     processor: str = ""  # The kind of CPU.
+    left_ms: int = 0  # The time until a batch system ends the client, or 0 if there is no known limit.
 
 
 class Offer(Operation, tag="offer", frozen=True, gc=False):
@@ -446,6 +448,7 @@ class Leave(Operation, tag="leave", frozen=True, gc=False):
 
     client: str
     incarnation: int
+    running: list[tuple[int, int, int]] = []  # The job, task and run time in milliseconds of each interrupted run.
 
 
 class Drain(Operation, tag="drain", frozen=True, gc=False):
@@ -453,6 +456,7 @@ class Drain(Operation, tag="drain", frozen=True, gc=False):
 
     client: str
     begins: bool = True  # True starts draining the client, and False cancels the draining.
+    left_ms: int = 0  # The time until a batch system ends the client, or 0 if that is unknown.
 
 
 class Reports(Operation, tag="reports", frozen=True, gc=False):

@@ -94,6 +94,8 @@ class Rules:
     finds_former_cache_keys: bool = _since(7)  # A cached call is also looked up under its key of release 0.2.
     follows_offers: bool = _since(7)  # An upload is placed on the client to which its caller has sent the data.
     caches_on_clients: bool = _since(7)  # Clients keep the results of cached calls that the log cannot hold.
+    counts_raised_calls: bool = _since(7)  # A call that has raised an exception is recorded as such.
+    knows_time_limits: bool = _since(7)  # Clients have a time limit, and a task that outlasts it repeatedly fails.
 
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""

@@ -35,7 +35,7 @@ from tasksprint.view.state.records import (
     QueueKey,
     Task,
 )
-from tasksprint.view.tasks import vote_status, vote_tally
+from tasksprint.view.tasks import time_limits, vote_status, vote_tally
 from tasksprint.view.vocabulary import Obstacle
 
 PAUSES_SHOWN = 3  # The maximum number of paused clients (in backoff after failures) that one explanation lists.
@@ -154,7 +154,7 @@ def job_row(state: ClusterState, job: JobState) -> dict[str, Any]:
         "waits_for_caller": waits_for_caller(job),
         "internal": is_internal(job),
         "read": job.read,
-        "stages": {name: counts for name, counts in job.stages.items() if name not in INTERNAL_TASKS},
+        "stages": {name: counts for name, counts in stage_counts.shown(job).items() if name not in INTERNAL_TASKS},
         "age_ms": (job.ended_ms or state.time_ms) - job.started_ms,
         "began_s": job.began_s,
         "ended_s": job.ended_s,
@@ -164,12 +164,12 @@ def job_row(state: ClusterState, job: JobState) -> dict[str, Any]:
 
 
 def task_counts(job: JobState) -> dict[str, int]:
-    """Return how many of the user's own tasks were started, are done and have failed."""
-    internal = [job.stages[name] for name in INTERNAL_TASKS if name in job.stages]
+    """Return how many of the user's own tasks were started, have succeeded and have failed."""
+    internal = [counts for name, counts in stage_counts.shown(job).items() if name in INTERNAL_TASKS]
     return {
         "started": job.started - sum(counts[stage_counts.STARTED] for counts in internal),
-        "done": job.done - sum(counts[stage_counts.DONE] for counts in internal),
-        "failed": job.failed - sum(counts[stage_counts.FAILED] for counts in internal),
+        "done": job.done - job.raised.total - sum(counts[stage_counts.DONE] for counts in internal),
+        "failed": job.failed + job.raised.total - sum(counts[stage_counts.FAILED] for counts in internal),
     }
 
 
@@ -214,6 +214,7 @@ def job(state: ClusterState, job: JobState) -> dict[str, Any]:
         "unplaceable": [why(state, job, task.number) for task in stuck],
         "unplaceable_tasks": [unplaceable_row(state, job, task) for task in stuck],
         "limited_tasks": [unplaceable_row(state, job, task) for task in limited(state, job)],
+        "restarted_tasks": [restarted_row(job, number) for number in islice(job.cut_off, NEEDS_SHOWN)],
         "idle": idle(job),
         "paused": backoff.sentences(state, job),
         "handovers": [cannot_run(leader, reason) for _, leader, reason in job.handovers],
@@ -248,6 +249,11 @@ def unplaceable_row(state: ClusterState, job: JobState, task: Task) -> dict[str,
     code, text = obstacle(state, job, task)
     reason = waiting_text(state, job, task, text)
     return {"task": task.number, "name": task.spec.name, "code": code.value, "reason": reason}
+
+
+def restarted_row(job: JobState, number: int) -> dict[str, object]:
+    """Describe a task that a client's time limit has interrupted."""
+    return {"task": number, "name": job.tasks[number].spec.name, "reason": time_limits.restart_text(job, number)}
 
 
 def unmet_queues(state: ClusterState, job: JobState) -> Iterator[QueueKey]:
@@ -326,6 +332,7 @@ def explain(state: ClusterState, job: JobState, number: int, starting: Collectio
         return Explanation(f"task {number} was never started; the {source}'s next task is {job.next_task}")
     if task.spec is RETIRED:
         how = {FAILED: "has failed", GONE: "has failed", KILLED: "was killed"}.get(task.state, "is done")
+        how = "has failed with an exception" if number in job.raised.tasks else how
         return Explanation(f"task {number} {how}, and was released: no further details are kept", task=number)
     name = f"task {number} ({title(task)})"
     if not task.active:
@@ -334,6 +341,7 @@ def explain(state: ClusterState, job: JobState, number: int, starting: Collectio
         attempts = [explain_attempt(state, job, task, one, starting) for one in task.attempts]
         votes = vote_status.text(state, task)
         after = rerun_text(task) + (votes and f"; {votes}") + backoff_text(state, job)
+        after += f"; it {time_limits.restart_text(job, number)}" if number in job.cut_off else ""
         return Explanation(f"{name} is ", attempts, after, number)
     code, text = obstacle(state, job, task)
     if code is not Obstacle.BUSY:
@@ -362,7 +370,7 @@ def backoff_text(state: ClusterState, job: JobState) -> str:
 
 
 def ended(state: ClusterState, job: JobState, task: Task) -> str:
-    if task.state in (FAILED, GONE):
+    if task.state in (FAILED, GONE) or task.number in job.raised.tasks:
         return f"failed: {task.error}"
     if task.state == KILLED:
         return f"was killed by the {'caller' if job.spec.caller else 'scheduler'}"

@@ -12,7 +12,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, Struct
 
-from tasksprint.limits import CLIENT_TIMEOUT_MS, CORES_MAX
+from tasksprint.limits import CLIENT_TIMEOUT_MS, CORES_MAX, RUNNING_MAX
 from tasksprint.paxos.messages import AnyMessage
 from tasksprint.view.client_changes import AnyChange
 from tasksprint.view.operations import AnyReport, Held, JobSpec, Running
@@ -124,6 +124,7 @@ class RegisterClient(WireMessage, tag="register", frozen=True, gc=False):
     running: list[Running] = []
     memory: Count = 0  # The client's memory in bytes, or 0 if unknown.
     processor: Text = ""  # The kind of CPU.
+    left_ms: Count = 0  # The time until a batch system ends the client, or 0 if there is no known limit.
 
 
 class OfferResults(WireMessage, tag="offer", frozen=True, gc=False):
@@ -170,6 +171,8 @@ class LeaveCluster(WireMessage, tag="leave", frozen=True, gc=False):
 
     client: Text
     incarnation: int
+    # The job, task and run time in milliseconds of each run that the client interrupts.
+    running: Annotated[list[tuple[int, int, Count]], Meta(max_length=RUNNING_MAX)] = []
 
 
 class GetProgram(WireMessage, tag="get_program", frozen=True, gc=False):
@@ -301,6 +304,7 @@ class DrainClient(WireMessage, tag="drain", frozen=True, gc=False):
     request: int
     client: Text
     begins: bool = True  # False cancels the drain.
+    left_ms: Count = 0  # The time until a batch system ends the client, or 0 if that is unknown.
 
 
 class RemoveRequest(WireMessage, tag="remove", frozen=True, gc=False):

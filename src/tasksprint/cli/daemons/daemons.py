@@ -374,6 +374,7 @@ def client(
     from tasksprint.client.data_dir import known_coordinators, make_private, upgrade
     from tasksprint.client.host.memory import memory_bytes
     from tasksprint.client.host.processor import processor_kind
+    from tasksprint.client.host.time_limit import end_time_s
     from tasksprint.programs.cores import available_cores
     from tasksprint.programs.gpus import TooFewGpus, devices
     from tasksprint.storage import ForeignData
@@ -397,6 +398,10 @@ def client(
         gpu_devices = tuple(devices(gpus))
     except TooFewGpus as error:
         raise Failure(f"cannot offer --gpus {gpus}: {error}", 2) from None
+    try:
+        ends_s = end_time_s()
+    except ValueError as error:
+        raise Failure(str(error), 2) from None
     cluster, secret, addresses = find_cluster(folder, join, coordinators, cluster, secret_file)
     # If the user gave explicit addresses, use only those. The user has a reason for them, such as a proxy.
     learns_addresses = coordinators is None or join is not None
@@ -411,7 +416,9 @@ def client(
     names += applied
     slots = available_cores() if slots is None else slots
     settings = (slots, names, trace, advertised, nice, size, gpu_devices, learns_addresses, processor_kind())
-    config = Config(cluster, secret, addresses, folder, bind_address, *settings, disk=budget, cache=cache_bytes)
+    config = Config(
+        cluster, secret, addresses, folder, bind_address, *settings, disk=budget, cache=cache_bytes, ends_s=ends_s
+    )
 
     def announce(agent: Agent) -> str:
         save_options()

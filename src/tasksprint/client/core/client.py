@@ -25,7 +25,7 @@ Two cases need care:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 from tasksprint import limits
 from tasksprint.client.core import effects
@@ -218,14 +218,14 @@ class ClientCore:
                     self.session.search.fresh(now_ms)
                     self._unregistered()
 
-    def leave(self, now_ms: int) -> None:
-        """Begin to leave the cluster gracefully, handing back all tasks."""
+    def leave(self, now_ms: int, running: Sequence[tuple[int, int, int]] = ()) -> None:
+        """Begin to leave the cluster gracefully, handing back all tasks. `running` is that of `wire.LeaveCluster`."""
         self.now_ms = now_ms
         self.leaving = True
         if self.session.incarnation:
             self.checkpoints.flush_all()
             self.session.flush(now_ms)
-            self.session.leave()
+            self.session.leave(running)
         else:
             self._effects.append(effects.Left())  # An unregistered client has no tasks to hand back.
 
@@ -491,16 +491,16 @@ class ClientCore:
         self.now_ms = now_ms
         self.slots.free(number, attempt_id)
 
-    def result_marked(self, attempt_id: AttemptId, unfit: str, *, cacheable: bool) -> None:
-        """Record two facts that the node reported along with the attempt's result, to include them in the `Done`
-        report.
+    def result_marked(self, attempt_id: AttemptId, unfit: str, *, cacheable: bool, raised: str = "") -> None:
+        """Record what the node reported along with the attempt's result, to include it in the `Done` report.
 
         `unfit` names something that the task needs and this machine lacks, or is "". `cacheable` is whether the result
-        may be stored in the result cache.
+        may be stored in the result cache. `raised` describes the exception that the result holds.
         """
         attempt = self.live(attempt_id)
         if attempt is not None:
             attempt.unfit, attempt.cacheable = unfit, cacheable
+            attempt.raised = raised.strip().partition("\n")[0][: limits.RAISED_SUMMARY_CHARS]
 
     def result_made(self, attempt_id: AttemptId, result: Result, now_ms: int) -> None:
         """Store and report an attempt's result, and pass the result to the attempts and clients that wait for it."""

@@ -67,7 +67,8 @@ def build_done_report(attempt: AttemptRecord, result: Result, info: JobInfo) -> 
         raise InvalidResult("protocol", error)
     inputs = sorted(attempt.made_of)
     marks = (attempt.unfit, attempt.cacheable, attempt.is_cached)
-    report = Done(*attempt.id, result.digest, result.size, result.read, result.run_us, values, inputs, *marks)
+    sizes, raised = (result.size, result.read, result.run_us), attempt.raised if info.called else ""
+    report = Done(*attempt.id, result.digest, *sizes, values, inputs, *marks, raised=raised)
     if len(inputs) > MANY_INPUTS and len(pack(report)) > REPORT_BYTES:
         raise InvalidResult(
             "protocol", f"the task has too many prerequisites ({len(inputs)}) to be reported: gather them in stages"

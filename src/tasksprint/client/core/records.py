@@ -56,6 +56,7 @@ class AttemptRecord:
     # text is copied into the `Done` report.
     unfit: str = ""
     cacheable: bool = True
+    raised: str = ""  # A summary of the exception that the result holds, or "".
     is_cached: bool = False  # Whether this client keeps the result beyond its job.
 
 

@@ -6,7 +6,7 @@ owns a `CoordinatorSearch`, which finds the leader, and a `ReportQueue`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from tasksprint import limits
 from tasksprint.client.core.coordinator_search import CoordinatorSearch
@@ -32,6 +32,8 @@ class ClientSession:
         self.labels = labels
         self.memory = 0  # The machine's memory in bytes.
         self.processor = ""  # The CPU model of this machine.
+        self.ends_ms = 0  # When a batch system will end this client, or 0.
+        self._interrupted: list[tuple[int, int, int]] = []  # The runs that this client's leaving interrupts.
         self.effects: list[Effect] = []
         self.search = CoordinatorSearch(client, coordinators, self.effects, now_ms)
         self.reports = ReportQueue(now_ms)
@@ -88,14 +90,15 @@ class ClientSession:
         self.search.await_registration()
         continuing = [*running, *self._finished.values()][: limits.RUNNING_MAX]
         who = (self.client, self.nonce, self.address, self.slots, self.labels)
-        self._send(wire.RegisterClient(*who, held, continuing, self.memory, self.processor))
+        left_ms = max(self.ends_ms - self.search.fresh_ms, 0) if self.ends_ms else 0
+        self._send(wire.RegisterClient(*who, held, continuing, self.memory, self.processor, left_ms))
 
     def resume(self) -> None:
         """Continue the current session on a new connection, resending all unacknowledged reports."""
         for sequence, reports in self.reports.batches:
             self._send(wire.SendReports(self.client, self.incarnation, sequence, reports))
         if self.leaving:
-            self._send(wire.LeaveCluster(self.client, self.incarnation))
+            self._send(wire.LeaveCluster(self.client, self.incarnation, self._interrupted))
         self.poll()
 
     def paced(self, message: wire.Pace) -> None:
@@ -213,13 +216,15 @@ class ClientSession:
         while self._can_send and (batch := self.reports.next_batch(now_ms)) is not None:
             self._send(wire.SendReports(self.client, self.incarnation, *batch))
 
-    def leave(self) -> None:
+    def leave(self, running: Sequence[tuple[int, int, int]]) -> None:
+        if not self.leaving:
+            self._interrupted = list(running[: limits.RUNNING_MAX])
         self.leaving = True
         # The cluster reassigns this client's tasks as soon as it learns that the client is leaving. End the lease
         # first, so that tasks with side effects are stopped before they can start elsewhere.
         self.lease.end()
         if self._can_send:
-            self._send(wire.LeaveCluster(self.client, self.incarnation))
+            self._send(wire.LeaveCluster(self.client, self.incarnation, self._interrupted))
 
     def _send(self, message: wire.ToCoordinator) -> None:
         if self.search.link_up:

@@ -101,5 +101,5 @@ class Sessions:
 
     def leave(self, link: int, message: wire.LeaveCluster) -> None:
         core, gone = self._core, wire.Unregistered(message.client, message.incarnation)
-        leave = Leave(message.client, message.incarnation)
+        leave = Leave(message.client, message.incarnation, message.running)
         self._pending.add(leave, lambda: core.waiting.refuse(link, gone), core.now_ms)

@@ -37,6 +37,7 @@ def explain_job(machine: Machine, job: JobState, progress: Progress) -> Explanat
         return Explanation(f"{head}: {job.error}" if job.error else head)
     counts = status.task_counts(job)
     failed = f", {counts['failed']} failed" if counts["failed"] else ""
+    failed += f" ({job.raised.latest})" if job.raised.latest else ""
     head += f", {counts['done']} of {counts['started']} tasks are done{failed}: "
     return _prefixed(head, _obstacle(machine, job, progress))
 

@@ -140,8 +140,8 @@ def update_of(machine: Machine, request: int, state: JobState, first: int, end: 
         state.state,
         state.error,
         state.started,
-        state.done,
-        state.failed,
+        state.done - state.raised.total,
+        state.failed + state.raised.total,
         state.read,
         machine.living,
         values,
@@ -426,7 +426,7 @@ def operation_of(message: wire.JobRequest | wire.OtherRequest, machine: Machine)
         case wire.MessageJob():
             return Message(message.job_id, message.number, message.value)
         case wire.DrainClient():
-            return Drain(message.client, message.begins)
+            return Drain(message.client, message.begins, message.left_ms)
 
 
 def request_error(machine: Machine, message: wire.JobRequest | wire.OtherRequest, operation: Logged) -> str:

@@ -20,7 +20,7 @@ from tasksprint.view.results import checkpoints, result_copies
 from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import AGAIN, ASIDE, DONE, READY, Attempt, Client, JobState
-from tasksprint.view.tasks import attempts, dependencies, tasks
+from tasksprint.view.tasks import attempts, dependencies, tasks, time_limits
 from tasksprint.view.tasks.reports import session, smallest_window
 
 NONCES_KEPT = 8
@@ -55,6 +55,9 @@ def register(state: ClusterState, operation: Register) -> None:
         processor=operation.processor, agreed=old.agreed if old else 0, disagreed=old.disagreed if old else 0,
     )  # fmt: skip
     client.window = smallest_window(state, client)
+    if state.rules.knows_time_limits:
+        client.joined_ms = state.time_ms
+        time_limits.set_limit(state, client, operation.left_ms)
     state.clients.pop(client.id, None)
     state.clients[client.id] = client
     state.live_clients[client.id] = None
@@ -123,6 +126,12 @@ def leave(state: ClusterState, operation: Leave) -> None:
     if client is None:
         state.refuse("no such session")
         return
+    for number, task_number, ran_ms in operation.running if time_limits.has_expired(state, client) else ():
+        job = state.try_work_on(number)
+        task = job.tasks.get(task_number) if job is not None else None
+        if job is not None and task is not None and (error := time_limits.interrupt(state, job, task, client, ran_ms)):
+            tasks.fail(state, job, task, error)
+    state.current_job = NO_JOB
     mark_dead(state, client, counts=False)
 
 

@@ -20,6 +20,7 @@ from tasksprint.view.placement import backoff, capacity
 from tasksprint.view.results import result_copies, result_locations
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import DONE, PARKED, Client, Draining, JobState
+from tasksprint.view.tasks import time_limits
 
 # The maximum number of results being copied from one draining client at a time. This also limits the number of copy
 # requests that one tick sends.
@@ -38,7 +39,9 @@ def drain(state: ClusterState, operation: Drain) -> None:
     client = state.clients.get(operation.client)
     if client is None or not client.alive:
         state.refuse("drain: no such client")
-    elif not operation.begins:
+        return
+    time_limits.set_limit(state, client, operation.left_ms)
+    if not operation.begins:
         cancel(state, client)
     elif client.draining is None:
         if refusal_reason(state, client):

@@ -7,14 +7,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from tasksprint.limits import RAISED_SUMMARY_CHARS
+
 if TYPE_CHECKING:  # Submitters import the indexes below.
-    from tasksprint.view.state.records import JobState
+    from tasksprint.view.state.records import JobState, Task
 
 # The maximum number of task names that are counted separately per job. Tasks with further names are counted under
 # OTHERS.
 STAGES_MAX = 32
 OTHERS = "others"
 STARTED, DONE, FAILED, KILLED = range(4)  # Indexes into a stage's list of counts.
+RAISED = "it raised "  # The start of `Task.error` for a call that is DONE with an exception as its result.
 
 
 def count(job: JobState, name: str, what: int) -> None:
@@ -23,3 +26,21 @@ def count(job: JobState, name: str, what: int) -> None:
         name = name if len(job.stages) < STAGES_MAX else OTHERS
         counts = job.stages.setdefault(name, [0, 0, 0, 0])
     counts[what] += 1
+
+
+def count_raised(job: JobState, task: Task, summary: str) -> None:
+    """Record that a call, which has just been counted as DONE, has returned an exception."""
+    name, raised = task.spec.name if task.spec.name in job.stages else OTHERS, job.raised
+    task.error = RAISED + summary[:RAISED_SUMMARY_CHARS]
+    raised.tasks.add(task.number)
+    raised.stages[name] = raised.stages.get(name, 0) + 1
+    raised.latest = f"task {task.number} ({task.spec.name}) raised {summary[:RAISED_SUMMARY_CHARS]}"
+
+
+def shown(job: JobState) -> dict[str, list[int]]:
+    """Return the counts of each stage as users see them, with the calls that have raised an exception as failed."""
+    stages = {name: list(counts) for name, counts in job.stages.items()}
+    for name, raised in job.raised.stages.items():
+        stages[name][DONE] -= raised
+        stages[name][FAILED] += raised
+    return stages

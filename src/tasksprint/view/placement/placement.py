@@ -62,7 +62,7 @@ from tasksprint.view.placement.task_queues import (
 from tasksprint.view.results import checkpoints, result_locations
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import ASIDE, READY, WAITING, Client, ClientPool, JobState, Need, QueueKey, Task
-from tasksprint.view.tasks import failover, vote_tally
+from tasksprint.view.tasks import failover, time_limits, vote_tally
 from tasksprint.view.tasks.attempts import attach
 
 # The maximum amount of placement work per log entry, which takes about 10 ms. Placing one task without inputs costs 1.
@@ -152,6 +152,8 @@ def place_task(state: ClusterState, key: QueueKey, task: Task) -> bool:
         offered = state.clients.get(split_given_arguments(task.args)[1])
         if offered is not None and is_in_pool(state, offered, pool):
             client = offered
+    if client.ends_ms:
+        client = time_limits.preferred(state, job, task, client, pool)
     take_out(state, key, task.number)
     attach(state, job, task, client, kind)
     state.placement_budget -= cost_of(task)
@@ -359,6 +361,10 @@ def attach_urgent(state: ClusterState, job: JobState, task: Task) -> bool:
         client = anywhere(state, job, task, kind)
         if client is None:
             return False
+        if client.ends_ms:
+            pool = unpaused(job, kind, need_of(task), within_limits=False)
+            avoided = [*ruled_out(state, job, task), *(attempt.client for attempt in task.attempts)]
+            client = time_limits.preferred(state, job, task, client, pool, avoided)
         attach(state, job, task, client, kind)
     del state.urgent[job.number, task.number]
     return True

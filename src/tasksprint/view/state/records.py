@@ -374,6 +374,10 @@ class Client(Struct, array_like=True):
     done_ms: int = 0  # The cluster time at which the client last reported a completed task.
     stalled_ms: int = 0  # The cluster time since which the client has had queued tasks without completing any, or 0.
     reserved: Reserved = msgspec.field(default_factory=Reserved)
+    # The cluster times at which the session began, and at which a batch system will end it (see
+    # view/tasks/time_limits.py). 0 means unknown.
+    joined_ms: int = 0
+    ends_ms: int = 0
 
 
 class Pacing(NamedTuple):
@@ -491,6 +495,25 @@ class CallerSession(NamedTuple):
     last_batch: int  # The number of the caller's last batch of actions that was applied.
 
 
+class RaisedCalls(Struct, array_like=True):
+    """The calls of a job that are DONE with an exception as their result. Users see them as failed."""
+
+    tasks: TaskSet = msgspec.field(default_factory=TaskSet)
+    stages: dict[str, int] = {}  # Their number for each key of `JobState.stages`.
+    latest: str = ""  # A description of the latest one.
+
+    @property
+    def total(self) -> int:
+        return sum(self.stages.values())
+
+
+class CutOff(NamedTuple):
+    """How time limits have interrupted a task since it last saved a checkpoint (see view/tasks/time_limits.py)."""
+
+    longest_ms: int  # The longest of the interrupted runs.
+    chances: int  # The number of interrupted runs that had much of an allocation's time.
+
+
 class JobState(Struct, array_like=True):
     """The record of a job. The first block of fields describes the job; the second is bookkeeping for running it."""
 
@@ -589,6 +612,8 @@ class JobState(Struct, array_like=True):
     # For each task that a client was asked to give back so that it can be withdrawn, the cluster time until which the
     # answer counts (see view/jobs/withdrawals.py).
     recalls: dict[int, int] = {}
+    raised: RaisedCalls = msgspec.field(default_factory=RaisedCalls)
+    cut_off: dict[int, CutOff] = {}  # The active tasks that a client's time limit has interrupted.
 
     def preserve_for_snapshot(self, task_number: int) -> None:
         """Let a snapshot in progress copy the task. Call this before changing an attempt through a client's record.

@@ -13,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from tasksprint.limits import (
     PARKED_REPORTS,
     VALUES_BYTES,
@@ -201,6 +203,8 @@ def done(state: ClusterState, job: JobState, task: Task, client: Client, report:
         return
     if not state.rules.marks_results:
         report = legacy.done_of_version_5(report)
+    if report.raised and not state.rules.counts_raised_calls:
+        report = replace(report, raised="")  # Release 0.3 ignores the field, and all replicas must agree.
     if not report.unfit:
         succeeded(state, job, client)
     elif tasks.fail_over(state, job, task, attempt, client, "unfit", report.unfit):

@@ -196,6 +196,7 @@ def release_unneeded(state: ClusterState, job: JobState, spare: list[Task]) -> N
 def stop(state: ClusterState, job: JobState, task: Task) -> None:
     """Stop recomputing a result that is no longer needed."""
     task.state = DONE
+    job.cut_off.pop(task.number, None)
     for attempt in task.attempts:
         attempts.detach(state, job, task, attempt, cancel=True)
     if task.spec.limit:
@@ -234,6 +235,8 @@ def record(state: ClusterState, job: JobState, task: Task, report: Done) -> None
     if task.inputs:
         deactivate(state, job, task)
     count_done(state, job, task, report.digest, report.size, report.values)
+    if report.raised and job.spec.caller:
+        stage_counts.count_raised(job, task, report.raised)
 
 
 def count_done(
@@ -272,6 +275,8 @@ def same_result(task: Task, report: Done) -> bool:
 
 def result_here(state: ClusterState, job: JobState, task: Task, *, changed: bool) -> None:
     """Handle a result that has become available: cancel the task's other attempts and update its consumers."""
+    if job.cut_off:
+        job.cut_off.pop(task.number, None)
     for other in task.attempts:
         attempts.detach(state, job, task, other, cancel=True)
     if task.spec.limit:
@@ -452,6 +457,7 @@ def end(state: ClusterState, job: JobState, task: Task, outcome: State, error: s
     task.state = GONE if task.state is AGAIN else outcome
     task.error = error
     task.interrupted = ()
+    job.cut_off.pop(task.number, None)
     job.open.discard(task.number)
     for attempt in task.attempts:
         attempts.detach(state, job, task, attempt, cancel=True)
