@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Any
 from tasksprint.api.errors import InvalidJob
 from tasksprint.api.jobs.command_files import files_named_by
 from tasksprint.api.jobs.definition import JobDefinition
+from tasksprint.api.jobs.store_output import with_target
 from tasksprint.apps import APPS
 from tasksprint.apps.mapreduce import command, functions
 from tasksprint.storage import StorageError
@@ -25,6 +27,7 @@ def mapreduce_job(
     mapper: str = "",
     reducer: str = "",
     files: Path | None = None,
+    output: str | None = None,
     **options: Any,
 ) -> JobDefinition:
     """List the input files, check the user's functions, and return the job.
@@ -40,6 +43,7 @@ def mapreduce_job(
         reducer: A shell command that replaces the reduce function.
         files: A directory that is sent with the job. If `source` is a Python file, its path is relative to this
             directory.
+        output: The URL of a directory in a store, to which the nodes write the output files.
         options: The formats and limits that `apps.mapreduce.command.arguments` takes.
 
     Raises:
@@ -63,7 +67,8 @@ def mapreduce_job(
         raise InvalidJob(str(error)) from None
     app = APPS["mapreduce"]
     spec = JobSpec(app.name if mapper else Path(source).stem, app.scheduler, app.node, b"", 0)
-    return JobDefinition(spec, program, app, inputs_key="inputs").with_arguments(arguments)
+    defined = JobDefinition(spec, program, app, inputs_key="inputs").with_arguments(arguments)
+    return defined if output is None else with_target(defined, os.fspath(output))
 
 
 def _modules_in(folder: Path, modules_before: Collection[str]) -> Iterator[str]:

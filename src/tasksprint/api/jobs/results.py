@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint.api.errors import JobCancelled, JobFailed
-from tasksprint.api.jobs.definition import app_module
+from tasksprint.api.jobs.definition import FILE_APPS, app_module
 from tasksprint.api.jobs.input_report import with_input_warnings
 from tasksprint.apps import App
 from tasksprint.names import plain
@@ -60,7 +60,13 @@ def default_output_folder(job_name: str) -> Path:
 
 def has_output_folder(outcome: Outcome, app: App | None) -> bool:
     """Return whether the job's result is a directory. That of MapReduce may be empty, and still replaces an old one."""
-    return bool(outcome.files) or (app is not None and app.name == "mapreduce")
+    return bool(outcome.files) or (app is not None and app.name == "mapreduce" and not published_to(outcome, app))
+
+
+def published_to(outcome: Outcome, app: App | None) -> dict[str, Any]:
+    """Return the `url` to which the job's nodes have written its files and their `count`, or else an empty dict."""
+    result = result_of(outcome) if app is not None and app.name in FILE_APPS else None
+    return dict(result.get("published", {})) if isinstance(result, dict) else {}
 
 
 def save_outputs(outcome: Outcome, app: App | None, target: Path) -> list[Path]:

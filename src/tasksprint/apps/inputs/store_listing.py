@@ -65,6 +65,9 @@ def _in_store(url: str, system: Any, path: str) -> list[tuple[str, int, str]]:
         parts = path.split("/")
         fixed = list(takewhile(lambda part: not glob.has_magic(part), parts))
         files = dict(_matching(system, "/".join(fixed), [*parts[len(fixed) :], *["*"] * url.endswith("/")]))
+    if unfinished := [name for name in files if name.endswith(f"/{stores.UNFINISHED}")]:
+        folder = unfinished[0].removesuffix(f"/{stores.UNFINISHED}")
+        raise TaskFailed(f"cannot read {url}: a job has not finished writing its output to {folder}")
     server = _server(url, path)
     return [
         (
@@ -83,18 +86,18 @@ def _named(system: Any, path: str) -> Files:
     except FileNotFoundError:
         return {}
     except PermissionError:  # A bucket may allow listings of a prefix only.
-        return _below(system, path)
+        return files_below(system, path)
     if _is_folder(info):
-        return _below(system, path)
+        return files_below(system, path)
     with suppress(PermissionError, NotADirectoryError):  # An object store may have a directory of the same name.
-        return _below(system, path) or {path: info}
+        return files_below(system, path) or {path: info}
     return {path: info}
 
 
 def _matching(system: Any, folder: str, parts: Sequence[str]) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield the files that the parts of a pattern match in `folder`, and all files in the directories they match."""
     if not parts or "**" in parts[:1]:
-        for name, info in _below(system, folder).items():
+        for name, info in files_below(system, folder).items():
             if _is_match(name[len(folder) :].lstrip("/").split("/"), parts):
                 yield name, info
         return
@@ -126,14 +129,14 @@ def _children(system: Any, folder: str) -> Files:
     return files | {name + "/" * (name in files): info for name, info in folders.items()}
 
 
-def _below(system: Any, folder: str) -> Files:
+def files_below(system: Any, folder: str) -> Files:
     """Return all files below a directory."""
     if "s3" in system.protocol:  # S3 lists a whole tree at once.
         found = system.find(folder, detail=True)
         return {name: info for name, info in found.items() if name != folder and not _is_folder(info)}
     files: Files = {}
     for name, info in _children(system, folder).items():
-        files |= _below(system, name.rstrip("/")) if _is_folder(info) else {name: info}
+        files |= files_below(system, name.rstrip("/")) if _is_folder(info) else {name: info}
     return files
 
 

@@ -19,5 +19,9 @@ def cannot_be_cut(path: Any, form: str) -> bool:
 
 
 def output_name(place: int, form: str, compression: str) -> str:
+    return f"part-{place:05d}{output_suffix(form, compression)}"
+
+
+def output_suffix(form: str, compression: str) -> str:
     suffix = {"text": "txt"}.get(form, form)
-    return f"part-{place:05d}.{suffix}" + (f".{compression}" if compression else "")
+    return f".{suffix}" + (f".{compression}" if compression else "")

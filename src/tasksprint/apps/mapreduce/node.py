@@ -234,6 +234,13 @@ class MapReduceNode(Node):
         messages = found.messages()
         return {"records": total, "skipped": sum(report["skipped"] for report in reports), "warnings": messages}
 
+    @task
+    def store_output(self, *files: File, **args: Any) -> None:
+        """Run one step of writing the output to a store."""
+        from tasksprint.apps.store_output import steps
+
+        steps.run(*files, **args)
+
     # --- Code shared by the tasks ---
 
     def _start_report(self) -> None:

@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from tasksprint.apps.inputs import notices, plan, stored_arguments
-from tasksprint.apps.mapreduce.naming import TABLE_FORMATS, cannot_be_cut, output_name
+from tasksprint.apps.mapreduce.naming import TABLE_FORMATS, cannot_be_cut, output_name, output_suffix
+from tasksprint.apps.store_output.publisher import Publisher
 from tasksprint.sdk import Scheduler, Task
 
 FILES = 32  # The approximate number of files that a map task writes if its parts are small.
@@ -36,6 +37,7 @@ class MapReduce(Scheduler, ordered=True):
         io = args.get("io")
         for warning in io["warnings"] if io else ():
             print(notices.log_line(warning))
+        self.publisher = Publisher(self, args.get("target"))
         self.job, self.parts, self.inputs = args["job"], args["parts"], len(args["inputs"])
         # The number of parts per map output file. Small parts share a file, because the cluster's overhead for a file
         # exceeds the cost of a few KiB of data.
@@ -143,9 +145,14 @@ class MapReduce(Scheduler, ordered=True):
         return [self.start_task("choose_bounds", {"parts": self.parts}, prerequisites=keys)["bounds"]]
 
     def task_done(self, task: Task, values: dict[str, Any]) -> None:
+        self.publisher.task_done(task)
         if task == self.total:
             form, compression = self.job["output"], self.job["compression"]
             names = (output_name(place, form, compression) for place in range(len(self.outputs)))
             if not values.get("warnings"):
                 values.pop("warnings", None)
-            self.finish(values, files=dict(zip(names, self.outputs, strict=True)))
+            self.publisher.finish(values, dict(zip(names, self.outputs, strict=True)), output_suffix(form, compression))
+
+    def task_failed(self, task: Task, error: str) -> None:
+        if not self.publisher.task_failed(task, error):
+            super().task_failed(task, error)

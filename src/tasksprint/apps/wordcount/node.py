@@ -51,6 +51,13 @@ class Words(Node):
         }
 
     @task
+    def store_output(self, *files: File, **args: Any) -> None:
+        """Run one step of writing the output to a store."""
+        from tasksprint.apps.store_output import steps
+
+        steps.run(*files, **args)
+
+    @task
     def top(self, *inputs: Any, top: int, maps: int = 0, warnings: list[str] | None = None) -> dict[str, Any]:
         """Rank the most frequent words of all parts.
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Any
 
 from tasksprint.apps.inputs import notices, plan, stored_arguments
+from tasksprint.apps.store_output.publisher import Publisher
 from tasksprint.sdk import Scheduler, Task
 
 
@@ -22,6 +23,7 @@ class WordCount(Scheduler, ordered=True):
         parts, top, io = args["parts"], args["top"], args.get("io")
         for warning in io["warnings"] if io else ():
             print(notices.log_line(warning))
+        self.publisher = Publisher(self, args.get("target"))
         maps = [
             self.start_task("map", {"ranges": ranges, "parts": parts, **({"read": io["read"]} if io else {})})
             for ranges in plan.tasks(args["files"], args["split_bytes"])
@@ -38,7 +40,12 @@ class WordCount(Scheduler, ordered=True):
         self.top = self.start_task("top", top_args, prerequisites=inputs, keys=keys)
 
     def task_done(self, task: Task, values: dict[str, Any]) -> None:
+        self.publisher.task_done(task)
         if task == self.top:
             if not values.get("warnings"):
                 values.pop("warnings", None)
-            self.finish(values, files=[reduce["counts"] for reduce in self.reduces])
+            self.publisher.finish(values, [reduce["counts"] for reduce in self.reduces], ".txt")
+
+    def task_failed(self, task: Task, error: str) -> None:
+        if not self.publisher.task_failed(task, error):
+            super().task_failed(task, error)

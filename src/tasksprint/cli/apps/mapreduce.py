@@ -20,6 +20,7 @@ from tasksprint.cli.apps.input_options import (
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.job_arguments import parse_assignments
+from tasksprint.cli.jobs.job_result import OutputArgument
 from tasksprint.cli.jobs.run import cluster_options, run_and_show, trace_option
 from tasksprint.cli.jobs.run_dashboard import dashboard_option
 from tasksprint.cli.jobs.store_variables import use_store_variables
@@ -71,7 +72,11 @@ def job_options(command: Callable[..., Any]) -> Callable[..., Any]:
             metavar="NAME=VALUE",
             help="Set an environment variable for all processes of the job. NAME alone passes on its current value.",
         ),
-        click.option("--output", type=PathArgument(), help="Directory for the output files.  [default: ./JOB-out]"),
+        click.option(
+            "--output",
+            type=OutputArgument(),
+            help="Directory for the output files, or a URL such as s3://bucket/result.  [default: ./JOB-out]",
+        ),
         click.option(
             "--input-format",
             type=click.Choice(FORMATS),
@@ -189,7 +194,7 @@ HELP = """Run MapReduce over files.
 def run(
     words: tuple[str, ...],
     settings: tuple[str, ...],
-    output: Path | None,
+    output: Path | str | None,
     trace: Path | None,
     dashboard: bool,
     cluster: dict[str, Any],
@@ -211,7 +216,7 @@ def run(
 def submit(
     words: tuple[str, ...],
     settings: tuple[str, ...],
-    output: Path | None,
+    output: Path | str | None,
     cluster: ClusterOptions,
     name: str | None,
     priority: int,

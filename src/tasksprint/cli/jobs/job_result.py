@@ -9,10 +9,12 @@ from typing import Any
 
 import click
 
-from tasksprint.api.jobs.definition import FILE_APPS, app_module
-from tasksprint.api.jobs.results import default_output_folder, has_output_folder, result_of, save_outputs
+from tasksprint.api.jobs.definition import FILE_APPS, JobDefinition, app_module
+from tasksprint.api.jobs.results import default_output_folder, has_output_folder, published_to, result_of, save_outputs
+from tasksprint.api.jobs.store_output import with_target
 from tasksprint.apps import App
 from tasksprint.cli.commands import Failure
+from tasksprint.cli.shared_options import PathArgument
 from tasksprint.cli.terminal import for_stdout
 from tasksprint.names import MARKER, plain
 from tasksprint.storage import StorageError
@@ -21,8 +23,22 @@ from tasksprint.submitter.job_follower import Outcome
 from tasksprint.units import counted
 
 
-def output_folder(job_name: str, output: Path | None) -> Path:
-    """Return the directory for the output files. Raises Failure if it is unusable, before the job is run."""
+class OutputArgument(PathArgument):
+    """A directory, which is returned as a `Path`, or a URL, which is returned as a string."""
+
+    def convert(self, value: Any, parameter: click.Parameter | None, context: click.Context | None) -> Any:
+        return value if isinstance(value, str) and "://" in value else super().convert(value, parameter, context)
+
+
+def with_output(job: JobDefinition, output: Path | str | None) -> JobDefinition:
+    """Return the job, which writes its output itself if `output` is a URL."""
+    return with_target(job, output) if isinstance(output, str) else job
+
+
+def output_folder(job_name: str, output: Path | str | None) -> Path | str:
+    """Return the directory or URL for the output files. Raises Failure if it is unusable, before the job is run."""
+    if isinstance(output, str):
+        return output  # The job's first task checks a URL, because only the nodes may have the credentials.
     target = output or default_output_folder(job_name)
     try:
         check_target(target)
@@ -31,17 +47,10 @@ def output_folder(job_name: str, output: Path | None) -> Path:
     return target
 
 
-def show_result(outcome: Outcome, seconds: float, app: App | None, target: Path) -> None:
+def show_result(outcome: Outcome, seconds: float, app: App | None, target: Path | str) -> None:
     """Save the output files in `target` and print the result. Raises JobFailed unless the job is done."""
     result = result_of(outcome)
-    is_saved = has_output_folder(outcome, app)
-    if is_saved:
-        try:
-            save_outputs(outcome, app, target)
-        except (StorageError, OSError) as error:
-            raise Failure(f"cannot write the outputs: {error}") from None
-    elif (target / MARKER).exists():
-        click.echo(f"warning: the job has no output files, so {target} still holds those of an earlier job", err=True)
+    where = _save(outcome, app, target)
     if app is not None and app.name in FILE_APPS and isinstance(result, dict):
         for warning in result.get("warnings", ()):
             click.echo(f"warning: {plain(str(warning))}", err=True)
@@ -49,8 +58,26 @@ def show_result(outcome: Outcome, seconds: float, app: App | None, target: Path)
         click.echo(for_stdout(line))
     if outcome.update.nondeterministic:
         click.echo("note: a task gave a different result when it was rerun: the job is not deterministic", err=True)
-    where = f", {counted(len(outcome.files), 'file')} in {target}" if is_saved else ""
     click.echo(f"{counted(outcome.update.done, 'task')} in {seconds:.1f} s{where}", err=True)
+
+
+def _save(outcome: Outcome, app: App | None, target: Path | str) -> str:
+    """Save the output files unless the nodes have done so, and return a remark on where they are."""
+    if published := published_to(outcome, app):
+        return f", {counted(published['count'], 'file')} in {plain(published['url'])}"
+    if isinstance(target, str):
+        raise Failure(
+            f"the job has not written to {target}: that needs --output at submission, and release 0.4 or later"
+        )
+    if not has_output_folder(outcome, app):
+        if (target / MARKER).exists():
+            click.echo(f"warning: the job has no output files, so {target} still has those of an earlier job", err=True)
+        return ""
+    try:
+        save_outputs(outcome, app, target)
+    except (StorageError, OSError) as error:
+        raise Failure(f"cannot write the outputs: {error}") from None
+    return f", {counted(len(outcome.files), 'file')} in {target}"
 
 
 def _result_lines(result: Any, app: App | None) -> list[str]:

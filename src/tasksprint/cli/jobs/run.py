@@ -18,7 +18,7 @@ from tasksprint.api.jobs.input_report import input_totals, uses_store
 from tasksprint.api.jobs.local_run import run_locally
 from tasksprint.apps.inputs.stores import variables_for_nodes
 from tasksprint.cli.jobs.job_arguments import parse_job
-from tasksprint.cli.jobs.job_result import output_folder, show_result
+from tasksprint.cli.jobs.job_result import OutputArgument, output_folder, show_result, with_output
 from tasksprint.cli.jobs.run_dashboard import dashboard_option, show
 from tasksprint.cli.jobs.store_variables import use_store_variables
 from tasksprint.cli.process_exit import cancel_on_signal
@@ -59,7 +59,7 @@ def job_options(command: _Command) -> _Command:
             metavar="NAME=VALUE",
             help="Set an environment variable for the scheduler and the nodes. NAME alone passes on its current value.",
         ),
-        click.option("--output", type=PathArgument(), help="Directory for the output files.  [default: ./NAME-out]"),
+        click.option("--output", type=OutputArgument(), help="Directory for the output files.  [default: ./NAME-out]"),
     ):
         command = option(command)
     return command
@@ -121,7 +121,7 @@ def run(
     args: str | None,
     seed: int,
     variables: tuple[str, ...],
-    output: Path | None,
+    output: Path | str | None,
     trace: Path | None,
     dashboard: bool,
     cluster: dict[str, Any],
@@ -141,8 +141,9 @@ def run(
     run_and_show(job, output, {**cluster, "trace": trace}, dashboard=dashboard)
 
 
-def run_and_show(job: JobDefinition, output: Path | None, cluster: dict[str, Any], *, dashboard: bool) -> None:
+def run_and_show(job: JobDefinition, output: Path | str | None, cluster: dict[str, Any], *, dashboard: bool) -> None:
     """Run a job on a new local cluster, save its output files and print its result."""
+    job = with_output(job, output)
     on_end = functools.partial(show_result, app=job.app, target=output_folder(job.spec.name, output))
     if totals := input_totals(job):
         click.echo(totals, err=True)

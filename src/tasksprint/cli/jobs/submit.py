@@ -21,7 +21,7 @@ from tasksprint.api.jobs.submission import submitted
 from tasksprint.apps import App
 from tasksprint.cli.cluster_options import ClusterOptions, job_id_of, on_cluster
 from tasksprint.cli.jobs.job_arguments import parse_job
-from tasksprint.cli.jobs.job_result import output_folder, show_result
+from tasksprint.cli.jobs.job_result import output_folder, show_result, with_output
 from tasksprint.cli.jobs.run import job_options
 from tasksprint.cli.jobs.store_variables import use_store_variables
 from tasksprint.cli.progress_display import display
@@ -66,7 +66,7 @@ def submit(
     args: str | None,
     seed: int,
     variables: tuple[str, ...],
-    output: Path | None,
+    output: Path | str | None,
     cluster: ClusterOptions,
     name: str | None,
     priority: int,
@@ -90,9 +90,9 @@ def submit(
     submit_and_show(cluster, job.with_command_files().retained(name, priority), output, detach)
 
 
-def submit_and_show(cluster: ClusterOptions, job: JobDefinition, output: Path | None, detach: bool) -> None:
+def submit_and_show(cluster: ClusterOptions, job: JobDefinition, output: Path | str | None, detach: bool) -> None:
     """Submit a job, and then either print its id (`detach`) or follow it to its end."""
-    target = output_folder(job.spec.name, output)
+    job, target = with_output(job, output), output_folder(job.spec.name, output)
 
     async def work(connection: ClusterConnection) -> None:
         async with submitted(connection, job, detach=detach, note=lambda text: click.echo(text, err=True)) as job_id:
@@ -107,7 +107,7 @@ def submit_and_show(cluster: ClusterOptions, job: JobDefinition, output: Path | 
     cluster.run(work)
 
 
-async def follow_existing(connection: ClusterConnection, argument: str, output: Path | None) -> None:
+async def follow_existing(connection: ClusterConnection, argument: str, output: Path | str | None) -> None:
     """Follow a job that was submitted earlier. If its scheduler is that of a bundled app, print the app's summary."""
     job_id = await job_id_of(connection, argument)
     status = await job_status(connection, job_id)
@@ -125,7 +125,7 @@ async def _follow(
     connection: ClusterConnection,
     job_id: str,
     app: App | None,
-    target: Path,
+    target: Path | str,
     ran_s: float = 0.0,
     *,
     has_ended: bool = False,
