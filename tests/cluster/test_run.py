@@ -15,8 +15,6 @@ import psutil
 import pytest
 from tests.cluster import jobs
 from tests.cluster.jobs import reference
-from tests.peers.fetching import needed
-from tests.peers.stores import KEY, s3_server
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.cluster
@@ -54,21 +52,6 @@ def test_word_counts_match_sort_and_uniq(tmp_path: Path) -> None:
     assert len(done.stdout.splitlines()) == 11, "expected ten words and the totals"
     trace = [json.loads(line) for line in (tmp_path / "trace").read_text().splitlines()]
     assert {row["event"] for row in trace} >= {"run", "done"}
-
-
-def test_files_of_an_s3_server_are_read(tmp_path: Path) -> None:
-    path = jobs.text(tmp_path / "text", 100_000)
-    with s3_server(tmp_path / "store") as url:
-        secret = {"AWS_ENDPOINT_URL": url, "AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": KEY}
-        environment = {**os.environ, **secret, "PYTHONPATH": str(needed("s3fs"))}
-        script = "import fsspec, sys; s = fsspec.filesystem('s3'); s.mkdir('texts'); s.put(sys.argv[1:], 'texts/')"
-        subprocess.run([sys.executable, "-c", script, path, __file__], env=environment, check=True, timeout=60)
-        passed = [word for name in (*secret, "PYTHONPATH") for word in ("--env", name)]
-        args = ["s3://texts/te*t", "--output", "out", "--input-format", "lines", *passed]
-        command = [*TASKSPRINT, "run", "mapreduce", "count", *args]
-        subprocess.run(command, cwd=tmp_path, env=environment, check=True, timeout=100, capture_output=True)
-    lines = (tmp_path / "out/part-00000.txt").read_bytes().splitlines()
-    assert sorted(lines) == reference(path)
 
 
 WAITING_JOB = """

@@ -15,7 +15,8 @@ from tests.waiting import wait_until
 from tasksprint.local.cluster import free_ports
 
 TIMEOUT_S = 60
-KEY = "test"
+KEY = "dummy-key-of-the-tests"
+PUBLIC = "public"  # The name of a bucket that anybody may read, once a test has created it.
 PORTS = ("master.port", "master.port.grpc", "volume.port", "volume.port.grpc")
 PORTS += ("filer.port", "filer.port.grpc", "s3.port.grpc", "s3.port.iceberg", "s3.port")
 
@@ -26,10 +27,11 @@ def s3_server(folder: Path) -> Iterator[str]:
     program = needed("seaweedfs") / "bin" / "weed"
     folder.mkdir()
     identity = {"name": KEY, "credentials": [{"accessKey": KEY, "secretKey": KEY}], "actions": ["Admin"]}
-    (folder / "users").write_text(json.dumps({"identities": [identity]}))
+    anybody = {"name": "anonymous", "actions": [f"Read:{PUBLIC}", f"List:{PUBLIC}"]}
+    (folder / "users").write_text(json.dumps({"identities": [identity, anybody]}))
     ports = free_ports(len(PORTS))
     words = [f"-{name}={port}" for name, port in zip(PORTS, ports, strict=True)]
-    words += ["-dir=.", "-ip=127.0.0.1", "-s3", "-s3.config=users", "-volume.max=20", "-master.volumeSizeLimitMB=64"]
+    words += ["-dir=.", "-ip=127.0.0.1", "-s3", "-s3.config=users", "-volume.max=40", "-master.volumeSizeLimitMB=64"]
     with (folder / "log").open("wb") as log:
         process = subprocess.Popen(
             [program, "server", *words], cwd=folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log

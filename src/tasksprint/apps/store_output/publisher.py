@@ -22,8 +22,8 @@ class Publisher:
         self._parts: dict[str, Any] = {}
         self._values: dict[str, Any] = {}
         self._error = ""
-        if target:
-            scheduler.start_task(TASK, {"step": "check", **target}, retries=1, side_effects=True)
+        if target:  # A retry would wait behind the job's other tasks, and the library of the store retries anyway.
+            scheduler.start_task(TASK, {"step": "check", **target}, retries=0, side_effects=True)
 
     def finish(self, values: dict[str, Any], files: Any, suffix: str) -> None:
         """End the job like `Scheduler.finish`. The names of the `files` in a store end with `suffix`."""

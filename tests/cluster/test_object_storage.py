@@ -1,0 +1,105 @@
+"""Jobs that read from and write to a real S3 server, behind a proxy that counts bytes and injects faults."""
+
+import json
+import os
+import subprocess
+import sys
+import textwrap
+from collections import Counter
+
+import pytest
+from tests.apps.reading import saved
+from tests.peers.fetching import needed
+from tests.peers.store_proxy import store_proxy
+from tests.peers.stores import KEY, PUBLIC, s3_server
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+
+class Caller:
+    """Runs commands and scripts with the endpoint and the keys of the test's server."""
+
+    def __init__(self, folder, proxy):
+        self.folder, self.proxy = folder, proxy
+        # A process that loses the variables gets an endpoint and keys from these files, so it asks no other host.
+        saved(folder / ".aws/config", f"[default]\nregion = us-east-1\nendpoint_url = {proxy.url}\n")
+        saved(folder / ".aws/credentials", "[default]\naws_access_key_id = wrong\naws_secret_access_key = wrong\n")
+        self.environment = {
+            **{name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "FSSPEC_"))},
+            "AWS_ENDPOINT_URL": proxy.url,
+            "AWS_ACCESS_KEY_ID": KEY,
+            "AWS_SECRET_ACCESS_KEY": KEY,
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "HOME": str(folder),
+            "PYTHONPATH": str(needed("s3fs")),
+        }
+
+    def python(self, *words, code=0):
+        done = subprocess.run(
+            [sys.executable, *words], cwd=self.folder, env=self.environment, capture_output=True, text=True, timeout=280
+        )
+        assert done.returncode == code, done.stderr
+        return done
+
+    def script(self, text):
+        start = "import fsspec, json, os\ns3 = fsspec.filesystem('s3', use_listings_cache=False)\n"
+        return json.loads(self.python("-c", start + textwrap.dedent(text)).stdout or "null")
+
+    def run(self, *words, code=0):
+        passed = ["--env", "PYTHONPATH", "--env", "AWS_EC2_METADATA_DISABLED", "--slots", "2"]
+        return self.python("-m", "tasksprint", "run", *words, *passed, code=code)
+
+    def objects(self, url):
+        return self.script(
+            f"print(json.dumps({{n.split('/', 2)[2]: s3.cat_file(n).decode() for n in s3.find({url!r})}}))"
+        )
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("s3")
+    with s3_server(folder / "store") as url, store_proxy(url) as proxy:
+        Caller(folder, proxy).script(f"s3.mkdir('lake'); s3.mkdir({PUBLIC!r})")
+        yield url
+
+
+@pytest.fixture
+def caller(server, tmp_path):
+    with store_proxy(server) as proxy:
+        yield Caller(tmp_path, proxy)
+
+
+def test_a_run_downloads_each_byte_about_once_with_credentials_that_it_does_not_store(caller):
+    caller.script("""
+        s3.pipe("lake/big/log.txt", (b"x" * 1023 + b"\\n") * (8 << 10))
+        s3.pipe("lake/big/table.csv", b"a,b\\n" + (b"x" * 1021 + b",1\\n") * (32 << 10))
+    """)
+    for name, options, size in (("log.txt", [], 8 << 20), ("table.csv", ["--split", "8"], 32 << 20)):
+        caller.proxy.requests.clear()
+        caller.run("mapreduce", "grep", f"s3://lake/big/{name}", "--set", "pattern=y", "--data-dir", "data", *options)
+        assert size <= sum(count for _, _, count in caller.proxy.requests) < 1.25 * size
+    stored = [path for path in (caller.folder / "data").rglob("*") if path.is_file()]
+    assert stored and not [path for path in stored if KEY.encode() in path.read_bytes()]
+
+
+def test_output_survives_throttling_and_broken_connections_and_a_failed_job_leaves_it_alone(caller):
+    caller.script("s3.pipe({'lake/words/a': b'b\\na\\n' * 999, 'lake/words/b': b'c\\n'})")
+    seen, source, target = Counter(), "s3://lake/words/*", "s3://lake/out"
+
+    def first_tries_fail(method, path):
+        seen[method, path] += 1
+        return ("throttled", "broken")[len(path) % 2] if seen[method, path] == 1 and method != "HEAD" else None
+
+    caller.run("mapreduce", "sort", source, "--output", target, "--parts", "3")
+    caller.proxy.fault = first_tries_fail
+    caller.environment["AWS_MAX_ATTEMPTS"] = "2"
+    assert "2 files in s3://lake/out" in caller.run("wordcount", source, "--output", target).stderr
+    changes = [(method, path) for method, path, _ in caller.proxy.requests if method in ("PUT", "DELETE")]
+    assert changes[-1] == ("PUT", "/lake/out/_SUCCESS")
+
+    caller.proxy.fault = lambda method, path: "denied" if method == "PUT" and path.endswith("-1") else None
+    failed = caller.run("mapreduce", "sort", source, "--output", target, "--parts", "3", code=1)
+    assert "cannot write to s3://lake/out" in failed.stderr
+    objects = caller.objects(target)
+    assert sorted(objects) == ["_SUCCESS", "part-00000.txt", "part-00001.txt"]
+    assert sorted((objects["part-00000.txt"] + objects["part-00001.txt"]).splitlines()) == ["a\t999", "b\t999", "c\t1"]
