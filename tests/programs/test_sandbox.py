@@ -107,7 +107,7 @@ sys.executable = "/bin/true"  # the tests' own may be where nobody can read it
 folder = Path(sys.argv[1])
 user, group = found("nobody"), Cgroup({"pids": 50})
 group.give(user.pw_uid)
-become(user, folder, "member.json")
+become(user, [folder], "member.json")
 with subprocess.Popen(["sleep", "60"]) as program:
     group.add(program.pid)
     assert not group.applied or f"tasksprint-{os.getpid()}" in Path(f"/proc/{program.pid}/cgroup").read_text()

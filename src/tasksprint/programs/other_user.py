@@ -11,6 +11,7 @@ import os
 import pwd
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 PROBE_TIMEOUT_S = 60
@@ -37,21 +38,22 @@ def found(name: str) -> pwd.struct_passwd:
     return pwd.getpwnam(name)
 
 
-def become(user: pwd.struct_passwd, folder: Path, private: str) -> None:
-    """Switch to `user`, and make that user the owner of everything in `folder` except the file `private`.
+def become(user: pwd.struct_passwd, folders: Sequence[Path], private: str) -> None:
+    """Switch to `user`, and make that user the owner of everything in `folders` except the file `private`.
 
-    Raise CannotChange if the user cannot run TaskSprint in `folder`.
+    Raise CannotChange if the user cannot run TaskSprint in each of `folders`.
     """
     if user.pw_uid == os.geteuid():
         return
-    if folder.stat().st_uid != user.pw_uid:
-        _chown_tree(folder, user, private)
     groups = os.getgrouplist(user.pw_name, user.pw_gid)
-    if why := _why_unusable(folder, user, groups):
-        raise CannotChange(
-            f"{user.pw_name} cannot use {folder} or TaskSprint itself ({why}): install TaskSprint where all "
-            "users can read it and choose a --data-dir outside root's home, or pass --run-as root"
-        )
+    for folder in folders:
+        if folder.stat().st_uid != user.pw_uid:
+            _chown_tree(folder, user, private)
+        if why := _why_unusable(folder, user, groups):
+            raise CannotChange(
+                f"{user.pw_name} cannot use {folder} or TaskSprint itself ({why}): install TaskSprint where all "
+                "users can read it and choose a --data-dir outside root's home, or pass --run-as root"
+            )
     os.setgroups(groups)
     os.setgid(user.pw_gid)
     os.setuid(user.pw_uid)

@@ -11,7 +11,28 @@ import contextlib
 import hashlib
 import os
 from collections.abc import Iterable
+from fnmatch import fnmatch
 from pathlib import Path
+
+# Everything that TaskSprint creates in TASKSPRINT_HOME.
+HOME_ENTRIES = (
+    "by-host", "client", "clusters", "coordinator", "coordinator-[0-9]*", "hosts", "kubernetes", "*link-key.pem*",
+    "login.json*", "private", "requirements", "secret", "secrets",
+)  # fmt: skip
+
+
+def own_paths(home: Path, *, prefers_whole: bool) -> list[Path]:
+    """Return the paths to hide for TASKSPRINT_HOME, which may be a scratch directory with the user's data.
+
+    If `prefers_whole` is true and the directory holds nothing else, that is the directory itself. This also hides what
+    TaskSprint creates there while a program runs.
+    """
+    try:
+        names = os.listdir(home)
+    except OSError:
+        return [home]
+    own = [home / name for name in names if any(fnmatch(name, pattern) for pattern in HOME_ENTRIES)]
+    return [home] if prefers_whole and len(own) == len(names) else own
 
 
 def remember(places: Path, private: Iterable[Path]) -> None:

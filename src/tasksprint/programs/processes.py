@@ -14,6 +14,7 @@ from tasksprint.programs.deadlines import Deadlines
 from tasksprint.programs.memory_guard import MemoryGuard
 from tasksprint.programs.reaper import Reaper
 from tasksprint.programs.sandbox import Sandbox
+from tasksprint.programs.site_variables import passed_on
 
 
 class Child(Protocol):
@@ -93,8 +94,10 @@ class SystemProcesses:
         self._reaper, self._deadlines = Reaper(), Deadlines()
         self._sandbox = sandbox
         self._memory_guard = MemoryGuard()
+        self._site_variables = passed_on()
 
     def start(self, command: Sequence[str], **how: Unpack[Start]) -> ChildProcess:
+        how["environment"] = {**self._site_variables, **(how.get("environment") or {})}
         child = ChildProcess(command, reaper=self._reaper, deadlines=self._deadlines, sandbox=self._sandbox, **how)
         if how.get("expendable"):
             self._memory_guard.add(child)

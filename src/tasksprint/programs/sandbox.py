@@ -1,7 +1,7 @@
 """A bubblewrap sandbox, with an optional cgroup, that restricts what users' programs can access.
 
-Inside the sandbox, directories that hold keys appear empty, and a program sees only its own processes. There are two
-kinds:
+Inside the sandbox, directories that hold keys appear empty and read-only, and a program sees only its own
+processes. There are two kinds:
 
 - KEYS hides only the keys and other processes. A program can write wherever its user can.
 - BWRAP also makes the file system read-only, except for the job's directory and the temporary directory.
@@ -52,8 +52,8 @@ class Sandbox:
             remedy = "install bubblewrap, or" if sys.platform == "linux" else "it needs Linux, so"
             raise NoSandbox(f"there is no `bwrap` on this machine: {remedy} pass --sandbox none")
         self.group = group
-        # The data directory's path must be absolute, because sandboxed programs run in a different working directory.
-        self._owner, self._hidden = os.path.abspath(owner), hidden
+        # Paths must be absolute and without links, because bubblewrap cannot mount through an absolute link.
+        self._owner, self._hidden = os.path.realpath(owner), hidden
         self._argv = [program, *BWRAP_OPTIONS, *_file_system(kind)]
         files, results = f"{self._owner}/files", f"{self._owner}/results"
         self._shown = ["--ro-bind-try", results, results]
@@ -72,22 +72,21 @@ class Sandbox:
     def around(self, command: Sequence[str], folder: str | Path, environment: Mapping[str, str]) -> list[str]:
         """Wrap `command` to run in the sandbox. It starts in `folder`, a direct subdirectory of the job's directory."""
         folder = os.path.abspath(folder)
-        writable = [os.path.dirname(folder)]
+        writable = [os.path.realpath(os.path.dirname(folder))]
         if OWNER in environment:
             packages = user_folder(environment)
             # If the shared package directory cannot be created, the node installs its packages for this job only.
             with contextlib.suppress(OSError):
                 packages.mkdir(parents=True, exist_ok=True)
-                writable.append(str(packages))
-        binds = [word for path in writable for word in ("--bind", path, path)]
-        return [*self._argv, *self._folders(), *binds, "--chdir", folder, "--", *command]
+                writable.append(os.path.realpath(packages))
+        return [*self._argv, *self._folders(writable), "--chdir", folder, "--", *command]
 
-    def _folders(self) -> list[str]:
+    def _folders(self, writable: Sequence[str] = ()) -> list[str]:
         """Return the `bwrap` arguments that hide private paths and expose the parts that programs need."""
         arguments: list[str] = []
         covers: list[Path] = []
         hidden = [*map(Path, (*SERVICES, self._owner)), *self._hidden()]
-        for path in sorted({Path(os.path.abspath(each)) for each in hidden}):
+        for path in sorted({Path(os.path.realpath(each)) for each in hidden}):
             if any(path.is_relative_to(cover) for cover in covers):
                 continue
             if path.is_dir():
@@ -96,10 +95,13 @@ class Sandbox:
             elif path.exists():
                 arguments += ["--ro-bind", "/dev/null", str(path)]
         # Python itself may be installed in a hidden directory.
-        for python in dict.fromkeys([sys.base_prefix, sys.prefix]):
+        for python in dict.fromkeys(map(os.path.realpath, (sys.base_prefix, sys.prefix))):
             if any(Path(python).is_relative_to(cover) for cover in covers):
                 arguments += ["--ro-bind", python, python]
-        return [*arguments, *self._shown]
+        arguments += [*self._shown, *(word for path in writable for word in ("--bind", path, path))]
+        # This comes last, because bubblewrap creates the mount points above. Without it, a program could write into a
+        # cover, and the file would vanish with the program.
+        return [*arguments, *(word for cover in covers for word in ("--remount-ro", str(cover)))]
 
 
 def _file_system(kind: str) -> list[str]:

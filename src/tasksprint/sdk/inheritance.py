@@ -21,6 +21,11 @@ SPARE_SIZE_BYTES = 4
 # writes one computes its checksum, and that serves as its digest.
 TEMPORARY = "TASKSPRINT_TEMPORARY_CLUSTER"
 
+# The comma-separated names of further variables that programs inherit. A * in a name matches any text.
+PASSED = "TASKSPRINT_PASS_ENV"
+# A JSON object with the machine's settings for pip, which only the installation of `requirements=` gets.
+INSTALLER = "TASKSPRINT_INSTALLER_ENVIRONMENT"
+
 OWNER = "TASKSPRINT_JOB_OWNER"  # The user who owns the node's job.
 # Set in a node that has restarted itself: the descriptor of the file that holds its state from before the restart.
 RESTARTED = "TASKSPRINT_RESTARTED"

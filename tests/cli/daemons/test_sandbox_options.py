@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.sandbox_options import confine, default_user, log_if_root
+from tasksprint.programs.private import remember
+from tasksprint.programs.sandbox import NoSandbox, Sandbox
 
 
 @pytest.mark.parametrize("exists", [True, False])
@@ -31,10 +34,40 @@ def test_keys_are_hidden_by_default_or_else_a_warning_is_logged(
     assert applied == ["sandbox:none" if around is None else "sandbox:keys"]
     if around is not None:
         words = around.around(["node"], tmp_path / "client" / "jobs" / "one" / "work", {})
-        assert words[words.index(str(tmp_path / "home")) - 1] == "--tmpfs"
+        assert words[words.index(str(tmp_path / "home" / "secrets")) - 1] == "--tmpfs"
     monkeypatch.setenv("PATH", str(tmp_path))
     assert confine(None, *where) == (None, ["sandbox:none"])
     assert "programs of users can read the keys" in caplog.text
     assert confine("none", *where) == (None, [])
     with pytest.raises(Failure, match="install bubblewrap"):
         confine("keys", *where)
+
+
+@pytest.mark.parametrize("name", ["scratch", ".tasksprint"])
+@pytest.mark.parametrize("is_linked", [False, True])
+def test_only_our_own_files_are_hidden_and_no_write_vanishes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, is_linked: bool
+) -> None:
+    home = tmp_path / "real" / name
+    for folder in ("client/jobs/one/work", "coordinator-2", "secrets", "data"):
+        (home / folder).mkdir(parents=True)
+    keys = ["client/member.json", "coordinator-2/member.json", "secrets/lab", "link-key.pem", "secret"]
+    for path in keys:
+        (home / path).write_text("a key\n")
+    (home / "data" / "input").write_text("the user's data\n")
+    if is_linked:
+        (tmp_path / "link").symlink_to(home.parent)
+        home = tmp_path / "link" / name
+    monkeypatch.setenv("TASKSPRINT_HOME", str(home))
+    remember(home / "private", [home])  # As release 0.3 did.
+    try:
+        Sandbox(tmp_path / "real" / name / "client", list, "keys")
+    except NoSandbox as error:
+        pytest.skip(str(error))
+    sandbox, _ = confine("keys", None, home / "client", home / "secret")
+    written = ["output", "data/output", "client/jobs/one/made", "client/new", "secrets/new", "link-key.pem"]
+    script = f"cd {home}; cat {' '.join(keys)} data/input; for f in {' '.join(written)}; do echo > $f && echo $f; done"
+    command = sandbox.around(["/bin/sh", "-c", script], home / "client/jobs/one/work", {})
+    lines = subprocess.run(command, capture_output=True, text=True, check=False).stdout.splitlines()
+    assert lines == ["the user's data", *written[:3]]
+    assert all((home / path).exists() for path in written[:3])

@@ -34,6 +34,7 @@ from tasksprint.cli.daemons.join_options import (
 )
 from tasksprint.cli.daemons.sandbox_options import confine, sandbox_option
 from tasksprint.cli.daemons.saved_options import keeps_options
+from tasksprint.cli.daemons.variable_options import pass_env_option, pass_variables
 from tasksprint.cli.shared_options import (
     HOME,
     PathArgument,
@@ -80,6 +81,7 @@ JOIN_COMMANDS = {"coordinator": "coordinator --join", "client": "client --join",
     "--peers", metavar="1=HOST:PORT,...", help="All coordinators of a manually configured cluster, including this one."
 )
 @sandbox_option
+@pass_env_option
 @click.option(
     "--moved",
     metavar="1=HOST:PORT,...",
@@ -88,7 +90,7 @@ JOIN_COMMANDS = {"coordinator": "coordinator --join", "client": "client --join",
 @health_option
 @owned_option
 @log_options
-@keeps_options("interface", "ports", "sandbox", unless="peers")
+@keeps_options("interface", "ports", "sandbox", "pass_env", unless="peers")
 def coordinator(number: int | None, peers: str | None, join: str | None, **options: Any) -> None:
     """Run one coordinator of a long-running cluster.
 
@@ -96,6 +98,7 @@ def coordinator(number: int | None, peers: str | None, join: str | None, **optio
     other machines and users join: when it creates the cluster, and otherwise only on a terminal.
     """
     owned, sandbox = options.pop("owned"), options.pop("sandbox")
+    pass_variables(options.pop("pass_env"))
     probes, save_options = Probes(options.pop("health"), counts_for_quorum), options.pop("save_options")
     if number is None and peers is None:
         config = managed_config(join, **options)
@@ -178,7 +181,7 @@ def managed_config(join: str | None, **options: Any) -> Any:
     from tasksprint.coordinator.shell.server import Config
     from tasksprint.transport.server import join_address
 
-    folder, moved = options["data_dir"] or HOME / "coordinator", options["moved"]
+    folder, moved = options["data_dir"], options["moved"]
     refuse_if_in_use(folder)
     path = folder / "member.json"
     try:

@@ -20,6 +20,7 @@ from tasksprint import exit_codes
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons import gc_tuning
 from tasksprint.cli.daemons.daemon_log import log_options, name_log
+from tasksprint.cli.daemons.data_dirs import scratch_dir
 from tasksprint.cli.daemons.health import Probes, health_option
 from tasksprint.cli.daemons.init_process import fork_if_first_process
 from tasksprint.cli.daemons.join_options import (
@@ -31,9 +32,9 @@ from tasksprint.cli.daemons.join_options import (
 )
 from tasksprint.cli.daemons.sandbox_options import confine, default_user, log_if_root, run_as_option, sandbox_option
 from tasksprint.cli.daemons.saved_options import keeps_options
+from tasksprint.cli.daemons.variable_options import pass_env_option, pass_variables
 from tasksprint.cli.process_exit import exit_on_unexpected_errors, raise_files_limit, run_until_exit
 from tasksprint.cli.shared_options import (
-    HOME,
     PathArgument,
     cluster_option,
     folder_option,
@@ -265,6 +266,27 @@ def admitted(token: Any, path: Path) -> Joined:
     return Joined(token.cluster, secret.decode(), list(dict.fromkeys([*addresses, *token.addresses])))
 
 
+def prepare_folders(data_dir: Path, scratch: str | None) -> Path:
+    """Create or upgrade a client's directories, and return the one for its results. Raises Failure."""
+    from tasksprint.client.data_dir import make_private, upgrade
+    from tasksprint.storage import ForeignData
+
+    refuse_if_in_use(data_dir)
+    folder = data_dir
+    try:
+        data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if scratch:
+            folder = scratch_dir(scratch, data_dir, (os.geteuid(), data_dir.stat().st_uid))
+        make_private(folder)
+        upgrade(folder)
+    except ForeignData as error:
+        raise Failure(str(error)) from None
+    except OSError as error:
+        where = error.filename if scratch and error.filename else folder
+        raise Failure(f"cannot use the directory {where}: {error.strerror}") from None
+    return folder
+
+
 def new_agent(config: Any, sandbox: Any) -> Daemon:
     """Create a client's agent that runs real processes, and start its heartbeat thread."""
     from tasksprint.client.agent import Agent
@@ -330,17 +352,25 @@ def size_of(option: str, text: str | None) -> int:
 )
 @address_options
 @folder_option("The directory for results and logs.  [default: ~/.tasksprint/client]")
+@click.option(
+    "--scratch",
+    metavar="DIR",
+    envvar="TASKSPRINT_SCRATCH",
+    show_envvar=True,
+    help="Keep results and logs below this directory instead, such as a local disk or '$TMPDIR'.",
+)
 @click.option("--trace", type=PathArgument(dir_okay=False), help="Append task events to this file, as JSON lines.")
 @cluster_option
 @secret_option
 @sandbox_option
 @run_as_option
+@pass_env_option
 @health_option
 @owned_option
 @log_options
 @keeps_options(
     "slots", "memory", "disk", "cache", "gpus", "labels", "nice", "listen", "interface", "ports", "advertise",
-    "sandbox", "run_as", unless="coordinators",
+    "sandbox", "run_as", "scratch", "pass_env", unless="coordinators",
 )  # fmt: skip
 def client(
     join: str | None,
@@ -356,41 +386,36 @@ def client(
     interface: str | None,
     ports: str | None,
     advertise: str | None,
-    data_dir: Path | None,
+    data_dir: Path,
+    scratch: str | None,
     trace: Path | None,
     cluster: str,
     secret_file: Path,
     sandbox: str | None,
     run_as: str | None,
+    pass_env: str | None,
     health: tuple[str, int] | None,
     owned: bool,
     save_options: Callable[[], None],
 ) -> None:
     """Run this machine's client, which runs the nodes of a long-running cluster.
 
-    Unless --coordinators is used, a restarted client keeps its resources, labels, addresses, sandbox and user.
+    Unless --coordinators is used, a restarted client keeps most of its options.
     """
     from tasksprint.client.agent import Agent, Config
-    from tasksprint.client.data_dir import known_coordinators, make_private, upgrade
+    from tasksprint.client.data_dir import known_coordinators
     from tasksprint.client.host.memory import memory_bytes
     from tasksprint.client.host.processor import processor_kind
     from tasksprint.client.host.time_limit import end_time_s
     from tasksprint.programs.cores import available_cores
     from tasksprint.programs.gpus import TooFewGpus, devices
-    from tasksprint.storage import ForeignData
+    from tasksprint.storage import StorageError
+    from tasksprint.storage.disk import lock
     from tasksprint.view.placement.gpu_labels import offered
 
-    # The path must be absolute, because nodes run in other directories.
-    folder = Path(os.path.abspath(data_dir or HOME / "client"))
-    refuse_if_in_use(folder)
-    try:
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        make_private(folder)
-        upgrade(folder)
-    except ForeignData as error:
-        raise Failure(str(error)) from None
-    except OSError as error:
-        raise Failure(f"cannot use the directory {folder}: {error.strerror}") from None
+    data_dir = Path(os.path.abspath(data_dir))  # Nodes run in other directories.
+    folder = prepare_folders(data_dir, scratch)
+    pass_variables(pass_env)
     check_address_options(listen, interface, ports)  # Report these errors before joining the cluster.
     size, budget = size_of("--memory", memory) or memory_bytes(), size_of("--disk", disk)
     cache_bytes = size_of("--cache", cache) if cache else CLIENT_CACHE_BYTES
@@ -402,7 +427,7 @@ def client(
         ends_s = end_time_s()
     except ValueError as error:
         raise Failure(str(error), 2) from None
-    cluster, secret, addresses = find_cluster(folder, join, coordinators, cluster, secret_file)
+    cluster, secret, addresses = find_cluster(data_dir, join, coordinators, cluster, secret_file)
     # If the user gave explicit addresses, use only those. The user has a reason for them, such as a proxy.
     learns_addresses = coordinators is None or join is not None
     if learns_addresses:
@@ -412,7 +437,14 @@ def client(
     )
     names = [name.strip() for name in labels.split(",") if name.strip()] + offered(len(gpu_devices))
     user = run_as or default_user(owned=owned)
-    program_sandbox, applied = confine(sandbox, user, folder, secret_file, memory=size, cores=available_cores())
+    program_sandbox, applied = confine(
+        sandbox, user, data_dir, secret_file, memory=size, cores=available_cores(), scratch=folder if scratch else None
+    )
+    try:
+        if scratch:
+            lock(data_dir / "lock")  # The agent locks only its own directory. This lock lasts until the process ends.
+    except StorageError as error:
+        raise Failure(str(error)) from None
     names += applied
     slots = available_cores() if slots is None else slots
     settings = (slots, names, trace, advertised, nice, size, gpu_devices, learns_addresses, processor_kind())

@@ -6,6 +6,7 @@ program.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
 from collections.abc import Callable
@@ -16,7 +17,7 @@ import click
 
 from tasksprint.cli.commands import Failure
 from tasksprint.limits import SANDBOX_PROCESSES
-from tasksprint.programs.private import remember, remembered
+from tasksprint.programs.private import own_paths, remember, remembered
 from tasksprint.programs.sandbox import BWRAP, KEYS, KINDS, NONE, NoSandbox, Sandbox
 from tasksprint.submitter.login import home
 
@@ -45,7 +46,14 @@ def run_as_option(command: _Command) -> _Command:
 
 
 def confine(
-    sandbox: str | None, run_as: str | None, folder: Path, secret_file: Path, *, memory: int = 0, cores: int = 0
+    sandbox: str | None,
+    run_as: str | None,
+    folder: Path,
+    secret_file: Path,
+    *,
+    memory: int = 0,
+    cores: int = 0,
+    scratch: Path | None = None,
 ) -> tuple[Any, list[str]]:
     """Switch to the user `run_as`, if one is given, and prepare the sandbox for users' programs.
 
@@ -56,6 +64,7 @@ def confine(
         secret_file: The file with the cluster's secret, which is hidden from programs.
         memory: The memory limit in bytes under `bwrap`. Zero means none.
         cores: The CPU limit under `bwrap`. Zero means none.
+        scratch: The directory in which the daemon keeps its jobs, if that is not `folder`.
 
     Returns:
         The sandbox or None, and labels that describe the restrictions in effect.
@@ -70,16 +79,26 @@ def confine(
     limits = {"memory": memory, "pids": SANDBOX_PROCESSES, "cpu": cores} if sandbox == BWRAP else {}
     group = Cgroup({name: limit for name, limit in limits.items() if limit})
     # Resolve these paths first, because switching the user changes the home directory.
-    private_paths, registry = [home(), secret_file.absolute()], home() / "private"
-    remember(registry, [folder, *private_paths])
+    own_home, folders = Path(os.path.abspath(home())), [folder] if scratch is None else [folder, scratch]
+    private_paths, registry = [*folders, secret_file.absolute()], own_home / "private"
+    remember(registry, private_paths)
+    prefers_whole = sandbox == BWRAP or own_home.name == ".tasksprint"
+    for name in () if prefers_whole or sandbox == NONE else ("secrets", "hosts", "by-host"):
+        with contextlib.suppress(OSError):  # A running program must not see the keys that are stored there later.
+            (own_home / name).mkdir(mode=0o700, exist_ok=True)
+
+    def hidden() -> list[Path]:
+        others = [path for path in remembered(registry) if path != own_home]  # Release 0.3 registered the home too.
+        return [*private_paths, *others, *own_paths(own_home, prefers_whole=prefers_whole)]
+
     try:
         if run_as is not None:
             own_keys()  # Load the TLS keys while they are still readable.
             user = other_user.found(run_as)
             # Do this before switching users, because only root can change the cgroup's owner.
             group.give(user.pw_uid)
-            other_user.become(user, folder, "member.json")
-        program_sandbox, kind = _sandbox(sandbox, folder, lambda: [*private_paths, *remembered(registry)], group)
+            other_user.become(user, folders, "member.json")
+        program_sandbox, kind = _sandbox(sandbox, scratch or folder, hidden, group)
     except (NoSandbox, other_user.CannotChange) as error:
         group.close()
         raise Failure(str(error)) from None

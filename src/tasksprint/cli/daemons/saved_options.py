@@ -19,9 +19,10 @@ import msgspec
 from click.core import ParameterSource
 
 from tasksprint.cli.commands import Failure
+from tasksprint.cli.daemons.data_dirs import claim_default_data_dir
 from tasksprint.names import host_of
 from tasksprint.storage.unreadable import why_too_new
-from tasksprint.submitter.login import home, write_private
+from tasksprint.submitter.login import write_private
 
 _logger = logging.getLogger(__name__)
 FILE = "options.json"
@@ -33,8 +34,8 @@ Options = dict[str, str | int]  # Maps the name of a command's parameter to its 
 def keeps_options(*names: str, unless: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Return a decorator that fills in a daemon's options from its previous start, and adds --reset-options.
 
-    The command gets the further argument `save_options`, and calls it once the daemon is ready. A start that fails
-    therefore changes nothing.
+    A missing `data_dir` is filled in too, because the options are stored there. The command gets the further argument
+    `save_options`, and calls it once the daemon is ready. A start that fails therefore changes nothing.
 
     Parameters:
         names: The parameters to keep.
@@ -45,10 +46,13 @@ def keeps_options(*names: str, unless: str) -> Callable[[Callable[..., None]], C
         @functools.wraps(command)
         def with_saved_options(reset_options: bool, **options: Any) -> None:
             context = click.get_current_context()
-            if options[unless] is not None and options["join"] is None:
+            daemon, is_manual = str(context.command.name), options[unless] is not None and options["join"] is None
+            if options["data_dir"] is None and not (is_manual and daemon == "coordinator"):
+                options["data_dir"] = claim_default_data_dir(daemon, joins=options["join"] is not None)
+            if is_manual:
                 command(**options, save_options=lambda: None)
                 return
-            path = Path(options["data_dir"] or home() / str(context.command.name)) / FILE
+            path = Path(options["data_dir"]) / FILE
             # When `tasksprint host` starts a daemon with --join, it passes all options explicitly, so ignore the saved
             # options. They may come from an earlier Slurm job that had different resources.
             is_reset = reset_options or (options["owned"] and options["join"] is not None)

@@ -62,7 +62,7 @@ def parse_arguments(daemon: str, arguments: tuple[str, ...]) -> tuple[Path, list
     """Return a daemon's data directory, and the environment variables that set its options. Raises UsageError."""
     from tasksprint.cli.daemons.coordinator import coordinator
     from tasksprint.cli.daemons.daemons import client
-    from tasksprint.cli.shared_options import HOME
+    from tasksprint.cli.daemons.data_dirs import default_data_dir
 
     command = coordinator if daemon == "coordinator" else client
     with command.make_context(f"tasksprint {daemon}", list(arguments)) as context:
@@ -71,4 +71,4 @@ def parse_arguments(daemon: str, arguments: tuple[str, ...]) -> tuple[Path, list
             for option in command.params
             if context.get_parameter_source(str(option.name)) is ParameterSource.ENVIRONMENT
         ]
-        return Path(context.params["data_dir"] or HOME / daemon).absolute(), variables
+        return Path(context.params["data_dir"] or default_data_dir(daemon, joins=False)).absolute(), variables

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import hashlib
+import json
 import os
 import shutil
 import site
@@ -14,7 +15,7 @@ from importlib import invalidate_caches
 from importlib.util import find_spec
 from pathlib import Path
 
-from tasksprint.sdk.inheritance import OWNER
+from tasksprint.sdk.inheritance import INSTALLER, OWNER
 from tasksprint.sdk.machine_faults import Unfit
 
 # The maximum number of characters from the end of the installer's output that an error message includes.
@@ -86,7 +87,10 @@ def _install(requirements: Sequence[str], folder: Path) -> None:
     unfinished = folder.with_suffix(".unfinished")
     shutil.rmtree(unfinished, ignore_errors=True)
     command = [*_installer(), "--target", str(unfinished), "--", *requirements]
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace")
+    environment = {**json.loads(os.environ.get(INSTALLER, "{}")), **os.environ}
+    done = subprocess.run(
+        command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace"
+    )
     if done.returncode != 0:
         shutil.rmtree(unfinished, ignore_errors=True)
         tail = (done.stderr or done.stdout).strip()[-TAIL_CHARS:]

@@ -23,7 +23,7 @@ def write(task: TaskContext, name: str, kind: str, pickled: bytes, buffers: blob
     """Write a blob as the piece `name`. On a temporary local cluster, the client then need not read the file."""
     is_temporary = inheritance.is_temporary(task.folder_path)
     is_beside = is_temporary and name == "value"
-    with task.using_disk("write the result"):
+    with task.using_disk(f"write the result in {task.job_folder}"):
         try:
             blobs.write_file(task.folder_path + BESIDE if is_beside else task.folder() / name, kind, pickled, buffers)
         except FileNotFoundError:  # The parent of the job's task directories is created with the first of them.
