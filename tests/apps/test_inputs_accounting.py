@@ -96,6 +96,7 @@ def test_a_delta_table_with_outdated_rows_is_refused_and_picking_its_files_gives
             Selection().listing(f"{scheme}{tmp_path}{name}")
     for name in ("y=2", "y=*/*.parquet", "y=2/c.parquet"):
         assert len(table_warnings(f"{scheme}{tmp_path}/t/{name}")) == 1
+    assert len(table_warnings(f"{scheme}{tmp_path}/**/*.parquet")) == 1
 
 
 def test_a_delta_table_that_was_only_appended_to_is_read_and_so_is_its_log(tmp_path, scheme):

@@ -19,6 +19,7 @@ from tasksprint.apps.inputs.plan import joined
 from tasksprint.apps.inputs.ranges import decoded
 from tasksprint.names import MARKER
 
+PROBED_REMOTE_FOLDERS = 20  # Looking for the metadata of a table takes three requests for each directory.
 NEVER_EMPTY = (".parquet", *COMPRESSIONS, *OTHER_COMPRESSIONS)  # Even without any rows, such a file has some bytes.
 
 
@@ -71,8 +72,9 @@ class Selection:
             found.append(f"skipped {what} ({example!r}): --include-hidden reads names that start with . or _")
         if self._repeated:
             found.append(f"files that several inputs match are read once: {self._repeated:,} left out")
-        for folder, paths in self._picked.items():
-            found += lake_tables.table_warnings(folder, paths)
+        for number, (folder, paths) in enumerate(self._picked.items()):
+            if number < PROBED_REMOTE_FOLDERS or "://" not in folder:
+                found += lake_tables.table_warnings(folder, paths)
         return Warnings([*found, *self._notes, *self._link_warnings()]).messages()
 
     def _link_warnings(self) -> Iterator[str]:
@@ -94,9 +96,14 @@ class Selection:
         root = _same_prefix(root, files[0]) if "://" in path and files else root
         root = root if "://" in path else os.path.abspath(root)
         lake_tables.refuse_tables(root, [*files, *hidden])
-        if parquet := [name for name in files if name.endswith(".parquet")]:
-            folder = lake_tables.enclosing_folder(root.rpartition("/")[0] if is_file else root)
-            self._picked.setdefault(folder, []).extend(parquet)
+        for name in files:
+            if name.endswith(".parquet"):
+                # A pattern may pick files from tables below its root without matching their metadata.
+                folders = [name.rpartition("/")[0]] if is_file or glob.has_magic(path) else []
+                for folder in dict.fromkeys(
+                    map(lake_tables.enclosing_folder, folders if is_file else [root, *folders])
+                ):
+                    self._picked.setdefault(folder, []).append(name)
 
     def _note_unusual(self, path: str) -> None:
         """Account for a symbolic link, or for an entry that is neither a file nor a directory."""
