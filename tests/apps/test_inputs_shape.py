@@ -2,10 +2,12 @@
 
 import json
 
+import msgspec
 import pytest
 from tests.apps.mapreduce_jobs import lines_of
 from tests.apps.reading import saved
 
+from tasksprint.apps.inputs.shape import shape_of
 from tasksprint.apps.mapreduce import command
 
 JOB = "def map(row):\n    yield str(row), None\n"
@@ -107,7 +109,17 @@ def test_a_very_wide_header_is_compared_whole_but_not_sent_whole(run, tmp_path, 
         saved(tmp_path / f"in/{name}.csv", f"p,q,r,{last}\n1,2,3,4\n")
     (warning,) = warnings_of(run(JOB, tmp_path / "in"))
     assert "c.csv have different headers" in warning
-    assert json.loads(run.described(JOB, tmp_path / "in").spec.args)["job"]["shapes"][0]["columns"] == ["p", "q"]
+    assert shape_of(command.arguments([str(tmp_path / "in")], job=command.find_job("sort"))["job"], 0).columns == [
+        "p",
+        "q",
+    ]
+
+
+def test_column_names_that_are_not_utf8_can_be_submitted(tmp_path):
+    arguments = command.arguments(
+        [str(saved(tmp_path / "a.csv", b"Gr\xf6\xdfe,b\n1,x\n"))], job=command.find_job("sort")
+    )
+    assert shape_of(msgspec.json.decode(json.dumps(arguments))["job"], 0).columns == ["Gr\udcf6\udcdfe", "b"]
 
 
 @pytest.mark.parametrize(("match", "rows", "warnings"), [(None, 2, 1), (True, 2, 0), (False, 1, 0)])

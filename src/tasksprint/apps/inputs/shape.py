@@ -27,6 +27,10 @@ class Shape(NamedTuple):
     key_column: int = 0  # The number, from 1, of the column that the job takes as its key.
     first_input: int = 0  # The shape applies to this input, and to the following ones up to that of the next shape.
 
+    def as_json(self) -> dict[str, Any]:
+        """Return the shape for a job's arguments. The names are nested as JSON text, since they need not be UTF-8."""
+        return {**self._asdict(), "columns": json.dumps(list(self.columns))}
+
     def has_columns(self, names: Iterable[str]) -> bool:
         """Return whether these are the input's columns, in any order."""
         return digest_of(names) == self.digest
@@ -54,7 +58,9 @@ def digest_of(names: Iterable[str]) -> str:
 def shape_of(job: Mapping[str, Any], input_number: int) -> Shape | None:
     """Return the shape of one input of a job, or None if it has none, as in a job that release 0.3 submitted."""
     found = [each for each in job.get("shapes", ()) if each["first_input"] <= input_number]
-    return Shape(**found[-1]) if found and found[-1]["path"] else None
+    if not found or not found[-1]["path"]:
+        return None
+    return Shape(**found[-1])._replace(columns=json.loads(found[-1]["columns"]))
 
 
 def shortened(shape: Shape, size: int) -> Shape:

@@ -222,7 +222,7 @@ def _shapes(
         listing = [group for each in inputs[start:end] for group in each]
         shape = surveyed(listing, reads[start], limit, by_position=key is not None)
         shapes.append(shortened(shape, SHAPES_BYTES // len(starts))._replace(key_column=key or 0, first_input=start))
-    return [shape._asdict() for shape in shapes]
+    return [shape.as_json() for shape in shapes]
 
 
 def _format_warnings(files: list[tuple[str, ReadOptions]], stages: list[Stage], shipped_name: str) -> list[str]:
