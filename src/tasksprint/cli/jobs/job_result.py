@@ -47,8 +47,13 @@ def output_folder(job_name: str, output: Path | str | None) -> Path | str:
     return target
 
 
-def show_result(outcome: Outcome, seconds: float, app: App | None, target: Path | str) -> None:
-    """Save the output files in `target` and print the result. Raises JobFailed unless the job is done."""
+def show_result(outcome: Outcome, seconds: float, app: App | None, target: Path | str, totals: str = "") -> None:
+    """Save the output files in `target` and print the result. Raises JobFailed unless the job is done.
+
+    `totals` describes the job's input, and is printed however the job has ended.
+    """
+    if totals:
+        click.echo(totals, err=True)
     result = result_of(outcome)
     where = _save(outcome, app, target)
     if app is not None and app.name in FILE_APPS and isinstance(result, dict):

@@ -144,9 +144,8 @@ def run(
 def run_and_show(job: JobDefinition, output: Path | str | None, cluster: dict[str, Any], *, dashboard: bool) -> None:
     """Run a job on a new local cluster, save its output files and print its result."""
     job = with_output(job, output)
-    on_end = functools.partial(show_result, app=job.app, target=output_folder(job.spec.name, output))
-    if totals := input_totals(job):
-        click.echo(totals, err=True)
+    target = output_folder(job.spec.name, output)
+    on_end = functools.partial(show_result, app=job.app, target=target, totals=input_totals(job))
     if uses_store(job):
         cluster = {**cluster, "environment": variables_for_nodes()}
     uvloop.run(run_job(job, cluster, on_end, dashboard=dashboard))

@@ -100,9 +100,7 @@ def submit_and_show(cluster: ClusterOptions, job: JobDefinition, output: Path | 
                 click.echo(job_id)
             else:
                 click.echo(f"job {job_id}", err=True)
-                if totals := input_totals(job):
-                    click.echo(totals, err=True)
-                await _follow(connection, job_id, job.app, target)
+                await _follow(connection, job_id, job.app, target, totals=input_totals(job))
 
     cluster.run(work)
 
@@ -129,6 +127,7 @@ async def _follow(
     ran_s: float = 0.0,
     *,
     has_ended: bool = False,
+    totals: str = "",
 ) -> None:
     """Show the job's progress, and then its result. `ran_s` is how long the job has run so far."""
     progress, began = display(ran_s), time.monotonic() - ran_s
@@ -140,7 +139,7 @@ async def _follow(
         try:
             outcome = await (work(connection) if _has_timeout() else through_outages(connection, work, progress.note))
             progress.close()
-            show_result(outcome, ran_s if has_ended else time.monotonic() - began, app, target)
+            show_result(outcome, ran_s if has_ended else time.monotonic() - began, app, target, totals)
         except asyncio.CancelledError:
             progress.note(
                 f"the job keeps running: follow it with `submit --job {job_id}`, or end it with `cancel {job_id}`"
