@@ -147,6 +147,7 @@ def test_ambiguous_or_damaged_csv_is_rejected_with_the_location_and_an_option_to
     [
         ("Report\nname;city\nAl;Rome\n", "is read as one column: if its first line is a title, see --header"),
         ("1,2\n3,4\n", "use --header none"),
+        (b"Gr\xf6\xdfe,b\n1,2\n", "the header is not UTF-8"),
         ("a, b\n1, 2\n", "--delimiter ', ' drops it"),
         ("a,b\n1\n", "short rows get None as their last cells, first the line at byte 4"),
         ('a,b\n"Big" Joe,1\n', "the line at byte 4 has text after a closing quote"),

@@ -290,6 +290,8 @@ def _layout(table: _Table, path: str, options: ReadOptions) -> Layout:
         warnings.append(
             f"{path}: names and cells start with a space: --delimiter '{table.dialect.delimiter} ' drops it"
         )
+    if re.search("[\udc80-\udcff]", "".join(first.cells)):
+        warnings.append(f"{path}: the header is not UTF-8: name the file's --encoding, such as cp1252")
     names = unique_names(first.cells)
     if renamed := [new for old, new in zip(first.cells, names, strict=True) if old != new]:
         warnings.append(f"{path}: the header repeats a name, so a column is called {renamed[0]!r}: see --header")
