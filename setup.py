@@ -27,6 +27,7 @@ from setuptools.errors import BaseError, CCompilerError, CompileError
 NATIVE = Path("src/_native")
 GENERATED = "build/cython"
 EXTENSIONS = {  # name: what it includes (changes rebuild it)
+    "batches": [],
     "genome": ["genome.h"],
     "leaves": ["leaves.h"],
     "lines": [],

@@ -6,7 +6,7 @@
     python bench/mapreduce.py --mib 200 count --ray ray/bin/python --spark spark/bin/python
     python bench/mapreduce.py --mib 200 sort programs --parallel parallel
     python bench/mapreduce.py --mib 200 index join --duckdb duckdb/bin/python
-    python bench/mapreduce.py --mib 500 csv --duckdb duckdb/bin/python
+    python bench/mapreduce.py --mib 500 csv tables table-join --duckdb duckdb/bin/python
     python bench/mapreduce.py --pieces 1000 shuffle --ray ray/bin/python
 
 The workloads and their baselines:
@@ -21,6 +21,9 @@ The workloads and their baselines:
 - `csv`: a sum per city over a table with some quoted cells. The baselines are DuckDB and two pools. One pool uses
   `csv.DictReader`, which yields the same rows as TaskSprint's map gets, and the other `csv.reader`. The pools split the
   file at line ends, so no cell contains a line break.
+- `tables`: the same sum with `map_table`. The baseline is DuckDB.
+- `table-join`: a join of that table with one of a million products, and a sum per category, with `map_tables`. The
+  baseline is DuckDB.
 
 A baseline whose option is not given is skipped. The text consists of random words from a fixed vocabulary, a few of
 which are frequent. Each baseline's output is compared with TaskSprint's. CPU time covers all processes that were waited
@@ -41,7 +44,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from pathlib import Path
 
 import psutil
@@ -232,6 +235,31 @@ import duckdb
 duckdb.sql("SET threads=2")
 duckdb.sql("SELECT city, sum(cents) FROM 'sales.csv' GROUP BY city").write_csv("peer", sep="\\t", header=False)
 """
+SALES_TABLES = """
+columns = ["city", "cents"]
+
+def map_table(table):
+    return table.group_by("city").aggregate([("cents", "sum")])
+
+def reduce(city, sums):
+    yield city, sum(sums)
+"""
+TABLE_JOIN = """
+import operator
+from tasksprint import Executor
+
+with Executor() as ex:
+    sales = ex.read("sales.csv").map_tables(lambda table: table, columns=["product", "cents"])
+    products = ex.read("products.csv").map_tables(lambda table: table, columns=["product", "category"])
+    sums = sales.join(products).map_tables(lambda table: table.group_by("category").aggregate([("cents", "sum")]))
+    sums.reduce_by_key(operator.add).write("ours")
+"""
+TABLE_JOIN_DUCKDB = """
+import duckdb
+duckdb.sql("SET threads=2")
+query = "SELECT category, sum(cents) FROM 'sales.csv' JOIN 'products.csv' USING (product) GROUP BY category"
+duckdb.sql(query).write_csv("peer", sep="\\t", header=False)
+"""
 COUNT = r"""tr -s ' ' '\n' | awk '{n[$1]++} END {for (w in n) print w "\t" n[w]}'"""
 # `$1 ""` forces a string comparison. As numbers, the words 0e1 and 0e2 would be equal.
 SUM = r"""awk -F'\t' '$1 "" != w {if (NR > 1) print w "\t" n; w = $1; n = 0} {n += $2} END {if (NR) print w "\t" n}'"""
@@ -240,7 +268,8 @@ SUM = r"""awk -F'\t' '$1 "" != w {if (NR > 1) print w "\t" n; w = $1; n = 0} {n 
 PROGRAMS = {
     "job.py": JOB, "pool.py": POOL, "join.py": JOIN, "files.py": FILES, "index.py": INDEX, "shuffle.py": SHUFFLE,
     "over_ray.py": RAY, "count_over_ray.py": COUNT_OVER_RAY, "count_over_spark.py": COUNT_OVER_SPARK,
-    "sales.py": SALES, "sales_pool.py": SALES_POOL, "sales_duckdb.py": SALES_DUCKDB,
+    "sales.py": SALES, "sales_pool.py": SALES_POOL, "sales_duckdb.py": SALES_DUCKDB, "sales_tables.py": SALES_TABLES,
+    "table_join.py": TABLE_JOIN, "table_join_duckdb.py": TABLE_JOIN_DUCKDB,
 }  # fmt: skip
 # Run Ray in a loopback-only network namespace, because it detects its address by contacting an external one.
 ISOLATED = ["unshare", "-n", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
@@ -315,6 +344,16 @@ def commands(work: str, folder: Path, options: argparse.Namespace) -> tuple[list
         peers = {f"a pool with {rows}": [sys.executable, "sales_pool.py", rows] for rows in ("dicts", "lists")}
         peers |= {"DuckDB": [options.duckdb, "sales_duckdb.py"]} if options.duckdb else {}
         return tasksprint_command("sales.py", "sales.csv"), peers
+    if work == "tables":
+        make_sales(folder / "sales.csv", mib)
+        peers = {"DuckDB": [options.duckdb, "sales_duckdb.py"]} if options.duckdb else {}
+        return tasksprint_command("sales_tables.py", "sales.csv"), peers
+    if work == "table-join":
+        make_sales(folder / "sales.csv", mib)
+        rows = (f"product-{number:05x},category {number % 101},{number % 977}\n" for number in range(1 << 20))
+        (folder / "products.csv").write_text("product,category,grams\n" + "".join(rows))
+        peers = {"DuckDB": [options.duckdb, "table_join_duckdb.py"]} if options.duckdb else {}
+        return [sys.executable, "table_join.py"], peers
     if work == "join":
         make_table(folder / "a", mib // 2, 1)
         make_table(folder / "b", mib // 2, 2)
@@ -371,10 +410,12 @@ def outputs_match(folder: Path) -> bool:
     return subprocess.run(["sh", "-c", compare], cwd=folder, capture_output=True, env=ENVIRONMENT).returncode == 0
 
 
+def medians(costs: list[Cost]) -> dict[str, float]:
+    return {each.name: statistics.median(getattr(cost, each.name) for cost in costs) for each in fields(Cost)}
+
+
 def format_medians(costs: list[Cost], mib: int) -> str:
-    seconds, processor_s, memory_mib = (
-        statistics.median(getattr(cost, name) for cost in costs) for name in ("seconds", "processor_s", "memory_mib")
-    )
+    seconds, processor_s, memory_mib = medians(costs).values()
     return f"{seconds:.1f} s, {1000 * processor_s / mib:.0f} ms of CPU time per MiB, {memory_mib:.0f} MiB"
 
 
@@ -391,8 +432,7 @@ def measure(work: str, folder: Path, options: argparse.Namespace) -> None:
             their[name].append(timed(peer, folder))
             assert outputs_match(folder), f"{work}: the result of {name} differs from TaskSprint's"
     if options.json:
-        seconds = {name: statistics.median(cost.seconds for cost in costs) for name, costs in their.items()}
-        print(json.dumps({"seconds": statistics.median(cost.seconds for cost in our), "baselines": seconds}))
+        print(json.dumps({**medians(our), "baselines": {name: medians(costs) for name, costs in their.items()}}))
         return
     print(f"{work}, {mib} MiB: TaskSprint {format_medians(our, mib)}", flush=True)
     for name, costs in their.items():

@@ -22,6 +22,7 @@ FAULTS = {
     "client-killed": "Client killed",
 }
 MAPREDUCE = {"count": "Word count in Python", "sort": "Sorting lines", "join": "Joining two tables"}
+TABLES = {"tables": "A sum per key", "table-join": "A join, and a sum per key"}
 
 
 def _bench(run: Run, *words: str) -> dict[str, Any]:
@@ -57,8 +58,22 @@ def mapreduce(run: Run) -> Rows:
     duckdb = ["--duckdb", sys.executable] if installed("duckdb") else []
     for work, label in MAPREDUCE.items():
         found = _script(run, "mapreduce.py", work, "--mib", run.size(100, 2), "--rounds", "1", *duckdb)
-        baselines = [[name, duration(seconds)] for name, seconds in found["baselines"].items()]
+        baselines = [[name, duration(cost["seconds"])] for name, cost in found["baselines"].items()]
         rows += [[label, duration(found["seconds"]), *each] for each in baselines or [["not installed", "–"]]]
+    return rows
+
+
+def arrow_tables(run: Run) -> Rows:
+    rows = [["Workload", "CPU time", "Wall time", "DuckDB's CPU time", "DuckDB's wall time"]]
+    duckdb = ["--duckdb", sys.executable] if installed("duckdb") else []
+    for work, label in TABLES.items():
+        if not installed("pyarrow"):
+            rows.append([label, "not installed", "–", "–", "–"])
+            continue
+        found = _script(run, "mapreduce.py", work, "--mib", run.size(500, 2), "--rounds", run.size(3, 1), *duckdb)
+        costs = [found, found["baselines"].get("DuckDB")]
+        times = [duration(cost[name]) if cost else "–" for cost in costs for name in ("processor_s", "seconds")]
+        rows.append([label, *times])
     return rows
 
 

@@ -32,9 +32,7 @@ def test_links_pipes_and_impossibly_empty_files_are_named(tmp_path, pattern):
     found = read(folder / pattern)
     named = sorted(each.partition(f"{folder}/")[2].split()[0].rstrip(",") for each in found.warnings)
     # A pattern follows a link to a directory, so it finds the file `b` twice.
-    assert named == sorted(
-        ["broken", "empty.csv.gz", "empty.parquet", "pipe", "twice", "other" if pattern else "dir"]
-    )
+    assert named == sorted(["broken", "empty.csv.gz", "empty.parquet", "pipe", "twice", "other" if pattern else "dir"])
     assert sorted(found.items) == ["a", "a", "b"] + ["b"] * bool(pattern)
 
 

@@ -3,6 +3,7 @@
 import heapq
 import io
 import itertools
+import operator
 from collections import Counter, defaultdict
 
 import msgpack
@@ -38,6 +39,20 @@ def test_per_item_operations_keep_the_input_order(read, texts):
     found = read(folder).filter(lambda line: "the" in line).flat_map(words).map(lambda word: (word, {len(word)}))
     assert list(found) == [(word, {len(word)}) for line in lines if "the" in line for word in line.split()] != []
     assert list(read(folder)) == lines
+
+
+def test_reduce_by_key_and_count_by_combine_in_input_order(read, texts):
+    folder, lines = texts
+    found, wanted = read(folder).flat_map(words), defaultdict(tuple)
+    for word in " ".join(lines).split():
+        wanted[len(word) % 2, "parity"] += (word,)
+    joined = found.map(lambda word: ((len(word) % 2, "parity"), (word,))).reduce_by_key(operator.add)
+    assert dict(joined) == wanted
+    counts = Counter(" ".join(lines).split())
+    assert dict(found.count_by()) == counts
+    assert dict(found.count_by().count_by(lambda pair: len(pair[0]))) == Counter(map(len, counts))
+    with pytest.raises(AssertionError, match=r"reduce_by_key needs \(key, value\) pairs, but got 'of'"):
+        list(found.filter(lambda word: word == "of").reduce_by_key(operator.add))
 
 
 def test_group_collects_items_by_key(read, texts):

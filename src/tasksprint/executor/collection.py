@@ -1,15 +1,18 @@
 """The lazy collection that `Executor.read` returns. Its operations become the stages of one MapReduce job.
 
 Per-item operations (`map`, `filter`, `flat_map`; "verbs" in this module) are chained in the task that produces the
-item. `group`, `join`, `sort` and `top` need a shuffle, so each starts a new stage. An item is shuffled as a record
-whose value is the pickled item, so the item arrives unchanged. The record's key determines its destination.
+item. The other operations need a shuffle, so each starts a new stage. An item is shuffled as a record whose value is
+the pickled item, so the item arrives unchanged. The record's key determines its destination.
+
+The verbs of `map_tables` come first in their chain, and pass Arrow tables to each other.
 """
 
 from __future__ import annotations
 
+import operator
 import os
 import pickle
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from heapq import nlargest
@@ -53,6 +56,29 @@ class Group:
         found = [pickle.loads(value) for value in values]
         # Compute the key again from an item, because the shuffle has turned any tuples in the record's key into lists.
         return [(self.key(found[0]), found)]
+
+
+@dataclass(frozen=True)
+class ReduceByKey:
+    """The shuffle of `Collection.reduce_by_key`."""
+
+    function: Callable[[Any, Any], Any]
+
+    def records(self, items: Items, side: int) -> Records:
+        for item in items:
+            if not isinstance(item, tuple | list) or len(item) != 2:
+                raise TypeError(f"reduce_by_key needs (key, value) pairs, but got {item!r:.200}")
+            yield item[0], pickle.dumps(item)
+
+    def items(self, values: Iterable[bytes]) -> Items:
+        pairs = map(pickle.loads, values)
+        key, total = next(pairs)
+        for _, value in pairs:
+            total = self.function(total, value)
+        return [(key, total)]
+
+    def combine(self, key: Any, values: Iterable[bytes]) -> Records:
+        return self.records(self.items(values), 0)
 
 
 @dataclass(frozen=True)
@@ -101,6 +127,41 @@ class Top:
 
     def combine(self, key: None, values: Iterable[bytes]) -> Records:
         return self.records(self.items(values), 0)
+
+
+@dataclass(frozen=True)
+class OnTables:
+    """The verb of `Collection.map_tables`."""
+
+    function: Callable[[Any], Any]
+
+    def __call__(self, tables: Items) -> Items:
+        import pyarrow
+
+        from tasksprint.apps.mapreduce.returned_tables import results_of
+
+        for table in tables:
+            if type(table) is not pyarrow.Table:
+                raise TypeError("map_tables follows another map_tables, which must therefore return tables")
+            yield from results_of(self.function(table))
+
+
+def linked(verbs: Sequence[Verb], following: Gathering | None) -> Sequence[Verb]:
+    """Insert the verb that turns the results of `map_tables` into what the next operation takes."""
+    count = sum(isinstance(verb, OnTables) for verb in verbs)
+    if not count:
+        return verbs
+    from tasksprint.apps.mapreduce.returned_tables import as_pairs, as_rows
+    from tasksprint.executor.table_join import TableJoin
+
+    if isinstance(following, TableJoin):
+        return verbs
+    takes_pairs = count == len(verbs) and isinstance(following, Join | ReduceByKey)
+    return (*verbs[:count], as_pairs if takes_pairs else as_rows, *verbs[count:])
+
+
+def counted(key: Callable[[Any], Any] | None, item: Any) -> tuple[Any, int]:
+    return item if key is None else key(item), 1
 
 
 def returned(items: Items, side: int) -> Records:
@@ -209,6 +270,62 @@ class Collection:
         """
         return self._with(partial(flattened, function))
 
+    def map_tables(
+        self, function: Callable[[Any], Any], columns: Sequence[str] | Mapping[str, Any] | None = None
+    ) -> Collection:
+        """Apply a function to batches of rows, which it gets as Arrow tables. This needs pyarrow.
+
+        It can follow `read`, another `map_tables`, or the `join` of two collections that end in `map_tables`.
+
+        Parameters:
+            function: Takes a `pyarrow.Table`, and returns a table or an iterable of items.
+            columns: The columns to read, as a list of names or as a dict of names and types. By default all are read.
+
+        Returns:
+            A collection of the returned items. The rows of a returned table become dicts, or `(key, value)` pairs if
+            `reduce_by_key` or `join` comes next.
+
+        Raises:
+            ValueError: The collection has no tables at this point, or `columns` is given after the files are read.
+        """
+        verb, chains = OnTables(function), [verbs for _, verbs in self._sides]
+        if not self._stages and not any(chains):
+            return replace(self, _reading=tuple(each | {"columns": columns} for each in self._reading))._with(verb)
+        if columns is not None:
+            raise ValueError("only a map_tables that directly follows read takes columns")
+        is_join = len(self._stages) == 1 and self._stages[0] == (Join(), ())
+        if self._stages and not is_join:
+            chains = [self._stages[-1][1]]
+        if not all(verbs and isinstance(verbs[-1], OnTables) for verbs in chains):
+            raise ValueError("map_tables must follow read, map_tables, or a join whose two sides end in map_tables")
+        if not is_join:
+            return self._with(verb)
+        from tasksprint.executor.table_join import TableJoin
+
+        return replace(self, _stages=((TableJoin(), (verb,)),))
+
+    def reduce_by_key(self, function: Callable[[Any, Any], Any]) -> Collection:
+        """Merge the values of `(key, value)` pairs that have the same key. Each task merges its own pairs first.
+
+        Parameters:
+            function: Takes two values in input order and returns one. It must be associative, like `operator.add`.
+
+        Returns:
+            A collection with one `(key, value)` pair for each key, in no particular order.
+        """
+        return self._gathered(ReduceByKey(function))
+
+    def count_by(self, key: Callable[[Any], Any] | None = None) -> Collection:
+        """Count the items that have the same key. Each task counts its own items first.
+
+        Parameters:
+            key: Takes an item and returns its key. By default the item is its own key.
+
+        Returns:
+            A collection of `(key, count)` pairs, in no particular order.
+        """
+        return self.map(partial(counted, key)).reduce_by_key(operator.add)
+
     def group(self, key: Callable[[Any], Any]) -> Collection:
         """Group the items by key. The items of each group must fit into memory.
 
@@ -230,11 +347,12 @@ class Collection:
             A collection with `(key, (value, other_value))` for each combination of pairs that have the same key.
 
         Raises:
-            ValueError: Either side has already used `group`, `sort`, `top` or `join`.
+            ValueError: Either side has already used an operation that needs a shuffle, such as `group` or `join`.
         """
         if self._stages or other._stages:
             raise ValueError(
-                "join must come before group, sort, top and other joins: write that side to files, and read it again"
+                "join must come before group, sort, top and other joins: write that side to files, and read it again. "
+                "The same holds for reduce_by_key and count_by"
             )
         sides = self._sides + tuple((1, verbs) for _, verbs in other._sides)
         both = replace(self, _options=other._options | self._options, _paths=self._paths + other._paths, _sides=sides)
@@ -297,10 +415,13 @@ class Collection:
     def _run(self, end: Callable[[Items, int], Records], **options: Any) -> list[Any]:
         """Run the job. Each stage emits the records for the next shuffle, and `end` makes the last stage's records."""
         following = [*(gathering.records for gathering, _ in self._stages), end]
+        gatherings = [*(gathering for gathering, _ in self._stages), None]
         stages = [SimpleNamespace()] if not self._stages else []
-        for (gathering, verbs), records in zip(self._stages, following[1:], strict=True):
+        for number, (gathering, verbs) in enumerate(self._stages, 1):
             more = {name: getattr(gathering, name) for name in ("combine", "sort_outputs") if hasattr(gathering, name)}
-            stages.append(SimpleNamespace(reduce=partial(reduced, gathering, verbs, records), **more))
-        stages[0].map = partial(mapped, self._sides, following[0])
+            reduce = partial(reduced, gathering, linked(verbs, gatherings[number]), following[number])
+            stages.append(SimpleNamespace(reduce=reduce, **more))
+        chains = [(side, linked(verbs, gatherings[0])) for side, verbs in self._sides]
+        stages[0].map = partial(mapped, chains, following[0])
         sides = [(side, reading) for (side, _), reading in zip(self._sides, self._reading, strict=False)]
         return self._mapreduce(self._paths, stages=stages, sides=sides, **self._options | options)

@@ -16,6 +16,7 @@ from tasksprint.api.jobs.outages import through_outages
 from tasksprint.api.jobs.results import download, result_of, save_outputs
 from tasksprint.api.jobs.submission import submitted
 from tasksprint.apps.inputs.options import check_choice
+from tasksprint.apps.mapreduce.functions import MAPS
 from tasksprint.apps.mapreduce.writing import OUTPUT_FORMATS
 from tasksprint.executor.caller_code.context import standalone_source
 from tasksprint.executor.pickling.pickles import pickled
@@ -51,6 +52,11 @@ class MapReduceJob:
             PicklingError: A function cannot be pickled.
         """
         self._output = output
+        maps = [name for name in (*MAPS, "map_table") if functions.get(name) is not None]
+        if "map_table" in maps[1:]:
+            raise ValueError(f"the job has both {maps[0]} and map_table: leave one out")
+        if "columns" in functions and maps != ["map_table"]:
+            raise TypeError("the option 'columns' needs map_table, or is an argument of a collection's map_tables")
         if output is not None:
             check_target(output)
         else:

@@ -15,6 +15,7 @@ class Block:
     read: int  # The number of bytes of the file that these items occupied, for reporting progress.
     place: Callable[[int], str]  # Describes the location of item n in the file, for messages.
     bad: Iterable[str] = ()  # An error message for each record that could not be parsed.
+    is_table: bool = False  # True if the item is an Arrow table, which is too much to skip as a bad record.
 
 
 class JsonLine(NamedTuple):

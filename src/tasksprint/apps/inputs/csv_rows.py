@@ -107,6 +107,17 @@ def _marked_lines(data: bytes) -> int:
     return csv_header.leading_comments(line[:2].decode("latin-1") for line in lines)
 
 
+def reach_in(content: Content, unit: Unit) -> int:
+    """Return how far to look back for a quote that makes a range's first line part of a cell.
+
+    In a remote file that takes a download, so the distance is short, and the task in which a longer cell starts fails.
+    """
+    begin, end = content.span
+    if "://" not in content.path or end - begin >= content.size:
+        return unit.limit
+    return min(unit.limit, max(REMOTE_REACH_BYTES, (end - begin) // REMOTE_REACH_SHARE))
+
+
 class _Lines:
     """The lines of one chunk of the file, numbered as the `csv` reader counts them."""
 
@@ -142,11 +153,7 @@ class _Reader:
         self._bounds = [0]
         # True if the first row started before this task's byte range, and so belongs to another task.
         self._is_foreign = False
-        # How far to look back for a quote that makes the first line part of a cell. In a remote file that takes a
-        # download, so the distance is short, and the task in which a longer cell starts fails the job.
-        (begin, end), self._reach = content.span, unit.limit
-        if "://" in content.path and end - begin < content.size and not options.legacy:
-            self._reach = min(unit.limit, max(REMOTE_REACH_BYTES, (end - begin) // REMOTE_REACH_SHARE))
+        self._reach = unit.limit if options.legacy else reach_in(content, unit)
 
     def blocks(self) -> Iterator[Block]:
         content, dialect = self._content, self._layout.dialect

@@ -31,6 +31,7 @@ class ReadOptions(NamedTuple):
     # True if the job was submitted before release 0.3, so that its remaining tasks must read files as release 0.2 did.
     legacy: bool = False
     shape: Shape | None = None  # The shape of the file's input. The task sets it, from `shape.shape_of`.
+    schema: str = ""  # If the input is read as Arrow tables, their encoded `tables.column_types.TableSchema`.
 
     def format_of(self, name: str) -> str:
         """Return the format of the file with this name, or "" if only its content can tell."""

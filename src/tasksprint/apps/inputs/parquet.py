@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from tasksprint.apps.inputs.blocks import Block
 from tasksprint.apps.inputs.content import Content, Warn
+from tasksprint.apps.inputs.plan import Range
 from tasksprint.sdk import TaskFailed
 
 ROWS = 10_000  # The maximum number of rows in a block.
+TABLE_ROWS = 1 << 17  # The same limit for rows that stay in a table.
 BLOCK_BYTES = 16 << 20  # The approximate uncompressed size of a block.
 
 
@@ -19,15 +22,16 @@ def arrow() -> Any:
         import pyarrow
         import pyarrow.parquet
     except ModuleNotFoundError:
-        raise TaskFailed("Parquet needs the package pyarrow on every client: pip install pyarrow") from None
+        raise TaskFailed("Parquet and tables need the package pyarrow on every machine: pip install pyarrow") from None
     return pyarrow
 
 
-def parquet_blocks(content: Content, size: int, warn: Warn) -> Iterator[Block]:
-    """Yield all rows as dicts. The file's `size` is divided among the blocks to report progress."""
-    pyarrow, first = arrow(), 0
+@contextmanager
+def _opened(content: Content, place: Callable[[], str] = str) -> Iterator[Any]:
+    """Open a Parquet file, and turn the errors of reading it into `TaskFailed`."""
+    pyarrow = arrow()
     try:
-        file = pyarrow.parquet.ParquetFile(
+        yield pyarrow.parquet.ParquetFile(
             content.seekable_file(),
             page_checksum_verification=True,
             pre_buffer=False,
@@ -35,17 +39,52 @@ def parquet_blocks(content: Content, size: int, warn: Warn) -> Iterator[Block]:
             # overflow.
             coerce_int96_timestamp_unit="us",
         )
-        count = max(file.metadata.num_rows, 1)
-        unpacked = sum(file.metadata.row_group(group).total_byte_size for group in range(file.num_row_groups))
-        for batch in file.iter_batches(max(1, min(ROWS, BLOCK_BYTES * count // max(unpacked, 1))), use_threads=False):
-            rows = _rows(_in_microseconds(batch, content.path, warn))
-            yield Block(rows, size * len(rows) // count, lambda item, first=first: f"row {first + item:,}")  # type: ignore[misc]
-            first += len(rows)
     except MemoryError:
         raise
     except (pyarrow.ArrowException, OSError, ValueError, OverflowError) as error:
-        place = f" after row {first:,}" if first else ""
-        raise TaskFailed(f"{content.path} cannot be read as Parquet{place}: {str(error).strip()}") from None
+        raise TaskFailed(f"{content.path} cannot be read as Parquet{place()}: {str(error).strip()}") from None
+
+
+def _batch_rows(file: Any, most: int) -> int:
+    unpacked = sum(file.metadata.row_group(group).total_byte_size for group in range(file.num_row_groups))
+    return int(max(1, min(most, BLOCK_BYTES * file.metadata.num_rows // max(unpacked, 1))))
+
+
+def parquet_blocks(content: Content, size: int, warn: Warn) -> Iterator[Block]:
+    """Yield all rows as dicts. The file's `size` is divided among the blocks to report progress."""
+    first = 0
+    with _opened(content, lambda: f" after row {first:,}" if first else "") as file:
+        for batch in file.iter_batches(_batch_rows(file, ROWS), use_threads=False):
+            rows = _rows(in_microseconds(batch, content.path, warn))
+            read = size * len(rows) // max(file.metadata.num_rows, 1)
+            yield Block(rows, read, lambda item, first=first: f"row {first + item:,}")  # type: ignore[misc]
+            first += len(rows)
+
+
+def parquet_schema(content: Content) -> Any:
+    with _opened(content) as file:
+        return file.schema_arrow
+
+
+def parquet_tables(content: Content, listed: Range, columns: list[str] | None) -> Iterator[tuple[Any, int]]:
+    """Yield the row groups of this task's range as tables, each with the position that it has reached.
+
+    The rows are taken to be spread evenly over the file's bytes, and a group belongs to the range of its first row.
+    """
+    begin, end = content.span
+    if not end:
+        return
+    with _opened(content) as file:
+        sizes = [file.metadata.row_group(group).num_rows for group in range(file.num_row_groups)]
+        names = file.schema_arrow.names
+        wanted = [name for name in names if columns is None or name in columns] or names[:1]
+        rows, total, batch_rows = 0, max(sum(sizes), 1), _batch_rows(file, TABLE_ROWS)
+        for group, size in enumerate(sizes):
+            if size and begin <= (position := listed.size * rows // total) < end:
+                for batch in file.iter_batches(batch_rows, [group], wanted, use_threads=False):
+                    position += listed.size * len(batch) // total
+                    yield arrow().table(batch), position
+            rows += size
 
 
 def _rows(batch: Any) -> list[dict[str, Any]]:
@@ -60,7 +99,7 @@ def _rows(batch: Any) -> list[dict[str, Any]]:
         raise
 
 
-def _in_microseconds(batch: Any, path: str, warn: Warn) -> Any:
+def in_microseconds(batch: Any, path: str, warn: Warn) -> Any:
     """Convert nanosecond columns to microseconds.
 
     Python's time types cannot hold nanoseconds, so pyarrow would need pandas to return such values.

@@ -22,7 +22,7 @@ from tasksprint.apps.inputs.ranges import shown_path
 from tasksprint.apps.inputs.selection import Selection
 from tasksprint.apps.inputs.shape import shortened
 from tasksprint.apps.inputs.survey import surveyed
-from tasksprint.apps.mapreduce import functions, shipped_jobs
+from tasksprint.apps.mapreduce import functions, shipped_jobs, table_inputs
 from tasksprint.apps.mapreduce.functions import Columns, Stage
 from tasksprint.apps.mapreduce.naming import cannot_be_cut
 from tasksprint.apps.mapreduce.shipped_jobs import shipped
@@ -80,15 +80,16 @@ def arguments(
     """Return the job's arguments.
 
     `job` is what `find_job` returned. If it is empty, `mapper` and `reducer` are shell commands. `reading` takes the
-    `READ_OPTIONS`. For a join, `sides` may give each path the number of its side and its own read options. Raises
-    `InputError` or `functions.Unusable`.
+    `READ_OPTIONS`. For a join, `sides` may give each path the number of its side and its own read options, of
+    which `columns` asks for Arrow tables. Raises `InputError` or `functions.Unusable`.
     """
     if not paths:
         raise InputError("nothing to read: name a file, a folder or a pattern")
     if unknown := sorted(reading.keys() - set(READ_OPTIONS)):
         raise TypeError(f"MapReduce has no option {unknown[0]!r}")
     compression = COMPRESSION_NAMES.get(compression, compression or "")
-    reads = [checked_options(**reading | dict(own)) for _, own in sides] or [checked_options(**reading)] * len(paths)
+    owns = [{name: value for name, value in own.items() if name != "columns"} for _, own in sides]
+    reads = [checked_options(**reading | own) for own in owns] or [checked_options(**reading)] * len(paths)
     _check_output(output_format, compression, by_programs=not job)
     options, name = options or {}, shipped_jobs.name_of(job)
     stages = _stages(shipped_jobs.accepting(job, options), options, len(paths), skip)
@@ -124,6 +125,8 @@ def arguments(
         "skip": skip,
         "shapes": _shapes(inputs, reads, starts, stages, shipped_jobs.key_column(job, options), memory_mib * MIB),
     }
+    if requests := table_inputs.requests(stages, sides, len(paths)):
+        reads = table_inputs.with_schemas(requests, inputs, reads, described)
     is_uniform = all(read == reads[0] for read in reads)
     return {
         "job": described,

@@ -18,6 +18,8 @@ Instead of map:
 
     def map_batch(lines): ...            # or map_batch(lines, source): yields the pairs for a list of items
     def map_blocks(blocks): ...          # or map_blocks(blocks, source): gets a file's lines as blocks of bytes
+    def map_table(table): ...            # or map_table(table, source): gets Arrow tables, and returns one or pairs
+    columns = ["city", "cents"]          # optional: the columns for map_table, or a dict of their names and types
     key_column = 1; separator = "\t"     # a line's key is this column, and its value is the rest
 
 Instead of reduce:
@@ -67,6 +69,8 @@ class Stage:
     sort_values: bool
     unique_values: bool
     sort_outputs: bool
+    tables: bool = False  # True if `map` takes an Arrow table.
+    columns: Any = None  # The columns of those tables, as the job gives them.
 
     @property
     def reduces(self) -> bool:
@@ -76,7 +80,13 @@ class Stage:
     def mapping(self, source: Source) -> Callable[[Any], Pairs]:
         """Return the map function as a function of one item, with `source` bound if it takes that argument."""
         function = self.map
-        return (lambda item: function(item, source)) if takes(function, 2) else function
+        bound: Callable[[Any], Pairs] = (lambda item: function(item, source)) if takes(function, 2) else function
+        if not self.tables:
+            return bound
+        from tasksprint.apps.mapreduce.returned_tables import as_keys, as_pairs, results_of
+
+        pairs = as_pairs if self.reduces else as_keys
+        return lambda table: pairs(results_of(bound(table)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +160,8 @@ def _module(where: str) -> Any:
 
 
 FUNCTIONS = ("map", "map_batch", "map_blocks", "reduce", "join_inputs", "combine", "partition")
-NAMES = (*FUNCTIONS, "key_column", "separator", "sort_values", "unique_values", "sort_outputs", "stages")
+SETTINGS = ("key_column", "separator", "sort_values", "unique_values", "sort_outputs", "stages", "columns")
+NAMES = (*FUNCTIONS, "map_table", *SETTINGS)
 MAPS = ("map", "map_batch", "map_blocks", "key_column")
 
 
@@ -164,8 +175,11 @@ def _stage(namespace: Any, where: str, number: int) -> Stage:
         if found[one] is not None and found[other] is not None:
             raise Unusable(f"{what} defines both {one} and {other}: leave one out")
     batch, blocks, column = found["map_batch"], found["map_blocks"], found["key_column"] or 0
+    # Beside another map function, `map_table` is an ordinary name, which a job of release 0.3 may use as it likes.
+    table = getattr(namespace, "map_table", None)
+    table = table if callable(table) and all(found[name] is None for name in MAPS) else None
     stage = Stage(
-        map=found["map"] or batch or blocks or Columns(column, getattr(namespace, "separator", "\t")),
+        map=found["map"] or batch or blocks or table or Columns(column, getattr(namespace, "separator", "\t")),
         batch=batch is not None,
         blocks=blocks is not None,
         reduce=found["reduce"],
@@ -175,6 +189,8 @@ def _stage(namespace: Any, where: str, number: int) -> Stage:
         sort_values=bool(getattr(namespace, "sort_values", False)),
         unique_values=bool(getattr(namespace, "unique_values", False)),
         sort_outputs=bool(getattr(namespace, "sort_outputs", False)),
+        tables=table is not None,
+        columns=getattr(namespace, "columns", None),
     )
     if isinstance(stage.map, Columns):
         _check_columns(stage.map, what)
@@ -182,8 +198,10 @@ def _stage(namespace: Any, where: str, number: int) -> Stage:
             raise Unusable(f"{what} defines no function map(line)")
     if not stage.reduces and (stage.combine or stage.partition):
         raise Unusable(f"{what} defines no function reduce(key, values), which combine and partition need")
-    if stage.blocks and number > 1:
-        raise Unusable(f"{what}: map_blocks is for the first stage, which reads files")
+    if (stage.blocks or stage.tables) and number > 1:
+        raise Unusable(
+            f"{what}: {'map_blocks' if stage.blocks else 'map_table'} is for the first stage, which reads files"
+        )
     if stage.join and number > 1:
         raise Unusable(f"{what}: join_inputs is for the first stage, which reads the INPUTs")
     if stage.join and (stage.sort_values or stage.unique_values):

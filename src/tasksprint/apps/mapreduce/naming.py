@@ -12,10 +12,14 @@ from tasksprint.apps.inputs.naming import COMPRESSIONS, TEXT_FORMATS, format_of
 TABLE_FORMATS = ("csv", "parquet")  # The output formats that `tables` writes.
 
 
-def cannot_be_cut(path: Any, form: str) -> bool:
-    """Return whether one task must read the whole file. `form` is its format, or "" to infer that from the name."""
+def cannot_be_cut(path: Any, form: str, as_tables: bool = False) -> bool:
+    """Return whether one task must read the whole file. `form` is its format, or "" to infer that from the name.
+
+    A Parquet file is divided by row group if it is read as Arrow tables.
+    """
     name = path if isinstance(path, str) else bytes.fromhex(path["hex"]).decode("latin-1")
-    return name.lower().endswith(COMPRESSIONS) or (form or format_of(name)) not in TEXT_FORMATS
+    divisible = (*TEXT_FORMATS, "parquet") if as_tables else TEXT_FORMATS
+    return name.lower().endswith(COMPRESSIONS) or (form or format_of(name)) not in divisible
 
 
 def output_name(place: int, form: str, compression: str) -> str:

@@ -16,10 +16,12 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint.apps.inputs.blocks import Block
+from tasksprint.apps.inputs.content import Warn
 from tasksprint.apps.inputs.items import item_blocks, line_blocks, stored_blocks
 from tasksprint.apps.inputs.naming import TEXT_FORMATS
 from tasksprint.apps.inputs.notices import Warnings
 from tasksprint.apps.inputs.options import ReadOptions
+from tasksprint.apps.inputs.parquet import arrow
 from tasksprint.apps.inputs.plan import Range
 from tasksprint.apps.inputs.ranges import shown_path
 from tasksprint.apps.inputs.shape import shape_of
@@ -69,6 +71,13 @@ def may_be_skipped(error: Exception) -> bool:
     full disk, for example), because a retry may then succeed.
     """
     return not (isinstance(error, Unwritable) or machine_faults.may_pass(error))
+
+
+def _table_reader() -> Callable[[Range, ReadOptions, int, Warn], Iterator[Block]]:
+    arrow()  # This explains what to install.
+    from tasksprint.apps.inputs.tables.reading import table_blocks
+
+    return table_blocks
 
 
 class MapReduceNode(Node):
@@ -283,7 +292,7 @@ class MapReduceNode(Node):
                         items, function = block.items, one_by_one(function)
                         continue
                     where = f"{source.path}, {block.place(into.at)}"
-                    if skipped >= job["skip"] or not may_be_skipped(error):
+                    if skipped >= job["skip"] or block.is_table or not may_be_skipped(error):
                         # Notes on a TaskFailed are not shown, so put the location in its message.
                         if type(error) is TaskFailed:
                             raise TaskFailed(f"{where}: {error}") from None
@@ -357,7 +366,7 @@ class MapReduceNode(Node):
     ) -> Share:
         """Yield blocks of this task's input: the items of its file ranges, or the pairs from the previous stage."""
         options = read_options(job, share)._replace(large_blocks=large or code.batch)
-        read = line_blocks if code.blocks else item_blocks
+        read = _table_reader() if options.schema else line_blocks if code.blocks else item_blocks
         numbers = share.get("inputs") or [share["input"]] * len(share["ranges"])
         for listed, number in zip(share["ranges"], numbers, strict=True):
             source = Source(shown_path(listed[0]), number)

@@ -26,6 +26,9 @@ def sample_blocks(blocks: Iterable[tuple[Source, Block]]) -> Iterator[tuple[Sour
 
 
 def _thinned(block: Block) -> Block:
+    if block.is_table:
+        tables = [each.take(list(range(0, len(each), max(1, len(each) // SAMPLE_KEYS)))) for each in block.items]
+        return Block(tables, 0, block.place, is_table=True)
     step = max(1, len(block.items) // SAMPLE_KEYS)
     return Block(block.items[::step], 0, lambda item: block.place(item * step))
 

@@ -67,7 +67,8 @@ class MapReduce(Scheduler, ordered=True):
             # A list with one set of read options applies to all inputs.
             read = reads[number % len(reads)] if reads else None
             form = self.job["format"] if read is None else read.get("format", "")
-            for ranges in plan.tasks(listing, args["split_bytes"], lambda path: cannot_be_cut(path, form)):
+            as_tables = read is not None and "schema" in read
+            for ranges in plan.tasks(listing, args["split_bytes"], lambda path: cannot_be_cut(path, form, as_tables)):
                 yield {"ranges": ranges, "input": number, **({} if read is None else {"read": read})}
 
         if len(reads) != 1 or self.inputs <= INPUTS_APART or args["stages"][0]["joins"]:

@@ -1,0 +1,6 @@
+"""Reads input files as Arrow tables, for `map_table`. The modules of this package need pyarrow.
+
+All tables of an input have one schema, which the submitter settles (`settling`). They hold exactly the rows that the
+row reader gives: pyarrow's faster parsers get only text on which they agree with it (`parsing`), and the row reader
+takes over at the first irregularity (`reading`).
+"""

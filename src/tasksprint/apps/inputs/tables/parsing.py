@@ -1,0 +1,129 @@
+"""Parse CSV and JSON Lines with pyarrow, as long as its result is certain to equal that of the row reader."""
+
+from __future__ import annotations
+
+from codecs import BOM_UTF8
+from collections.abc import Iterator
+from typing import Any
+
+import pyarrow
+import pyarrow.compute
+import pyarrow.csv
+import pyarrow.json
+
+from tasksprint.apps.inputs import detection
+from tasksprint.apps.inputs.content import ENDLESS, Content, Warn
+from tasksprint.apps.inputs.csv_layout import Dialect, Layout
+from tasksprint.apps.inputs.csv_rows import csv_start, reach_in
+from tasksprint.apps.inputs.csv_split import starts_inside_quotes
+from tasksprint.apps.inputs.options import ReadOptions
+from tasksprint.apps.inputs.segments import STEP_BYTES, Segment, Unit, first_start, own_segments, segments
+from tasksprint.apps.inputs.tables.column_types import STRING, TableSchema
+from tasksprint.native.batches import rows_end
+
+Parsed = tuple[Any, int]  # A table, and the position in the content up to which the file has been read.
+
+
+class Irregular(Exception):
+    """Only the row reader can tell what the next rows are, or what is wrong with them."""
+
+
+def csv_tables(content: Content, options: ReadOptions, schema: TableSchema, limit: int, warn: Warn) -> Iterator[Parsed]:
+    """Yield the rows that start in this task's range. The columns are strings, and empty cells are null."""
+    if content.span[1] == 0:
+        return
+    unit, layout, data_start = csv_start(content, options, limit, warn)
+    dialect = layout.dialect
+    if unit.ends != b"\n" or dialect.quoting == "backslash" or len(dialect.delimiter.encode()) > 1 or not layout.names:
+        raise Irregular
+    wanted = [name for name in layout.names if name in schema.fields.names or not schema.is_selection]
+    for data, position in _whole_rows(content, unit, dialect, data_start):
+        if data:
+            yield _csv_table(data, layout, wanted or layout.names[:1]), position
+
+
+def _whole_rows(content: Content, unit: Unit, dialect: Dialect, data_start: int) -> Iterator[tuple[bytes, int]]:
+    def end_of(data: bytes, *, first: bool = False) -> int:
+        end = len(data) if dialect.quoting == "none" else rows_end(data, ord(dialect.delimiter), first)
+        if end < 0 or (not end and len(data) > unit.limit):
+            raise Irregular
+        return end
+
+    position, last = first_start(content, unit), content.span[1]
+    near = unit._replace(limit=reach_in(content, unit))
+    # A row that starts before this range belongs to another task.
+    is_foreign = data_start < position < last and starts_inside_quotes(content, dialect, near, data_start, position)
+    pending = b'"' if is_foreign else b""  # The start of a row that ends in a later segment.
+    for segment in segments(content, unit, position, last):
+        data, position = pending + _lines_from(segment, data_start), segment.end
+        if is_foreign and (end := end_of(data, first=True)):
+            data, is_foreign = data[end:], False
+        end = end_of(data)
+        yield data[:end], position
+        pending = data[end:]
+    if pending and not is_foreign:
+        for segment in segments(content, unit, position, ENDLESS, STEP_BYTES):
+            pending += _lines_from(segment, data_start)
+            if (end := end_of(pending, first=True)) > near.limit:
+                break
+            if end:
+                yield pending[:end], position
+                return
+        raise Irregular
+
+
+def _lines_from(segment: Segment, start: int) -> bytes:
+    data = segment.data[max(0, start - segment.position) :]
+    return data if not data or data.endswith(b"\n") else data + b"\n"
+
+
+def _csv_table(data: bytes, layout: Layout, wanted: list[str]) -> Any:
+    if data.startswith(BOM_UTF8):  # pyarrow would drop it.
+        raise Irregular
+    delimiter, quoting = layout.dialect
+    try:
+        table = pyarrow.csv.read_csv(
+            pyarrow.py_buffer(data),
+            pyarrow.csv.ReadOptions(use_threads=False, block_size=len(data) + 1, column_names=layout.names),
+            pyarrow.csv.ParseOptions(delimiter=delimiter, quote_char=quoting != "none" and '"'),
+            pyarrow.csv.ConvertOptions(
+                column_types=dict.fromkeys(wanted, STRING),
+                include_columns=wanted,
+                null_values=[""],
+                strings_can_be_null=True,
+            ),
+        )
+    except (pyarrow.ArrowInvalid, UnicodeError):
+        raise Irregular from None
+    if len(layout.names) > 1 and all(column.null_count for column in table.columns):
+        # The row reader skips rows without any text.
+        empty, lines = delimiter.encode() * (len(layout.names) - 1), b"\n" + data.replace(b"\r", b"\n")
+        if b"\n" + empty + b"\n" in lines:
+            raise Irregular
+    if all(pyarrow.compute.any(pyarrow.compute.equal(table[name], name)).as_py() for name in wanted):
+        raise Irregular  # The row reader warns if the header is repeated.
+    return table
+
+
+def json_tables(content: Content, schema: TableSchema, limit: int) -> Iterator[Parsed]:
+    """Yield the objects that start in this task's range. The columns of the schema have their types."""
+    if detection.line_end_of(content.head) != b"\n":
+        raise Irregular
+    # With "ignore", pyarrow would also drop the unknown fields of nested objects.
+    may_ignore = schema.is_selection and not any(map(pyarrow.types.is_nested, schema.fields.types))
+    parsing = pyarrow.json.ParseOptions(schema.fields, unexpected_field_behavior="ignore" if may_ignore else "infer")
+    for segment in own_segments(content, Unit("line", b"\n", limit)):
+        data = segment.data.rstrip(b"\r\n")
+        breaks = data.count(b"\n")
+        # pyarrow would accept an object that spans lines, and several objects on a line.
+        if not data.startswith(b"{") or data.count(b"\n{") != breaks:
+            raise Irregular
+        try:
+            reading = pyarrow.json.ReadOptions(use_threads=False, block_size=len(data) + 1)
+            table = pyarrow.json.read_json(pyarrow.py_buffer(data), reading, parsing)
+            table.validate(full=True)
+        except (pyarrow.ArrowInvalid, pyarrow.ArrowNotImplementedError):
+            raise Irregular from None
+        if table.num_rows != breaks + 1:
+            raise Irregular
+        yield table, segment.end

@@ -1,0 +1,154 @@
+"""Read a byte range of a file as Arrow tables that have the input's schema."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import Any
+
+import pyarrow
+
+from tasksprint.apps.inputs.blocks import Block
+from tasksprint.apps.inputs.content import ENDLESS, Content, Warn, open_content
+from tasksprint.apps.inputs.items import format_in, item_blocks
+from tasksprint.apps.inputs.naming import TABLE_TEXT_FORMATS, without_query
+from tasksprint.apps.inputs.options import ReadOptions
+from tasksprint.apps.inputs.parquet import parquet_tables
+from tasksprint.apps.inputs.partitions import partition_values
+from tasksprint.apps.inputs.plan import Range
+from tasksprint.apps.inputs.ranges import shown_path
+from tasksprint.apps.inputs.tables.column_types import Misfit, TableSchema, converted, from_values
+from tasksprint.apps.inputs.tables.parsing import Irregular, Parsed, csv_tables, json_tables
+from tasksprint.sdk import TaskFailed
+
+TABLE_BYTES = 8 << 20  # A table is passed on when it has this size. Larger ones leave fewer pairs to combine.
+TABLE_INPUT_BYTES = 32 << 20  # The same limit for the input, so that progress is reported.
+
+
+def table_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn) -> Iterator[Block]:
+    """Yield the rows in a range of a file like `item_blocks`, in blocks whose only item is a table that has rows."""
+    pyarrow.set_cpu_count(1)  # A task has one core, and threads would make the order of groups vary between attempts.
+    tables: list[Any] = []
+    size = read = rows = 0
+
+    def block() -> Block:
+        place = f"rows {rows + 1:,} to {rows + sum(map(len, tables)):,}"
+        place += f" after byte {listed.begin:,}" if listed.begin else ""
+        return Block([pyarrow.concat_tables(tables)] if tables else [], read, lambda _: place, is_table=True)
+
+    for part in _Reader(listed, options, limit, warn).blocks():
+        yield Block([], 0, str, part.bad)
+        tables += filter(len, part.items)
+        size, read = size + sum(table.nbytes for table in part.items), read + part.read
+        if size >= TABLE_BYTES or read >= TABLE_INPUT_BYTES:
+            yield block()
+            tables, size, read, rows = [], 0, 0, rows + sum(map(len, tables))
+    yield block()
+
+
+class _Reader:
+    """Reads with pyarrow first. If that meets something irregular, the row reader continues after the same row."""
+
+    def __init__(self, listed: Range, options: ReadOptions, limit: int, warn: Warn) -> None:
+        self._listed, self._options, self._limit, self._warn = listed, options, limit, warn
+        self._schema, self._path = TableSchema.decoded(options.schema), shown_path(listed.path)
+        self._form = ""
+        self._rows = self._read = 0  # What pyarrow has delivered.
+
+    def blocks(self) -> Iterator[Block]:
+        with suppress(Irregular), open_content(self._listed, self._warn) as content:
+            self._form = format_in(content, self._options)
+            for table, position in self._parsed(content):
+                block = Block([self._conformed(table)], content.progress(position), str)
+                self._rows, self._read = self._rows + len(table), self._read + block.read
+                yield block
+            yield Block([], content.progress(ENDLESS), str)
+            return
+        for block in item_blocks(self._listed, self._options, self._limit, self._warn):
+            rows, read = min(self._rows, len(block.items)), min(self._read, block.read)
+            self._rows, self._read = self._rows - rows, self._read - read
+            yield Block([], block.read - read, str, block.bad)
+            yield from self._from_rows(block, rows, len(block.items))
+
+    def _parsed(self, content: Content) -> Iterable[Parsed]:
+        schema = self._schema
+        if self._form == "parquet":
+            return parquet_tables(content, self._listed, schema.fields.names if schema.is_selection else None)
+        if self._form not in (*TABLE_TEXT_FORMATS, "jsonl"):
+            raise Irregular
+        content.as_text(self._options, self._warn)
+        if self._form == "jsonl":
+            return json_tables(content, schema, self._limit)
+        return csv_tables(content, self._options, schema, self._limit, self._warn)
+
+    def _conformed(self, table: Any) -> Any:
+        """Give a table from pyarrow's readers the schema, and add the columns that the file's path has."""
+        is_text, found = self._form in TABLE_TEXT_FORMATS, dict(zip(table.column_names, table.columns, strict=True))
+        for name, value in partition_values(
+            without_query(self._path), self._options.partitions, typed=not is_text
+        ).items():
+            nulls = found[name].null_count if name in found and self._form == "jsonl" else 0
+            if name not in found or nulls == len(table):
+                found[name] = pyarrow.repeat(value, len(table))
+            elif nulls:
+                raise Irregular
+        self._check_names(found)
+        columns = []
+        for field in self._schema.fields:
+            column = found[field.name] if field.name in found else pyarrow.nulls(len(table))
+            try:
+                columns.append(
+                    converted(column, field.type, is_text=is_text, is_declared=field.name in self._schema.declared)
+                )
+            except Misfit:
+                if self._form != "parquet":
+                    raise Irregular from None
+                raise TaskFailed(f"{self._path} has values of type {column.type} {self._misfit(field)}") from None
+        return pyarrow.table(columns, schema=self._schema.fields)
+
+    def _from_rows(self, block: Block, first: int, end: int) -> Iterator[Block]:
+        """Convert some rows of a block to tables. Rows that do not fit are found by bisection, and are bad records."""
+        if first == end:
+            return
+        try:
+            yield Block([self._table_of(block.items[first:end])], 0, str)
+        except Misfit as error:
+            if end - first == 1:
+                yield Block([], 0, str, [f"{self._path}, {block.place(first)}, {error}"])
+                return
+            yield from self._from_rows(block, first, (first + end) // 2)
+            yield from self._from_rows(block, (first + end) // 2, end)
+
+    def _table_of(self, rows: list[Any]) -> Any:
+        if set(map(type, rows)) != {dict}:
+            raise Misfit("is not a row with named columns")
+        is_text, columns = self._form in TABLE_TEXT_FORMATS, []
+        self._check_names(set().union(*rows))
+        for field in self._schema.fields:
+            values = [row.get(field.name) for row in rows]
+            try:
+                columns.append(
+                    from_values(values, field.type, is_text=is_text, is_declared=field.name in self._schema.declared)
+                )
+            except Misfit:
+                raise Misfit(f"has the value {values[0]!r:.60} {self._misfit(field, values[0])}") from None
+        return pyarrow.table(columns, schema=self._schema.fields)
+
+    def _misfit(self, field: Any, value: Any = None) -> str:
+        if type(value) is str and any("\ud800" <= letter <= "\udfff" for letter in value):
+            return f"in the column {field.name!r}, which is not UTF-8: name the file's --encoding"
+        origin = "as declared" if field.name in self._schema.declared else "judging by a sample of the input"
+        return (
+            f"in the column {field.name!r}, which has the type {field.type} {origin}: declare another type, as in "
+            f"columns={{{field.name!r}: 'string'}}"
+        )
+
+    def _check_names(self, found: Iterable[Any]) -> None:
+        names, has = self._schema.fields.names, set(found)
+        if self._form in (*TABLE_TEXT_FORMATS, "parquet") and (missing := [name for name in names if name not in has]):
+            self._warn(f"{self._path} has no column {missing[0]!r}, so it is empty in the rows of that file")
+        if not self._schema.is_selection and (others := sorted(map(str, has.difference(names)))):
+            self._warn(
+                f"{self._path}: the column {others[0]!r} is left out, because a sample of the input does not have it: "
+                "declare it in `columns`"
+            )

@@ -1,0 +1,151 @@
+"""Settle the schema of an input's tables before the job starts, from declared types and a sample of the rows."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import accumulate, chain
+from typing import Any
+
+import pyarrow
+
+from tasksprint.apps.inputs.blocks import Block
+from tasksprint.apps.inputs.content import open_content
+from tasksprint.apps.inputs.items import format_in, item_blocks
+from tasksprint.apps.inputs.listing import InputError
+from tasksprint.apps.inputs.naming import TABLE_TEXT_FORMATS, without_query
+from tasksprint.apps.inputs.options import ReadOptions
+from tasksprint.apps.inputs.parquet import parquet_schema
+from tasksprint.apps.inputs.partitions import partition_values
+from tasksprint.apps.inputs.plan import Range
+from tasksprint.apps.inputs.tables.column_types import STRING, Misfit, TableSchema, array_of, type_of_text, widened
+from tasksprint.sdk import TaskFailed
+
+PLACES = 12  # The sample comes from this many places, which are spread evenly over the input.
+PLACE_BYTES = 64 << 10
+PLACE_CELLS = 70_000  # This limits the sample of a file that cannot be split.
+PYTHON_TYPES = {int: "int64", float: "float64", str: "string", bool: "bool"}
+
+InputFile = tuple[Range, ReadOptions]  # A whole file.
+
+
+def settled(groups: Sequence[Sequence[InputFile]], columns: Any, limit: int) -> list[TableSchema]:
+    """Return a schema for each group of files, with those of the job's `columns` that the group has.
+
+    `limit` is the maximum size of a record. Raises `InputError` if `columns` is invalid or names a column that no
+    group has, or if no type fits a column.
+    """
+    wanted = _declared(columns)
+    samples = [_Sample(files, limit) for files in groups]
+    names = dict.fromkeys(name for sample in samples for name in sample.names)
+    unknown = {name: kind for name, kind in (wanted or {}).items() if name not in names}
+    for name, kind in unknown.items():
+        may_come_later = any(sample.is_sparse for sample in samples)
+        if names and not (may_come_later and kind is not None):
+            advice = ". If only later rows have it, declare its type" if may_come_later else ""
+            raise InputError(f"the input has no column {name!r}, but {', '.join(map(repr, names)):.500}{advice}")
+    schemas = []
+    for sample in samples:
+        own = dict.fromkeys(sample.names) if wanted is None else wanted
+        own = {name: kind for name, kind in own.items() if name in sample.names or name in unknown}
+        if sample.names and not own:
+            raise InputError(f"{sample.path} has none of the columns {', '.join(map(repr, wanted or ()))}")
+        fields = [(name, sample.type_of(name) if kind is None else kind) for name, kind in own.items()]
+        declared = [name for name, kind in own.items() if kind is not None]
+        schemas.append(TableSchema(pyarrow.schema(fields), declared, wanted is not None))
+    return schemas
+
+
+def _declared(columns: Any) -> dict[str, Any] | None:
+    """Return the Arrow type of each column that the user asks for, or None for a type that is to be inferred."""
+    if columns is None:
+        return None
+    if not isinstance(columns, list | tuple | Mapping) or set(map(type, columns)) != {str}:
+        raise InputError(f"columns must be a list of names, or a dict of names and types, not {columns!r:.200}")
+    found = dict(columns) if isinstance(columns, Mapping) else dict.fromkeys(columns)
+    for name, kind in found.items():
+        if kind is not None and not isinstance(kind, pyarrow.DataType):
+            try:
+                found[name] = pyarrow.type_for_alias(PYTHON_TYPES.get(kind, kind))
+            except (TypeError, ValueError, AttributeError):
+                raise InputError(
+                    f"the column {name!r} has the unknown type {kind!r}: examples are 'int64', 'float64' and 'string'"
+                ) from None
+    return found
+
+
+class _Sample:
+    """What the sampled places of some files say about their columns."""
+
+    def __init__(self, files: Sequence[InputFile], limit: int) -> None:
+        self.names: dict[str, None] = {}
+        self.path = ""
+        self.is_sparse = False  # Whether each row names its own columns, as in JSON.
+        self._text_rows: list[dict[str, Any]] = []
+        self._typed_rows: list[dict[str, Any]] = []
+        self._stored: list[dict[str, Any]] = []  # The types of each Parquet file.
+        try:
+            for listed, options in _places(files):
+                self._add(listed, options, limit)
+        except TaskFailed as error:
+            raise InputError(str(error)) from None
+
+    def _add(self, listed: Range, options: ReadOptions, limit: int) -> None:
+        with open_content(listed._replace(begin=0)) as content:
+            self.path, form = content.path, format_in(content, options)
+            listed = listed if content.is_splittable else listed._replace(begin=0)
+            stored = parquet_schema(content) if form == "parquet" else None
+        if stored is not None:
+            self._stored.append(dict(zip(stored.names, stored.types, strict=True)))
+            rows = [dict.fromkeys(stored.names)]
+            for name, value in partition_values(without_query(self.path), options.partitions, typed=True).items():
+                rows[0].setdefault(name, value)
+        else:
+            blocks = item_blocks(listed, options, limit, lambda warning: None)  # The tasks give the same warnings.
+            items = list(_first_items(blocks))
+            if items and form == "lines":
+                raise InputError(f"{self.path} has lines, but no columns: name its --input-format, such as csv")
+            rows = [item for item in items if type(item) is dict]
+            if items and not rows:
+                raise InputError(f"{self.path} has values such as {items[0]!r:.60}, but no rows with named columns")
+            self.is_sparse |= form not in TABLE_TEXT_FORMATS
+        (self._text_rows if form in TABLE_TEXT_FORMATS else self._typed_rows).extend(rows)
+        self.names |= dict.fromkeys(name for name in dict.fromkeys(chain.from_iterable(rows)) if type(name) is str)
+
+    def type_of(self, name: str) -> Any:
+        kinds = [pyarrow.null(), *(each[name] for each in self._stored if name in each)]
+        # A cell that is not UTF-8 is reported by the task that reads it.
+        cells = [cell.encode(errors="replace") for row in self._text_rows if (cell := row.get(name))]
+        values = [value for row in self._typed_rows if (value := row.get(name)) is not None]
+        try:
+            kinds += [type_of_text(pyarrow.array(cells, STRING))] if cells else []
+            kinds += [array_of(values).type] if values else []
+            kind = widened(kinds)
+        except Misfit:
+            raise InputError(
+                f"the column {name!r} has values of different types: declare one, as in columns={{{name!r}: 'string'}}"
+            ) from None
+        return STRING if kind == pyarrow.null() else kind
+
+
+def _first_items(blocks: Iterable[Block]) -> Iterator[Any]:
+    cells = 0
+    for item in chain.from_iterable(block.items for block in blocks):
+        yield item
+        cells += max(1, len(item)) if type(item) is dict else 1
+        if cells >= PLACE_CELLS:
+            return
+
+
+def _places(files: Sequence[InputFile]) -> Iterator[InputFile]:
+    """Yield the ranges to sample. They include the start and the end of the input, and all of a small one."""
+    starts = list(accumulate((listed.size for listed, _ in files), initial=0))
+    if starts[-1] <= PLACES * PLACE_BYTES and len(files) <= 10 * PLACES:
+        places = [(n, begin) for n, (listed, _) in enumerate(files) for begin in range(0, listed.size, PLACE_BYTES)]
+    else:
+        positions = [(starts[-1] - 1) * number // (PLACES - 1) for number in range(PLACES)]
+        numbers = [bisect_right(starts, position) - 1 for position in positions]
+        places = [(n, max(0, at + 1 - starts[n] - PLACE_BYTES)) for n, at in zip(numbers, positions, strict=True)]
+    for number, begin in dict.fromkeys(places):
+        listed, options = files[number]
+        yield listed._replace(begin=begin, end=min(begin + PLACE_BYTES, listed.size)), options

@@ -1,0 +1,182 @@
+"""Files that are read as Arrow tables, compared with the row reader and with pyarrow's own readers."""
+
+import csv
+import datetime
+import gzip
+import io
+import json
+import random
+
+import pytest
+from tests.apps.reading import read, saved
+
+from tasksprint.apps.inputs import plan, segments
+from tasksprint.apps.inputs.listing import InputError
+from tasksprint.apps.inputs.options import ReadOptions
+from tasksprint.apps.inputs.shape import shape_of
+from tasksprint.apps.mapreduce import command
+from tasksprint.apps.mapreduce.naming import cannot_be_cut
+from tasksprint.sdk import TaskFailed
+
+pyarrow = pytest.importorskip("pyarrow")
+parquet = pytest.importorskip("pyarrow.parquet")
+reading = pytest.importorskip("tasksprint.apps.inputs.tables.reading")
+
+JOB = command.find_job("count")
+ROWS = 200_000  # With this many rows, the sample has gaps.
+
+
+@pytest.fixture
+def small_sample(monkeypatch):
+    monkeypatch.setattr("tasksprint.apps.inputs.tables.settling.PLACE_CELLS", 1_000)
+
+
+def tables_of(path, columns=None, split=1 << 30, **options):
+    """Return the tables that the map tasks get, the messages about bad records, and the warnings."""
+    args = command.arguments([str(path)], job=JOB, sides=[(0, {"columns": columns})], **options)
+    found = ReadOptions(**args["io"]["read"][0])._replace(shape=shape_of(args["job"], 0))
+    tables, bad, warnings, progress = [], [], [], 0
+    for listed in plan.ranges(args["inputs"][0], split, lambda name: cannot_be_cut(name, found.format, True)):
+        for block in reading.table_blocks(listed, found, 1 << 26, warnings.append):
+            tables, bad, progress = tables + block.items, [*bad, *block.bad], progress + block.read
+    assert progress == command.input_bytes(args)
+    assert len({table.schema for table in tables}) <= 1
+    return tables, bad, warnings
+
+
+def table_of(path, columns=None, **options):
+    tables, bad, _ = tables_of(path, columns, **options)
+    if bad:
+        raise TaskFailed(bad[0])
+    return pyarrow.concat_tables(tables)
+
+
+def generated_csv(source, *, is_regular):
+    cells = ["", "a", "b c", "x,y", 'say "hi"', "two\nlines", '"\n"', "é", "\r\n", "long " * 30, "1"]
+    lines = []
+    for _ in range(source.randint(40, 120)):
+        text = io.StringIO()
+        csv.writer(text, lineterminator="\n").writerow([source.choice(cells[1:]), *source.choices(cells, k=2)])
+        lines.append(text.getvalue())
+    others = ["\n", '5" nail,a,b\n', "a,b,c\r\n"] if is_regular else [",,\n", "a,b\n", '"a"b,c,d\n', "a,b,c,\n"]
+    for line in source.choices(others, k=2):
+        lines.insert(source.randint(35, len(lines)), line)
+    return "one,two,three\n" + "".join(lines).removesuffix(source.choice(["", "\n"]))
+
+
+@pytest.mark.parametrize("is_regular", [True, False])
+@pytest.mark.parametrize("seed", range(12))
+def test_csv_tables_hold_the_rows_of_the_row_reader(tmp_path, monkeypatch, seed, is_regular):
+    source = random.Random(seed)
+    text = generated_csv(source, is_regular=is_regular).encode()
+    path = saved(tmp_path / "t.csv", text) if seed % 4 else saved(tmp_path / "t.csv.gz", gzip.compress(text))
+    monkeypatch.setattr(segments, "BLOCK_BYTES", source.choice([20, 300, 1 << 20]))
+    options = {"delimiter": ",", "header": 1, "split": source.choice([60, 500, 1 << 20])}
+    wanted = read(path, **options)
+    if is_regular:
+        monkeypatch.setattr(reading, "item_blocks", None)  # pyarrow must parse all of it.
+    tables, bad, warnings = tables_of(path, {"three": str, "one": str}, **options)
+    rows = [{"three": row["three"] or "", "one": row["one"]} for row in wanted.items]
+    assert (pyarrow.concat_tables(tables).to_pylist(), bad, warnings) == (rows, [], wanted.warnings)
+
+
+def test_a_quote_that_would_swallow_a_row_is_refused(tmp_path):
+    path = saved(tmp_path / "t.csv", "a,b\n" + "1,x\n" * ROWS + '2,"5 inch\n3,"6 inch\n' + "1,x\n" * 50_000)
+    with pytest.raises((TaskFailed, InputError), match="is not valid CSV"):
+        table_of(path, ["a"])
+
+
+@pytest.mark.parametrize(
+    ("cells", "values"),
+    [
+        (["1", "", "-20", "0"], [1, None, -20, 0]),
+        (["1", "0.5", "1e3"], [1.0, 0.5, 1000.0]),
+        (["true", "False"], [True, False]),
+        (["2024-02-29"], [datetime.date(2024, 2, 29)]),
+        (["2024-02-29 10:00:01.5"], [datetime.datetime(2024, 2, 29, 10, 0, 1, 500_000)]),
+        (["2024-02-29T10:00+01:00"], [datetime.datetime(2024, 2, 29, 9, tzinfo=datetime.UTC)]),
+        *((["1", code], ["1", code]) for code in ("00501", "+4930123", "0x1F", "9" * 20, "NA")),
+        (["", "x"], ["", "x"]),
+    ],
+)
+def test_a_type_is_inferred_only_if_it_changes_no_value(tmp_path, cells, values):
+    path = saved(tmp_path / "t.csv", "name,value\n" + "".join(f"n,{cell}\n" for cell in cells))
+    found = table_of(path, header=1)["value"].to_pylist()
+    assert (found, list(map(type, found))) == (values, list(map(type, values)))
+
+
+@pytest.mark.parametrize(
+    ("name", "head", "line", "late"),
+    [("t.csv", "n,m\n", "%s,x\n", late) for late in ("1.5", "007")] + [("t.jsonl", "", '{"n": %s}\n', "1.5")],
+)
+@pytest.mark.usefixtures("small_sample")
+def test_a_value_outside_the_sample_is_a_bad_record_until_its_type_is_declared(tmp_path, name, head, line, late):
+    path = saved(tmp_path / f"{name}.gz", gzip.compress((head + line % 1 * 5_000 + line % late + line % 2).encode()))
+    tables, (message,), _ = tables_of(path, ["n"])
+    assert pyarrow.concat_tables(tables)["n"].to_pylist() == [1] * 5_000 + [2]
+    assert "the line at byte" in message and "type int64" in message and "columns={'n': 'string'}" in message
+    assert table_of(path, {"n": "float64"})["n"][5_000].as_py() == float(late)
+    assert table_of(path, {"n": str})["n"][5_000].as_py() == late
+
+
+def test_the_sample_includes_the_end_of_a_large_input(tmp_path):
+    path = saved(tmp_path / "t.csv", "n,m\n" + "1234,x\n" * ROWS + "0.5,x\n")
+    assert table_of(path, split=300_000).schema.types == [pyarrow.float64(), pyarrow.string()]
+
+
+@pytest.mark.parametrize("odd", ["", "\n\n", ' {"id": 7}\n', '{"id": 7, "id": 8}\n'])
+def test_json_tables_hold_the_objects_of_the_row_reader(tmp_path, odd):
+    rows = [{"id": n, "day": "2024-01-01", "tags": ["a"] * (n % 3), "at": {"x": n / 2}} for n in range(200)]
+    lines = [json.dumps(row) + "\n" for row in rows]
+    path = saved(tmp_path / "t.jsonl", "".join([*lines[:100], odd, '{"at": {"y": 1}}\n', *lines[100:]]))
+    assert table_of(path, split=999).equals(pyarrow.Table.from_struct_array(pyarrow.array(read(path).items)))
+
+
+@pytest.mark.usefixtures("small_sample")
+def test_json_columns_outside_the_sample_are_reported(tmp_path):
+    lines = '{"a": {"x": 1}}\n' * 5_000 + '{"a": {"x": 1}, "b": 2}\n{"a": {"y": 1}}\n[1]\n'
+    path = saved(tmp_path / "t.jsonl.gz", gzip.compress(lines.encode()))
+    _, bad, warnings = tables_of(path)
+    assert "{'y': 1} in the column 'a'" in bad[0] and "is not a row" in bad[1]
+    assert "the column 'b' is left out" in warnings[0]
+    with pytest.raises(InputError, match="has no column 'b', but 'a'. If only later rows have it, declare its type"):
+        tables_of(path, ["b"])
+    assert pyarrow.concat_tables(tables_of(path, {"b": int})[0])["b"].drop_null().to_pylist() == [2]
+
+
+def test_parquet_is_divided_by_row_group(tmp_path):
+    table = pyarrow.table({"n": range(1_000), "text": pyarrow.array(map(str, range(1_000))).dictionary_encode()})
+    parquet.write_table(table, path := tmp_path / "t.parquet", row_group_size=100)
+    for split, count in ((path.stat().st_size, 1), (path.stat().st_size // 2 + 1, 2), (100, 10)):
+        tables = tables_of(path, ["text", "n"], split)[0]
+        assert len(tables) == count
+        assert pyarrow.concat_tables(tables).to_pydict() == table.to_pydict()
+
+
+@pytest.mark.parametrize("suffix", ["parquet", "csv"])
+def test_the_files_of_an_input_get_one_schema(tmp_path, suffix):
+    from pyarrow.csv import write_csv
+
+    for year, columns in {2023: {"a": [1], "b": ["x"]}, 2024: {"b": ["y"], "a": [0.5]}, 2025: {"a": [2]}}.items():
+        path = saved(tmp_path / "in" / f"year={year}" / f"t.{suffix}", b"")
+        (parquet.write_table if suffix == "parquet" else write_csv)(pyarrow.table(columns), path)
+    tables, _, warnings = tables_of(tmp_path / "in")
+    wanted = {"a": [1.0, 0.5, 2.0], "b": ["x", "y", "" if suffix == "csv" else None], "year": [2023, 2024, 2025]}
+    assert pyarrow.concat_tables(tables).to_pydict() == wanted
+    assert f"year=2025/t.{suffix} has no column 'b'" in warnings[-1]
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "columns", "message"),
+    [
+        ("t.csv", "a,b\n1,2\n", ["c"], "has no column 'c', but 'a', 'b'"),
+        ("t.csv", "a,b\n1,2\n", "a", "must be a list of names"),
+        ("t.csv", "a,b\n1,2\n", {"a": "number"}, "unknown type 'number'"),
+        ("t.txt", "a b\n", None, "has lines, but no columns"),
+        ("t.jsonl", '{"a": 1}\n{"a": "x"}\n', None, "values of different types"),
+        ("t.jsonl", '{"a": 1.5}\n{"a": true}\n', None, "values of different types"),
+    ],
+)
+def test_impossible_columns_are_refused_before_the_job_starts(tmp_path, name, text, columns, message):
+    with pytest.raises(InputError, match=message):
+        tables_of(saved(tmp_path / name, text), columns)
