@@ -355,7 +355,7 @@ class Executor(futures.ProcessPoolExecutor):
             **options: The options of `mapreduce`, such as `input_format`.
 
         Returns:
-            A collection with the operations `map`, `filter`, `flat_map`, `group`, `join`, `sort` and `top`.
+            A collection, with operations such as `map`, `map_tables`, `reduce_by_key`, `join` and `sort`.
         """
         from tasksprint.executor.collection import Collection
 
