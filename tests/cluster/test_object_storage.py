@@ -82,6 +82,30 @@ def test_a_run_downloads_each_byte_about_once_with_credentials_that_it_does_not_
     assert stored and not [path for path in stored if KEY.encode() in path.read_bytes()]
 
 
+def test_each_job_lists_anew_across_pages_and_a_public_bucket_needs_no_valid_keys(caller):
+    found = caller.script(f"""
+        from tasksprint import Executor
+        from tasksprint.apps.inputs.selection import Selection
+
+        def count(pattern):
+            return sum(len(entries) for _, entries in Selection().listing(f"s3://lake/many{{pattern}}"))
+
+        s3.pipe({{f"lake/many/{{n:04}}.txt": b"%d" % n for n in range(1_010)}})
+        s3.pipe("{PUBLIC}/a.txt", b"public")
+        keys, os.environ["AWS_ACCESS_KEY_ID"] = os.environ["AWS_ACCESS_KEY_ID"], "wrong"
+        with Executor(max_workers=1) as ex:
+            found = [list(ex.read("s3://{PUBLIC}/*"))]
+            os.environ["AWS_ACCESS_KEY_ID"] = keys
+            found.append(list(ex.read("s3://lake/many/10?[09].txt")))
+            s3.pipe("lake/many/1010.txt", b"new")
+            found.append(list(ex.read("s3://lake/many/10?[09].txt")))
+            found.append(ex.read("s3://lake/many/0000.txt").write("s3://lake/written"))
+        print(json.dumps([*found, [count(each) for each in ("", "/*", "/**/*.txt", "*")]]))
+    """)
+    written = ["s3://lake/written/part-00000.txt"]
+    assert found == [["public"], ["1000", "1009"], ["1000", "1009", "new"], written, [1_011] * 4]
+
+
 def test_output_survives_throttling_and_broken_connections_and_a_failed_job_leaves_it_alone(caller):
     caller.script("s3.pipe({'lake/words/a': b'b\\na\\n' * 999, 'lake/words/b': b'c\\n'})")
     seen, source, target = Counter(), "s3://lake/words/*", "s3://lake/out"

@@ -317,14 +317,14 @@ class Executor(futures.ProcessPoolExecutor):
             paths: One or more input files, directories or URLs.
             map: Takes a line or row and returns `(key, value)` pairs.
             reduce: Takes a key and its values, and returns pairs. Without it, the pairs from `map` are the output.
-            output: A directory to create for the output files.
+            output: A directory to create for the output files, or a URL such as `"s3://bucket/result"`.
             **options: Any other name that a job file may define (`combine`, `sort_values`, `stages` and others; see
                 docs/mapreduce.md), and `input_format`, `encoding`, `delimiter`, `quoting`, `header`, `include_hidden`,
                 `output_format`, `compression`, `output_header`, `escape_formulas`, `parts`, `memory_mib` and `skip`
                 (see docs/formats.md).
 
         Returns:
-            The paths of the output files if `output` is given, and otherwise all output pairs.
+            The paths or URLs of the output files if `output` is given, and otherwise all output pairs.
 
         Raises:
             MapReduceFailed: The job failed.
@@ -339,7 +339,7 @@ class Executor(futures.ProcessPoolExecutor):
 
         names = [paths] if isinstance(paths, str | os.PathLike) else paths
         functions = {"map": map, "reduce": reduce, **{name: options.pop(name) for name in NAMES if name in options}}
-        target = None if output is None else Path(output)
+        target = output if output is None or (isinstance(output, str) and "://" in output) else Path(output)
         job = MapReduceJob([os.fspath(name) for name in names], functions, target, **options)
         found: list[Any] = self._session.run(job.run)
         return found

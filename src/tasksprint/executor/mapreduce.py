@@ -11,11 +11,14 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint.api.jobs.control import cancel_job
+from tasksprint.api.jobs.input_report import uses_store
 from tasksprint.api.jobs.mapreduce import mapreduce_job
 from tasksprint.api.jobs.outages import through_outages
 from tasksprint.api.jobs.results import download, result_of, save_outputs
+from tasksprint.api.jobs.store_output import published_urls
 from tasksprint.api.jobs.submission import submitted
 from tasksprint.apps.inputs.options import check_choice
+from tasksprint.apps.inputs.stores import saved_variables
 from tasksprint.apps.mapreduce.functions import MAPS
 from tasksprint.apps.mapreduce.writing import OUTPUT_FORMATS
 from tasksprint.executor.caller_code.context import standalone_source
@@ -44,8 +47,10 @@ class InputWarning(UserWarning):
 class MapReduceJob:
     """One MapReduce job of an Executor."""
 
-    def __init__(self, paths: Sequence[str], functions: Mapping[str, Any], output: Path | None, **options: Any) -> None:
-        """Build the job.
+    def __init__(
+        self, paths: Sequence[str], functions: Mapping[str, Any], output: Path | str | None, **options: Any
+    ) -> None:
+        """Build the job. `output` is a string if it is a URL.
 
         Raises:
             ValueError: An input does not exist, an option is wrong, or the functions do not form a job.
@@ -57,7 +62,9 @@ class MapReduceJob:
             raise ValueError(f"the job has both {maps[0]} and map_table: leave one out")
         if "columns" in functions and maps != ["map_table"]:
             raise TypeError("the option 'columns' needs map_table, or is an argument of a collection's map_tables")
-        if output is not None:
+        if isinstance(output, str):
+            options["output"] = output
+        elif output is not None:
             check_target(output)
         else:
             check_choice("output format", options.get("output_format"), OUTPUT_FORMATS)
@@ -79,6 +86,8 @@ class MapReduceJob:
                     raise MapReduceFailed(outcome.error or f"the job was {outcome.state}")
                 for message in result_of(outcome).get("warnings", ()):
                     warnings.warn(message, InputWarning, stacklevel=1)
+                if isinstance(self._output, str):
+                    return published_urls(result_of(outcome))
                 return (
                     _read_pairs(outcome) if self._output is None else save_outputs(outcome, self._job.app, self._output)
                 )
@@ -86,9 +95,11 @@ class MapReduceJob:
             raise MapReduceFailed(str(error)) from None
 
     async def _submit_and_download(self, opened: OpenBackend, folder: Path) -> Outcome:
-        job_id = new_job_id()
+        job_id, job = new_job_id(), self._job
+        if opened.is_local and uses_store(job):  # The credentials may have changed since the cluster was started.
+            job = job.with_environment([saved_variables(folder)])
         try:
-            async with submitted(opened.connection, self._job, job_id=job_id, send_files=not opened.is_local):
+            async with submitted(opened.connection, job, job_id=job_id, send_files=not opened.is_local):
                 return await through_outages(opened.connection, lambda waiting: download(waiting, job_id, folder))
         except asyncio.CancelledError:  # The caller has stopped waiting, possibly before the job was submitted.
             with contextlib.suppress(ClusterError):
