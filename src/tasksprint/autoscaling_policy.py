@@ -131,6 +131,11 @@ def after_submission(memory: Memory, now_s: float, numbers: Sequence[int]) -> Me
     return replace(memory, rejections=memory.rejections + 1, not_before_s=now_s + _backoff_s(memory.rejections + 1))
 
 
+def after_joins(memory: Memory, numbers: Collection[int]) -> Memory:
+    """Record that the clients of these new allocations have joined, although no round may have seen them."""
+    return replace(memory, failed_starts=0, unproven=memory.unproven - set(numbers)) if numbers else memory
+
+
 def after_new_options(memory: Memory, now_s: float) -> Memory:
     """Return a new state after the options have changed, forgetting what was learned about earlier allocations."""
     return Memory(not_before_s=min(memory.not_before_s, now_s + SETTLE_S))

@@ -163,7 +163,7 @@ def test_the_page_and_its_endpoints(page: TestClient) -> None:
     scripts = [
         page.get(f"/{name}").text for name in re.findall(r"[a-z_]+\.js\b", html.text + page.get("/page.js").text)
     ]
-    assert len(scripts) == 4
+    assert len(scripts) == 5
     assert not any("innerHTML" in script for script in scripts), "job names must never be inserted as HTML"
     assert page.get("/state").json()["jobs"][0]["name"] == NAME
     assert page.get("/job/7").json() == {"job": {"name": "job:7", "number": 2}, "why": "explain:7:0"}

@@ -7,6 +7,7 @@ import errno
 import fcntl
 import itertools
 import math
+import os
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -258,6 +259,38 @@ def test_the_setup_runs_first_and_stops_the_job_if_it_fails(setup: list[str], la
     script = batch.submission("lab", [0], options).script
     done = subprocess.run(["sh", "-c", f"SLURM_ARRAY_TASK_ID=0\n{script}"], capture_output=True, text=True, check=False)
     assert (done.stdout + done.stderr).strip().endswith(last_line)
+
+
+@pytest.mark.parametrize(
+    ("values", "variable", "expected"),
+    [
+        ({"setup": ["set -aeu; NEW='a\nb=c'", "cd /", "export KEPT=1"], "pass_env": "A*"}, "PASS_ENV", "A*,KEPT,NEW,"),
+        ({"scratch": "/my disk/$KEPT-${KEPT}x/`a`"}, "SCRATCH", "/my disk/1-1x/`a`"),
+        ({"setup": "SLURM_JOB_END_TIME=17"}, "END_TIME", "17"),
+        ({"setup": "SLURM_JOB_ID=7; squeue() { echo 18; }"}, "END_TIME", "18"),
+        ({"setup": "SLURM_JOB_ID=7; squeue() { echo NONE; }"}, "END_TIME", ""),
+    ],
+)
+def test_the_script_sets_the_variables_of_the_host(values: dict[str, Any], variable: str, expected: str) -> None:
+    options = checked({"nodes": 1, "tasksprint": f"sh -c 'echo \"$TASKSPRINT_{variable}\"'", **values})
+    command = ["sh", "-c", batch.submission("lab", [0], batch.options_for(options)).script]
+    environment = {"PATH": os.defpath, "SLURM_ARRAY_TASK_ID": "0", "KEPT": "1"}
+    printed = subprocess.check_output(command, env=environment, text=True).strip()
+    assert printed == expected
+
+
+def test_an_allocation_that_ends_between_two_rounds_has_not_failed_if_it_joined(stubs: Stubs) -> None:
+    stubs.answers, coordinator = {"sbatch": ["7"]}, Coordinator()
+    elastic.settings_for(checked({"max": 1, "slots": 4})).save("lab")
+
+    async def rounds(slurm: Slurm) -> None:
+        scaler = autoscaler.Autoscaler("lab", slurm, print)
+        await scaler.scale(coordinator)
+        batch.joined_file("lab", 0).touch()
+        await scaler.scale(coordinator)
+
+    with_slurm(rounds)
+    assert not coordinator.status.error and [call[0] for call in stubs.calls].count("sbatch") == 2
 
 
 def test_a_job_runs_this_installation_whatever_its_path_and_directory(tmp_path: Path) -> None:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import weakref
@@ -48,10 +50,11 @@ def work(folder):
         file.write("x")
     while not (folder / "gate").exists():
         time.sleep(0.05)
-    return os.environ["TASKSPRINT_WORD"], [name for name in os.environ if name.startswith("SLURM_")]
+    return os.environ["WORD"], [name for name in os.environ if name.startswith("SLURM_")]
 
-setup = "export TASKSPRINT_WORD=set SLURM_GTIDS=0 SLURM_CPUS_ON_NODE=1"
-with Cluster.slurm(max=1, slots=1, setup=setup, listen="127.0.0.1", cluster="lab") as cluster, Executor(cluster) as ex:
+setup = "export WORD=set SLURM_GTIDS=0 SLURM_CPUS_ON_NODE=1"
+options = {"setup": setup, "scratch": "$QUEUE/../local", "listen": "127.0.0.1", "cluster": "lab"}
+with Cluster.slurm(max=1, slots=1, **options) as cluster, Executor(cluster) as ex:
     print(*ex.submit(work, pathlib.Path(sys.argv[1])).result(), flush=True)
     os.fork()  # The child keeps the script's pipes open.
     sys.stdin.read()
@@ -77,18 +80,35 @@ def queue(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
 
 
 def leftovers(folder: Path) -> list[str]:
-    patterns = ("queue/*", "state/hosts/*", "state/clusters/*", "state/secrets/*", "state/login.json")
+    patterns = ("queue/*", "local/*", "state/hosts/*", "state/clusters/*", "state/secrets/*", "state/login.json")
     return [str(path) for pattern in patterns for path in folder.glob(pattern)]
 
 
-def test_a_call_survives_a_killed_autoscaler_and_nothing_survives_a_killed_script(tmp_path: Path) -> None:
+def kill_and_take_port(script: subprocess.Popen[str], folder: Path) -> socket.socket:
+    """Kill the autoscaler, and occupy its port, so that it restarts at a new address as on another login host."""
+    port = int(json.loads((folder / "host.json").read_text())["address"].rpartition(":")[2])
+
+    def listen() -> socket.socket | None:
+        with suppress(OSError):
+            return socket.create_server(("127.0.0.1", port))
+
+    script.send_signal(signal.SIGSTOP)
+    os.waitpid(script.pid, os.WUNTRACED)
+    os.kill(int((folder / "pid").read_text()), signal.SIGKILL)
+    server = wait_until(listen, "the coordinator has exited")
+    script.send_signal(signal.SIGCONT)
+    return server
+
+
+def test_a_call_survives_a_moved_autoscaler_and_nothing_survives_a_killed_script(tmp_path: Path) -> None:
     command = [sys.executable, "-c", SCRIPT, str(tmp_path)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as script:
         try:
             wait_until((tmp_path / "starts").exists, "the call has started")
-            os.kill(int((tmp_path / "state/hosts/lab/login/pid").read_text()), signal.SIGKILL)
-            (tmp_path / "gate").touch()
-            assert script.stdout.readline() == "set []\n"
+            assert list(tmp_path.glob("local/*/results"))
+            with kill_and_take_port(script, tmp_path / "state/hosts/lab/login"):
+                (tmp_path / "gate").touch()
+                assert script.stdout.readline() == "set []\n"
         finally:
             script.kill()
         wait_until(lambda: not leftovers(tmp_path), lambda: f"{leftovers(tmp_path)} are left")

@@ -9,8 +9,11 @@ TIMEOUT_S = 240
 PUBLIC = "10.99.0.1"  # The address at which users reach the login host. The compute hosts have no route to it.
 
 
-def start_slurm(network: Network) -> Host:
-    """Start Slurm with three hosts of 4 CPUs, 4 GB and 2 GPUs each. Return the login host, in an SSH session."""
+def start_slurm(network: Network, *, cpus: int = 4, **changes: object) -> Host:
+    """Start Slurm with three hosts of 2 GPUs and 1 GB per CPU each. Return the login host, in an SSH session.
+
+    `changes` are further settings for `slurm.conf`. Jobs in the partition `urgent` preempt the others.
+    """
     login, *machines = hosts = [network.host(name) for name in ("login", "a", "b", "c")]
     folder, path = network.folder, network.folder / "slurm.conf"
     settings = {
@@ -21,10 +24,13 @@ def start_slurm(network: Network) -> Host:
         "KillWait": 5, "SchedulerParameters": "sched_interval=1,batch_sched_delay=0",
         "StateSaveLocation": folder / "state", "SlurmdSpoolDir": folder / "spool-%n",
         "SlurmctldPidFile": folder / "controller.pid", "SlurmdPidFile": folder / "%n.pid",
+        "PreemptType": "preempt/partition_prio", "PreemptMode": "CANCEL", **changes,
     }  # fmt: skip
     lines = [f"{word}={value}" for word, value in settings.items()]
-    lines += [f"NodeName={host.name} NodeAddr={host.address} CPUs=4 RealMemory=4000 Gres=gpu:2" for host in machines]
+    resources = f"CPUs={cpus} RealMemory={1000 * cpus} Gres=gpu:2"
+    lines += [f"NodeName={host.name} NodeAddr={host.address} {resources}" for host in machines]
     lines += ["PartitionName=all Nodes=ALL Default=YES State=UP", "PartitionName=other Nodes=ALL State=UP"]
+    lines += ["PartitionName=urgent Nodes=ALL State=UP PriorityTier=2"]
     path.write_text("\n".join(lines) + "\n")
     for number in range(2):
         (folder / f"gpu{number}").symlink_to("/dev/null")

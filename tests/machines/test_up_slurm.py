@@ -45,6 +45,30 @@ class GatedNode(Node):
             time.sleep(0.1)
         return {"host": os.uname().nodename}
 """
+KINDS = """
+import os, pathlib, subprocess, sys, time
+from tasksprint import Cluster, Executor
+
+def meet(folder):
+    (folder / os.uname().nodename).touch()
+    while len(os.listdir(folder)) < 2:
+        time.sleep(0.1)
+    assert float(os.environ["TASKSPRINT_END_TIME"]) > time.time()
+    return [name for name in os.environ if name.startswith("SLURM_")]
+
+def print_queue():
+    print(sorted(subprocess.check_output(["squeue", "-hr", "-pall", "-tPD,R", "-o%D %b"], text=True).splitlines()))
+
+folder = pathlib.Path(sys.argv[1])
+folder.mkdir()
+gpu = {"gpus": 1, "sbatch": "--nodes=1"}
+with Cluster.slurm(max=1, slots=1, sbatch="-N2 -t60", kinds={"gpu": gpu}) as cluster, Executor(cluster) as ex:
+    variables = sum(ex.map(meet, [folder] * 2), [])
+    print(len(os.listdir(folder)), "hosts,", variables)
+    print_queue()
+    print(len(ex.options(gpus=1).submit(os.getenv, "CUDA_VISIBLE_DEVICES").result().split(",")), "GPU")
+    print_queue()
+"""
 
 
 @pytest.fixture(scope="module")
@@ -156,3 +180,10 @@ def test_an_autoscaled_cluster_grows_survives_a_restart_and_shrinks_to_nothing(l
     wait_until(lambda: squeue(login, "%i", "R"), "the new minimum is kept", timeout_s=TIMEOUT_S)
     tasksprint(login, "down", "--forget")
     assert not squeue(login, "%i") and not folder.exists()
+
+
+def test_a_script_gets_clients_on_all_hosts_of_a_job_and_gpus_only_on_demand(login: Host, tmp_path: Path) -> None:
+    (tmp_path / "kinds.py").write_text(KINDS)
+    done = login.run(sys.executable, str(tmp_path / "kinds.py"), str(tmp_path / "hosts"), timeout_s=2 * TIMEOUT_S)
+    assert done.stdout.splitlines() == ["2 hosts, []", "['2 N/A']", "1 GPU", "['1 gres:gpu:1', '2 N/A']"]
+    assert not squeue(login, "%i")

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import difflib
+import os
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
 from tasksprint.limits import GPUS_MAX
+from tasksprint.programs.site_variables import parse_names
 from tasksprint.sdk.sizes import in_bytes
 
 IDLE_S = 120.0
@@ -56,6 +58,8 @@ class SlurmOptions:
     setup: tuple[str, ...] = _option(
         tuple, "A shell command that each machine runs first, such as 'module load python'.", "COMMAND", default=()
     )
+    pass_env: str | None = _option(str, "Further variables that calls inherit, such as LICENSE,AWS_*.", "NAME,...")
+    scratch: str | None = _option(str, "Keep the machines' results below this directory, such as '$TMPDIR'.", "DIR")
     tasksprint: str | None = _option(
         str, "The command that runs TaskSprint on the machines.  [default: this installation]", "COMMAND"
     )
@@ -128,10 +132,12 @@ def _value(name: str, value: Any, spelled: str) -> Any:
     is_strings = isinstance(value, list | tuple) and all(isinstance(each, str) for each in value)
     if option.type is tuple and (is_strings or isinstance(value, str)):
         return tuple(value) if is_strings else (value,)
-    if name == "labels" and is_strings:
+    if name in ("labels", "pass_env") and is_strings:
         return ",".join(value)
     if name == "memory" and type(value) is int:
         value = str(value)
+    if name == "scratch" and isinstance(value, os.PathLike):
+        value = os.fspath(value)
     if option.type is tuple or type(value) not in ((int, float) if option.type is float else (option.type,)):
         wanted = {int: "an integer", float: "a number", str: "a string", tuple: "a string or a list of strings"}
         raise TypeError(f"{spelled} must be {wanted[option.type]}, not {value!r}")
@@ -140,7 +146,7 @@ def _value(name: str, value: Any, spelled: str) -> Any:
     if option.type is str and "\n" in value:
         raise ValueError(f"{spelled} cannot contain a line break")
     try:
-        if parse := {"memory": in_bytes, "ports": _check_ports}.get(name):
+        if parse := {"memory": in_bytes, "ports": _check_ports, "pass_env": parse_names}.get(name):
             parse(value)
     except ValueError as error:
         raise ValueError(f"{spelled}: {error}") from None

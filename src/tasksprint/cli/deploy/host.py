@@ -78,6 +78,8 @@ def host(
     with hosts.try_lock(folder) as has_lock:
         if has_lock:
             _run(folder, options, _detach(folder) if detach else ParentPipe(None), until)
+            if autoscaled:
+                allocation.clean_up(cluster, folder)
             return
     if not detach:
         raise Failure(

@@ -9,7 +9,7 @@ user's home directory, which they must share (see `shared_folder`).
   releases machines as `tasksprint.autoscaling_policy` decides within its `settings`, and reports a `scaling_status`.
   `heartbeat` shows that the autoscaler is alive, and `allocation` follows it from each machine.
 - `for_script` runs such a cluster for `Cluster.slurm`, and deletes it when the script ends.
-- `batch` builds the batch script, and `commands` runs Slurm's commands.
+- `batch` builds the batch script, with `shell_lines`, and `commands` runs Slurm's commands.
 """
 
 from __future__ import annotations

@@ -10,6 +10,7 @@ It runs inside the `tasksprint host` process on Slurm's login machine, and uses 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -141,7 +142,8 @@ class Autoscaler:
             self._log(f"allocations are waiting in Slurm's queue (reason: {reason})")
         self._reasons = reasons
         self._queue = [(element, self._allocation(element)) for element in elements]
-        before, queue = self._memories, [allocation for _, allocation in self._queue]
+        before = {kind: self._with_joins(memory) for kind, memory in self._memories.items()}
+        queue = [one for _, one in self._queue]
         self._memories, plans = autoscaling_policy.decide_for_kinds(self._rules, before, now_s, queue, demand)
         for kind, plan in plans.items():
             self._check_starts(kind, before[kind])
@@ -175,6 +177,11 @@ class Autoscaler:
             clients=batch.clients_of(self._cluster, element.number, options), outdated=options != kinds[kind].options,
             kind=kind, is_suspended=phase is Phase.RUNNING and element.state != "RUNNING",
         )  # fmt: skip
+
+    def _with_joins(self, memory: Memory) -> Memory:
+        """Record the clients that have joined, including those that have left again since the last round."""
+        joined = [number for number in memory.unproven if batch.joined_file(self._cluster, number).exists()]
+        return autoscaling_policy.after_joins(memory, joined)
 
     def _check_starts(self, kind: str, before: Memory) -> None:
         """Record an error if an allocation has ended before its client joined, until a later one has joined."""
@@ -216,7 +223,7 @@ class Autoscaler:
         for allocation, reason in plan.drain:
             self._log(f"draining allocation {allocation.id}, because {reason}")
             for client in sorted(live.intersection(allocation.clients)):
-                await _drain(connection, client)
+                await _drain(connection, client, allocation.left_s)
         for allocation, reason in plan.cancel:
             self._log(f"cancelling allocation {allocation.id}, because {reason}")
             # Cancel a pending allocation only if it is still pending. If it has started since, the next round decides
@@ -241,5 +248,6 @@ class Autoscaler:
         self._last_message = message
 
 
-async def _drain(connection: ClusterConnection, client: str) -> None:
-    await connection.answer(lambda request: wire.DrainClient(request, client, True))
+async def _drain(connection: ClusterConnection, client: str, left_s: float) -> None:
+    left_ms = max(round(1000 * left_s), 1) if math.isfinite(left_s) else 0
+    await connection.answer(lambda request: wire.DrainClient(request, client, True, left_ms))

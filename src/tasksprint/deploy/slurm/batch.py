@@ -16,6 +16,7 @@ from msgspec import Struct
 from tasksprint.api.slurm_options import SlurmOptions
 from tasksprint.deploy.deployment import COORDINATORS
 from tasksprint.deploy.errors import DeployError
+from tasksprint.deploy.slurm import shell_lines
 from tasksprint.limits import MIB
 from tasksprint.programs.detached import import_root
 from tasksprint.sdk.sizes import in_bytes
@@ -34,8 +35,7 @@ CPU_OPTIONS = (
 # daemons.
 UNSET = "SSH_CONNECTION TASKSPRINT_COORDINATORS TASKSPRINT_CLUSTER TASKSPRINT_SECRET_FILE"
 LOG_END_BYTES = 4096
-# `module` is a shell function. A job that does not inherit it from the login shell finds it in the system's profile.
-DEFINE_MODULE = "command -v module > /dev/null || . /etc/profile"
+JOINED = "joined"  # The name of the file that shows in a machine's directory that its latest job's client has joined.
 
 
 class BatchOptions(Struct, frozen=True):
@@ -52,6 +52,8 @@ class BatchOptions(Struct, frozen=True):
     interface: str | None = None
     ports: str | None = None
     kind: str = ""
+    pass_env: str | None = None
+    scratch: str | None = None
 
     @property
     def hosts(self) -> int:
@@ -88,6 +90,7 @@ def options_for(given: SlurmOptions, kind: str = "") -> BatchOptions:
     return BatchOptions(
         given.tasksprint or this_installation(), given.time, split_options(given.sbatch), given.slots or 0,
         in_bytes(given.memory or 0), given.gpus, given.labels, given.setup, given.interface, given.ports, kind,
+        given.pass_env, given.scratch,
     )  # fmt: skip
 
 
@@ -157,10 +160,15 @@ def number_of(folder: str) -> int | None:
     return int(found[1]) if found else None
 
 
+def joined_file(cluster: str, number: int) -> Path:
+    return machine_folder(cluster, number) / JOINED
+
+
 def prepare_folders(cluster: str, numbers: Iterable[int]) -> None:
     """Create the data directories for the machines with these numbers, before they are submitted."""
     for number in numbers:
         machine_folder(cluster, number).mkdir(parents=True, exist_ok=True, mode=0o700)
+        joined_file(cluster, number).unlink(missing_ok=True)
         for folder in _host_folders(cluster, number):
             # An earlier Slurm job that was killed may have left this file behind.
             (folder / "host.json").unlink(missing_ok=True)
@@ -257,21 +265,14 @@ def submission(
     ]  # fmt: skip
     arguments = ["--cluster", cluster, "--shared", "--grace", str(GRACE_S), *_host_arguments(options, login_address)]
     body = [
-        *_setup_lines(options.setup),
+        *shell_lines.setup(options.setup),
+        *shell_lines.client_variables(options.pass_env, options.scratch),
+        *shell_lines.END_TIME,
         f"export TASKSPRINT_HOME={shlex.quote(str(home().absolute()))}",
         f"unset {UNSET}",
         *_start_lines(options, arguments, is_autoscaled=bool(autoscaled_as)),
     ]
     return Submission(cluster, numbers, requests, body, [hosts] if (hosts := options.value_of(*excludes)) else [])
-
-
-def _setup_lines(commands: Sequence[str]) -> list[str]:
-    """Return lines that run the user's commands. If one fails, the job ends, and its last line says why."""
-    lines = [DEFINE_MODULE] if any(re.search(r"\b(module|ml)\b", command) for command in commands) else []
-    for command in commands:
-        error = shlex.quote(f"tasksprint: the setup command `{' '.join(command.split())}` failed with exit code")
-        lines.append(f"eval {shlex.quote(command)} || {{ echo {error} $? >&2; exit 1; }}")
-    return lines
 
 
 def _start_lines(options: BatchOptions, arguments: list[str], *, is_autoscaled: bool) -> list[str]:

@@ -12,6 +12,7 @@ import select
 import sys
 import time
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -54,6 +55,7 @@ class ScriptCluster:
             self._error = str(error)
         try:
             if has_ended := self._must_stop(SIGNALLED_S):
+                _redirect_output(Path(os.devnull))  # NFS cannot remove a directory that has an open file.
                 stop_deployment(deployment, True, lambda line: None)
         except (ClusterError, OSError) as error:
             self._error, has_ended = str(error), False
@@ -78,9 +80,7 @@ class ScriptCluster:
         """Run the daemons and the autoscaler, unless the cluster is to stop anyway."""
         if self._must_stop(0):
             return
-        log = os.open(self._folder / "host.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-        for descriptor in (1, 2):
-            os.dup2(log, descriptor)
+        _redirect_output(self._folder / "host.log")
         given = self._request.options
         options = host.HostOptions(
             self._name, joins=False, client_only=False, shared=True, listen=deployment.settings["listen"] or None,
@@ -131,6 +131,13 @@ class ScriptCluster:
     def _reply(self, reply: Reply) -> None:
         with suppress(OSError):  # The script may have been killed.
             os.write(self._replies, msgspec.json.encode(reply) + b"\n")
+
+
+def _redirect_output(path: Path) -> None:
+    file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+    for descriptor in (1, 2):
+        os.dup2(file, descriptor)
+    os.close(file)
 
 
 def _report(line: str) -> None:

@@ -31,7 +31,7 @@ def describe(
     groups = [_group(one, row) for (_, one), row in zip(queue, rows, strict=True)]
     absent = [pair for pair, group in zip(queue, groups, strict=True) if group == "without_client"]
     in_use = Counter(row.kind for row in rows if row.clients)
-    reasons = [_waiting(queue), _without_client(cluster, memories, now_s, absent), error]
+    reasons = [*(_waiting(kind, queue) for kind in rules), _without_client(cluster, memories, now_s, absent), error]
     if unserved(rules, memories, demand):
         reasons.append("the autoscaler has no kind of allocation that fits some of the tasks")
     if not any(reasons) and demand.tasks and any(in_use[kind] >= rules[kind].maximum for kind in rules):
@@ -59,10 +59,11 @@ def _group(one: Allocation, row: AllocationStatus) -> str:
     return {Phase.PENDING: "pending", Phase.RUNNING: "without_client", Phase.ENDING: "ending"}[one.phase]
 
 
-def _waiting(queue: Queue) -> str:
-    pending = {element.reason for element, one in queue if one.phase is Phase.PENDING}
+def _waiting(kind: str, queue: Queue) -> str:
+    pending = {element.reason for element, one in queue if one.phase is Phase.PENDING and one.kind == kind}
     reasons = ", ".join(sorted(pending - {"None"}))
-    return "allocations are waiting in Slurm's queue" + (reasons and f" (reason: {reasons})") if pending else ""
+    sentence = f"{kind} allocations are waiting in Slurm's queue".strip() + (reasons and f" (reason: {reasons})")
+    return sentence if pending else ""
 
 
 def _without_client(cluster: str, memories: Mapping[str, Memory], now_s: float, absent: Queue) -> str:

@@ -78,6 +78,10 @@ class StallWarnings:
         if error not in ("", self._autoscaler_error):
             self._autoscaler_error = error
             _logger.warning("the cluster may get fewer machines than it needs: %s", error)
+        for row in status.get("restarted_tasks", ()):
+            if (row["task"], row["reason"]) not in self._reported:
+                self._reported.add((row["task"], row["reason"]))
+                _logger.warning("%s %s", self._calls.get(row["task"]) or f"task {row['task']}", row["reason"])
         # Waiting for a limit is normal, so one warning is enough.
         for row in status.get("limited_tasks", ()) if self._fail is None else ():
             if not self._has_reported_limit and (call := self._calls.get(row["task"])) is not None:

@@ -62,6 +62,11 @@ class BatchModel:
         clean_up_s = self.world.between(0, 30) if job.phase is Phase.RUNNING else 0
         job.phase, job.ends_s, job.joins_s, job.tasks = Phase.ENDING, self.now_s + clean_up_s, math.inf, []
 
+    def lose_client(self, job: BatchJob) -> None:
+        """Take a job's client out of the cluster for good, while the job keeps running."""
+        self.waiting += job.tasks
+        job.joins_s, job.tasks, job.draining = math.inf, [], False
+
     def advance(self) -> None:
         now_s = self.now_s
         for job in list(self.jobs.values()):

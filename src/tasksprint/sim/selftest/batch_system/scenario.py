@@ -10,7 +10,7 @@ from tasksprint.autoscaling_policy import Phase, Rules
 from tasksprint.limits import MIB
 from tasksprint.sim.runtime.world import SECOND_US, World
 from tasksprint.sim.selftest.batch_system import checks
-from tasksprint.sim.selftest.batch_system.model import BatchModel, ModelTask
+from tasksprint.sim.selftest.batch_system.model import BatchJob, BatchModel, ModelTask
 from tasksprint.view.state.records import Need
 
 ROUND_S = 10
@@ -55,7 +55,8 @@ class AutoscaledCluster:
             "autoscaler restarts": self._restart,
             "slow queue": lambda: setattr(model, "slow_until_s", model.now_s + world.between(60, 1_800)),
             "broken hosts": lambda: setattr(model, "broken_until_s", model.now_s + world.between(60, 900)),
-            "host fails": self._fail_host,
+            "host fails": lambda: self._with_running_job(model.end),
+            "client is lost": lambda: self._with_running_job(model.lose_client),
         }
         for name, fault in faults.items():
             if world.chance(600):
@@ -120,9 +121,9 @@ class AutoscaledCluster:
         self._until_s["down"] = self.model.now_s + self.world.random.choice([0, 0, 300])
         self.memory = autoscaling_policy.initial_memory(self._until_s["down"], was_submitting=self._submitting)
 
-    def _fail_host(self) -> None:
+    def _with_running_job(self, fault: Callable[[BatchJob], None]) -> None:
         if running := [job for job in self.model.jobs.values() if job.phase is Phase.RUNNING]:
-            self.model.end(self.world.random.choice(running))
+            fault(self.world.random.choice(running))
 
     def _add_tasks(self) -> None:
         world = self.world
