@@ -21,6 +21,7 @@ from tasksprint.api.jobs import definition, lookup
 from tasksprint.api.jobs.definition import JobDefinition
 from tasksprint.api.jobs.output_state import add_output_states
 from tasksprint.api.jobs.submission import submitted
+from tasksprint.api.on_dask import ClusterOnDask
 from tasksprint.api.records import ClientInfo, JobSummary, MemberInfo
 from tasksprint.api.slurm_options import checked
 from tasksprint.api.slurm_process import SlurmProcess
@@ -147,6 +148,27 @@ class Cluster:
         except BaseException:
             process.close()
             raise
+        return self
+
+    @classmethod
+    def dask(cls, scheduler: Any) -> Self:
+        """Start a cluster on the workers of a Dask cluster, such as one of dask-jobqueue for PBS, LSF or Grid Engine.
+
+        The coordinator runs on this machine. Each present and future Dask worker gets a client with one slot for each
+        of its threads. All of this ends when the Cluster is closed or this process ends. Dask's cluster keeps running.
+
+        Parameters:
+            scheduler: A Dask cluster, a Dask client, or the address of a Dask scheduler.
+
+        Raises:
+            TypeError: `scheduler` is none of these.
+            ClusterError: `distributed` is missing, the scheduler does not respond, or the coordinator cannot start.
+        """
+        started = ClusterOnDask(scheduler)
+        self = cls.__new__(cls)
+        self._is_local = False
+        self._open(BlockingConnection(started.start()), list_members)
+        self._address = started.address
         return self
 
     def _open(

@@ -1,4 +1,4 @@
-"""Run `tasksprint host` as a child of a Dask worker or a Ray actor.
+"""Run `tasksprint host` as a child of a Dask worker, a Ray actor or a script.
 
 The child ends with its parent, however the parent exits.
 """
@@ -9,6 +9,9 @@ import asyncio
 import contextlib
 import json
 import os
+import tempfile
+import time
+from pathlib import Path
 from typing import Any
 
 from tasksprint.local.errors import LocalError
@@ -22,9 +25,14 @@ STOP_S = 15.0
 class OwnedHost:
     """A `tasksprint host` process that belongs to the current process."""
 
-    def __init__(self, cluster: str, name: str) -> None:
+    def __init__(self, cluster: str, name: str, home: Path | None = None, **variables: str) -> None:
+        """`home` is a temporary directory for the host's data. It is removed when the host or this process ends."""
         self._identity_options = ["--cluster", cluster, "--name", name]
         self._processes = SystemProcesses()
+        self._variables = variables
+        if home is not None:
+            self._processes.remove_folder(home)
+            self._variables["TASKSPRINT_HOME"] = str(home)
         self._child: Child | None = None
         self._ended: asyncio.Future[int]
 
@@ -60,7 +68,8 @@ class OwnedHost:
 
         child = self._processes.start(
             ["@python", "-m", "tasksprint", "host", *words],
-            folder="/", environment=dict(os.environ), on_output=on_output, on_stderr=None, on_exit=ended.set_result,
+            folder="/", environment=os.environ | self._variables, on_output=on_output, on_stderr=None,
+            on_exit=ended.set_result,
         )  # fmt: skip
         child.write(f"{token}\n".encode())
         if stays:
@@ -81,3 +90,13 @@ class OwnedHost:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(STOP_S):
                     await asyncio.shield(self._ended)
+
+
+def beside_worker(cluster: str, worker: Any) -> tuple[OwnedHost, list[str]]:
+    """Return a temporary host whose client has the resources and lifetime of a Dask worker, and its arguments."""
+    home = Path(tempfile.mkdtemp(prefix="tasksprint-", dir=worker.local_directory)).absolute()
+    variables = {"TASKSPRINT_END_TIME": str(int(time.time() + worker.lifetime))} if worker.lifetime else {}
+    arguments = ["--no-coordinator", "--join", "-", f"--client=--slots={worker.state.nthreads}"]
+    if memory := worker.memory_manager.memory_limit:
+        arguments.append(f"--client=--memory={memory}")
+    return OwnedHost(cluster, "worker", home, **variables), arguments

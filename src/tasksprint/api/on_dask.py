@@ -1,0 +1,127 @@
+"""The cluster of `Cluster.dask`: a coordinator beside the script, and a client beside each Dask worker.
+
+Unlike with `up dask`, no coordinator runs beside a worker, so all workers may reach their time limits at once. The Dask
+scheduler removes the clients when the script's connection to it ends, so that also works if the script is killed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import tempfile
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import msgspec
+
+from tasksprint.api.connect import ClusterAddress
+from tasksprint.local.errors import LocalError
+from tasksprint.local.member_file import MemberFile
+from tasksprint.local.owned_host import OwnedHost
+from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.submitter.errors import ClusterError
+from tasksprint.submitter.login import write_private
+from tasksprint.transport.addresses import own_host
+from tasksprint.wire import token as tokens
+from tasksprint.wire.credentials import CLIENT
+
+CONNECT_TIMEOUT_S = 10
+_logger = logging.getLogger("tasksprint")
+
+
+class ClusterOnDask:
+    """`address` is set once `start` has been entered."""
+
+    address: ClusterAddress
+
+    def __init__(self, scheduler: Any) -> None:
+        """`scheduler` is a Dask cluster, a Dask client, or the address of a Dask scheduler."""
+        known = getattr(getattr(scheduler, "scheduler", None), "address", scheduler)
+        self._scheduler = getattr(scheduler, "scheduler_address", known)
+        if not isinstance(self._scheduler, str):
+            raise TypeError(f"expected a Dask cluster, a Dask client or an address, not {type(scheduler).__name__}")
+        self._security = getattr(scheduler, "security", None)
+        self._name = f"dask-{secrets.token_hex(3)}"
+
+    @asynccontextmanager
+    async def start(self) -> AsyncIterator[ClusterConnection]:
+        """Start the cluster, yield a connection to it, and stop it. Raises ClusterError."""
+        async with AsyncExitStack() as stack:
+            dask = await stack.enter_async_context(await self._connect())
+            host = OwnedHost(self._name, "script", home := Path(tempfile.mkdtemp(prefix="tasksprint-")))
+            stack.push_async_callback(host.stop)
+            listen = own_host(urlsplit(dask.scheduler.address).hostname or "")
+            try:
+                ready = await host.start(["--listen", listen, "--client=--slots=0"], "")
+            except LocalError as error:
+                raise ClusterError(str(error)) from None
+            secret = _saved_secret(home)
+            self.address = ClusterAddress((ready["address"],), self._name, home / "secret")
+            # The token need not expire, because the cluster ends with the script.
+            token = tokens.make_token(secret, self._name, tokens.Claims("dask", CLIENT, 0), [ready["address"]])
+            dask.subscribe_topic(self._name, lambda event: _logger.warning("%s", event[1]))
+            for plugin in _plugins(self._name, tokens.write(token), dask.id):
+                await dask.register_plugin(plugin)
+            yield await stack.enter_async_context(self.address.connect())
+
+    async def _connect(self) -> Any:
+        try:
+            from distributed import Client
+        except ImportError:
+            raise ClusterError("Cluster.dask needs the Dask client: pip install distributed") from None
+        options = {"set_as_default": False, "security": self._security, "timeout": CONNECT_TIMEOUT_S}
+        try:
+            return await Client(self._scheduler, asynchronous=True, **options)
+        except (OSError, TimeoutError, ValueError) as error:
+            raise ClusterError(f"no Dask scheduler responds at {self._scheduler} ({error})") from None
+
+
+def _saved_secret(home: Path) -> bytes:
+    """Return the secret that the coordinator has created, and write it to a file of its own."""
+    (path,) = home.glob("hosts/*/*/coordinator/member.json")
+    secret = msgspec.json.decode(path.read_bytes(), type=MemberFile).secret.encode()
+    write_private(home / "secret", secret + b"\n")
+    return secret
+
+
+def _plugins(cluster: str, token: str, owner: str) -> list[Any]:
+    """Return the plugins for Dask's scheduler and workers. They are pickled by value, so those need no TaskSprint."""
+    from distributed import SchedulerPlugin, WorkerPlugin
+
+    class Cleanup(SchedulerPlugin):  # type: ignore[misc]
+        name = cluster
+
+        def remove_client(self, scheduler: Any, client: str) -> None:
+            if client == owner:
+                self.removing = asyncio.ensure_future(self.remove(scheduler))
+
+        async def remove(self, scheduler: Any) -> None:
+            scheduler.remove_plugin(cluster)
+            await scheduler.handlers["unregister_worker_plugin"](None, name=cluster)
+
+    class Clients(WorkerPlugin):  # type: ignore[misc]
+        name = cluster
+        host: OwnedHost | None = None
+
+        def setup(self, worker: Any) -> None:
+            self.starting = asyncio.ensure_future(self.start(worker))  # A failure must not harm the worker.
+
+        async def start(self, worker: Any) -> None:
+            try:
+                from tasksprint.local.owned_host import beside_worker
+
+                self.host, arguments = beside_worker(cluster, worker)
+                await self.host.start(arguments, token)
+            except Exception as error:
+                worker.log_event(cluster, f"no client could be started beside the Dask worker {worker.name}: {error}")
+
+        async def teardown(self, worker: Any) -> None:
+            self.starting.cancel()
+            if self.host is not None:
+                await self.host.stop()
+
+    return [Cleanup(), Clients()]

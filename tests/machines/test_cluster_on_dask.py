@@ -1,0 +1,87 @@
+"""`Cluster.dask` on dask-jobqueue with a real Grid Engine, and on a Dask cluster that outlives the script."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib.util
+import json
+import shutil
+import signal
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+from tests.machines.grid_engine import start_grid_engine
+from tests.machines.hosts import Host, Network
+from tests.waiting import wait_until
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.cluster,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(not importlib.util.find_spec("dask_jobqueue"), reason="needs dask-jobqueue"),
+]
+TIMEOUT_S = 400
+JOBQUEUE = """
+import json, os, time
+import dask
+from dask_jobqueue import SGECluster
+from tasksprint import Cluster, Executor
+
+def square(number):
+    time.sleep(0.2)
+    return number * number, os.uname().nodename
+
+dask.config.set({"distributed.deploy.lost-worker-timeout": "1s"})
+options = {"interface": "eth0", "scheduler_options": {"dashboard": False}, "job_extra_directives": ["-V"]}
+with SGECluster(cores=2, processes=1, memory="2G", walltime="0:0:25", **options) as jobs:
+    jobs.adapt(minimum_jobs=1, maximum_jobs=1)
+    with Cluster.dask(jobs) as cluster, Executor(cluster) as ex:
+        found, clients = [], set()
+        while len(clients) < 2:  # Continue until the first job has reached its time limit.
+            found += ex.map(square, range(len(found), len(found) + 10))
+            clients |= {(each.id, each.slots) for each in cluster.clients() if each.slots}
+print(json.dumps([found, list({slots for _, slots in clients})]))
+"""
+KILLED = """
+import sys
+from tasksprint import Cluster, Executor
+
+with Cluster.dask(sys.argv[1]) as cluster, Executor(cluster) as ex:
+    print(ex.submit(len, bytes(1 << 20)).result(), cluster.secret_file, flush=True)
+    ex.submit(__import__("time").sleep, 1000).result()
+"""
+
+
+@pytest.mark.skipif(not shutil.which("/usr/sbin/sge_execd"), reason="needs Grid Engine")
+def test_a_script_outlasts_the_time_limit_of_its_grid_engine_jobs(network: Network) -> None:
+    login = start_grid_engine(network)
+    (login.folder / "script.py").write_text(JOBQUEUE)
+    found, slots = json.loads(login.run(sys.executable, "script.py", timeout_s=TIMEOUT_S).stdout)
+    assert (found, slots) == ([[number * number, "compute"] for number in range(len(found))], [2])
+    wait_until(lambda: not login.run("qstat").stdout, "the jobs have ended")
+    assert not (login.folder / "tasksprint" / "login.json").exists()
+
+
+def living(host: Host) -> int:
+    """Count a host's processes. Its init process leaves orphans as zombies."""
+    count = 0
+    for process in host.running():
+        with contextlib.suppress(psutil.NoSuchProcess):
+            count += process.status() != psutil.STATUS_ZOMBIE
+    return count
+
+
+def test_nothing_is_left_of_a_killed_script(network: Network) -> None:
+    desk, other = network.host("desk"), network.host("other")
+    address, module = f"tcp://{other.address}:8786", [sys.executable, "-m"]
+    other.spawn(*module, "distributed.cli.dask_scheduler", "--host", other.address, "--no-dashboard")
+    other.spawn(*module, "distributed.cli.dask_worker", address, "--nthreads", "1", "--no-nanny", "--no-dashboard")
+    desk.run(sys.executable, "-c", f"import distributed; distributed.Client({address!r}, timeout={TIMEOUT_S})")
+    script = desk.spawn(sys.executable, "-c", KILLED, address)
+    size, _, secret = script.stdout.readline().strip().partition(" ")
+    assert size == str(1 << 20), desk.log()
+    min(desk.running(), key=lambda process: process.pid).send_signal(signal.SIGKILL)
+    wait_until(lambda: living(other) == 2, "only Dask's scheduler and worker are left")
+    wait_until(lambda: not living(desk) and not Path(secret).exists(), "the coordinator is gone")
