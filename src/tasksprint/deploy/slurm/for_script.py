@@ -114,13 +114,17 @@ class ScriptCluster:
                 self._error = f"the coordinator did not start in time: {batch.last_line(self._folder / 'host.log')}"
                 break
             await asyncio.sleep(POLL_S)
-        # Cancel the jobs, so that an Executor that is still open fails now, instead of waiting for the cluster.
+        if (self._folder / "host.json").exists():
+            await self._cancel_jobs()
+        autoscaler.stop_file(self._name).touch()
+
+    async def _cancel_jobs(self) -> None:
+        """Make an Executor that is still open fail now, instead of waiting for the cluster to return."""
         with suppress(ClusterError):
             async with heartbeat.connect(self._name) as connection:
                 for job in await connection.query(queries.ListJobs()):
                     if job["state"] in LIVE:
                         await cancel_job(connection, job["job"])
-        autoscaler.stop_file(self._name).touch()
 
     def _must_stop(self, wait_s: float) -> bool:
         # The end of the input is not enough, because a forked child of the script may hold the pipe open.

@@ -20,6 +20,7 @@ from tasksprint.atomic_files import replacing
 from tasksprint.deploy import shared_folder
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.slurm.batch import cluster_folder
+from tasksprint.limits import SUBMIT_MS
 from tasksprint.submitter.connection import ClusterConnection, session
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.transport import Identity
@@ -78,17 +79,18 @@ async def remove_if_dead(cluster: str) -> None:
         await asyncio.sleep(BEAT_S / 5)
 
 
-def connect(cluster: str) -> AbstractAsyncContextManager[ClusterConnection]:
+def connect(cluster: str, patience_ms: int = SUBMIT_MS) -> AbstractAsyncContextManager[ClusterConnection]:
     """Return a session with the coordinator beside the autoscaler. Raises DeployError if there has never been one."""
     member = shared_folder.member_file(login_folder(cluster))
     if member is None:
         raise DeployError(f"the coordinator's member.json in {login_folder(cluster)} cannot be read")
-    return session([member.address], Identity(member.secret.encode(), member.cluster, "command"), patience_ms=ANSWER_MS)
+    identity = Identity(member.secret.encode(), member.cluster, "command")
+    return session([member.address], identity, patience_ms=patience_ms)
 
 
 async def coordinator_answers(cluster: str) -> bool:
     try:
-        async with connect(cluster) as connection:
+        async with connect(cluster, ANSWER_MS) as connection:
             await connection.query(queries.CoordinatorStatus())
     except ClusterError:
         return False
