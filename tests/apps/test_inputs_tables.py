@@ -10,7 +10,7 @@ import random
 import pytest
 from tests.apps.reading import read, saved
 
-from tasksprint.apps.inputs import plan, segments
+from tasksprint.apps.inputs import plan
 from tasksprint.apps.inputs.listing import InputError
 from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.apps.inputs.shape import shape_of
@@ -70,7 +70,7 @@ def test_csv_tables_hold_the_rows_of_the_row_reader(tmp_path, monkeypatch, seed,
     source = random.Random(seed)
     text = generated_csv(source, is_regular=is_regular).encode()
     path = saved(tmp_path / "t.csv", text) if seed % 4 else saved(tmp_path / "t.csv.gz", gzip.compress(text))
-    monkeypatch.setattr(segments, "BLOCK_BYTES", source.choice([20, 300, 1 << 20]))
+    monkeypatch.setattr("tasksprint.apps.inputs.tables.parsing.BLOCK_BYTES", source.choice([20, 300, 1 << 20]))
     options = {"delimiter": ",", "header": 1, "split": source.choice([60, 500, 1 << 20])}
     wanted = read(path, **options)
     if is_regular:
@@ -180,3 +180,18 @@ def test_the_files_of_an_input_get_one_schema(tmp_path, suffix):
 def test_impossible_columns_are_refused_before_the_job_starts(tmp_path, name, text, columns, message):
     with pytest.raises(InputError, match=message):
         tables_of(saved(tmp_path / name, text), columns)
+
+
+def test_a_cell_that_could_mislead_another_task_of_a_remote_file_is_refused(tmp_path, monkeypatch):
+    pytest.importorskip("fsspec")
+    monkeypatch.setattr("tasksprint.apps.inputs.csv_rows.REMOTE_REACH_BYTES", 20_000)
+    monkeypatch.setattr("tasksprint.apps.inputs.tables.settling.PLACE_CELLS", 10)
+    monkeypatch.setattr("tasksprint.apps.inputs.tables.settling.PLACE_BYTES", 100)
+    monkeypatch.setattr("tasksprint.apps.inputs.tables.settling.PLACES", 2)
+    for lines in (1_000, 40_000):
+        text = "a,b\n" + "0,0\n" * 300 + '1,"' + "2,3\n" * lines + '"\n' + "6,7\n" * 50_000
+        url = f"file://{saved(tmp_path / 'x.csv', text)}"
+        if lines == 1_000:
+            assert len(table_of(url, {"b": str}, split=200_000)) == 50_301
+    with pytest.raises(TaskFailed, match="cannot be divided among tasks"):
+        tables_of(url, {"b": str}, split=200_000)

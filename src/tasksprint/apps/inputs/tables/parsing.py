@@ -17,7 +17,7 @@ from tasksprint.apps.inputs.csv_layout import Dialect, Layout
 from tasksprint.apps.inputs.csv_rows import csv_start, reach_in
 from tasksprint.apps.inputs.csv_split import starts_inside_quotes
 from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.segments import STEP_BYTES, Segment, Unit, first_start, own_segments, segments
+from tasksprint.apps.inputs.segments import BLOCK_BYTES, STEP_BYTES, Segment, Unit, first_start, own_segments, segments
 from tasksprint.apps.inputs.tables.column_types import STRING, TableSchema
 from tasksprint.native.batches import rows_end
 
@@ -43,18 +43,19 @@ def csv_tables(content: Content, options: ReadOptions, schema: TableSchema, limi
 
 
 def _whole_rows(content: Content, unit: Unit, dialect: Dialect, data_start: int) -> Iterator[tuple[bytes, int]]:
+    position, last = first_start(content, unit), content.span[1]
+    near = unit._replace(limit=reach_in(content, unit))
+
     def end_of(data: bytes, *, first: bool = False) -> int:
         end = len(data) if dialect.quoting == "none" else rows_end(data, ord(dialect.delimiter), first)
-        if end < 0 or (not end and len(data) > unit.limit):
+        if end < 0 or len(data) > near.limit:  # The row reader decides whether a row is too long.
             raise Irregular
         return end
 
-    position, last = first_start(content, unit), content.span[1]
-    near = unit._replace(limit=reach_in(content, unit))
     # A row that starts before this range belongs to another task.
     is_foreign = data_start < position < last and starts_inside_quotes(content, dialect, near, data_start, position)
     pending = b'"' if is_foreign else b""  # The start of a row that ends in a later segment.
-    for segment in segments(content, unit, position, last):
+    for segment in segments(content, unit, position, last, min(BLOCK_BYTES, near.limit // 2)):
         data, position = pending + _lines_from(segment, data_start), segment.end
         if is_foreign and (end := end_of(data, first=True)):
             data, is_foreign = data[end:], False
@@ -64,9 +65,7 @@ def _whole_rows(content: Content, unit: Unit, dialect: Dialect, data_start: int)
     if pending and not is_foreign:
         for segment in segments(content, unit, position, ENDLESS, STEP_BYTES):
             pending += _lines_from(segment, data_start)
-            if (end := end_of(pending, first=True)) > near.limit:
-                break
-            if end:
+            if end := end_of(pending, first=True):
                 yield pending[:end], position
                 return
         raise Irregular
