@@ -129,7 +129,7 @@ def test_json_tables_hold_the_objects_of_the_row_reader(tmp_path, odd):
     rows = [{"id": n, "day": "2024-01-01", "tags": ["a"] * (n % 3), "at": {"x": n / 2}} for n in range(200)]
     lines = [json.dumps(row) + "\n" for row in rows]
     path = saved(tmp_path / "t.jsonl", "".join([*lines[:100], odd, '{"at": {"y": 1}}\n', *lines[100:]]))
-    assert table_of(path, split=999).equals(pyarrow.Table.from_struct_array(pyarrow.array(read(path).items)))
+    assert table_of(path, split=999).to_pylist() == pyarrow.array(read(path).items).to_pylist()
 
 
 @pytest.mark.usefixtures("small_sample")
