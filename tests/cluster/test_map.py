@@ -3,6 +3,7 @@
 import os
 
 import pytest
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.cluster
 
@@ -80,3 +81,16 @@ def test_a_pattern_whose_files_are_not_copied_gets_a_warning(cluster, tmp_path):
     for pattern in ("{}.*", "in/ref.{1,2}"):
         stderr = run_map(cluster, f"echo {pattern} {{}}", ":::", "in/ref", "in/ref").stderr
         assert stderr.count("\n") == 1 and "the pattern in/ref.* matches in/ref." in stderr
+
+
+def test_variables_reach_the_commands_but_not_the_task_logs(cluster, tmp_path):
+    (tmp_path / "a").touch()
+    variables = ["--env", "KEY=terces", "--env", "PYTHONHOME=/none"]
+    done = run_map(cluster, *variables, "--wd", str(tmp_path), "ls {}; echo $KEY $PYTHONHOME", ":::", "a")
+    assert (done.stdout, done.stderr) == ("a\nterces /none\n", "")
+
+    def logs():
+        return "".join(path.read_text() for path in cluster.folder.glob("**/log.tasks"))
+
+    wait_until(lambda: "PYTHONHOME" in logs())
+    assert "terces" not in logs()

@@ -14,6 +14,7 @@ from tasksprint.api.jobs.command_files import files_named_by, from_workdir, is_i
 from tasksprint.apps.commands.quoting import patterns, quote
 from tasksprint.apps.commands.request import Request, decode_name, encode_name
 from tasksprint.apps.commands.template import Template
+from tasksprint.job_variables import with_variables
 from tasksprint.limits import ARGS_BYTES, FETCH_TRIES
 from tasksprint.shell_map import file_staging
 from tasksprint.shell_map.errors import MapError
@@ -30,6 +31,8 @@ from tasksprint.transport import Identity
 from tasksprint.view.operations import JobSpec, StartTask
 from tasksprint.wire import queries
 
+VARIABLE_CHARS = 2_000  # This is enough for a session token, and a dozen such values fit into a command.
+
 Piece = tuple[int, str]  # Identifies a piece of a result: the number of the task, and the piece's key.
 
 
@@ -40,6 +43,12 @@ class FileUpload:
     piece: asyncio.Future[Piece]
     active_users: int = 0  # The number of running groups of commands that need the file.
     total_uses: int = 0  # The total number of groups of commands that have needed the file.
+
+
+def _suits_node(name: str, value: str) -> bool:
+    """Return whether a variable fits into the node's command, and cannot change how the node itself runs."""
+    is_for_node = name.startswith(("PATH", "PYTHON", "LD_", "TASKSPRINT_", "BASH_FUNC_", "LC_", "LANG", "HOME", "TMP"))
+    return not is_for_node and name.isidentifier() and value.isascii() and len(value) <= VARIABLE_CHARS
 
 
 class ClusterMapBackend:
@@ -58,7 +67,11 @@ class ClusterMapBackend:
         self._copies_workdir = copies_workdir
         self._warned: set[str] = set()
         self._connection = ClusterConnection(addresses, identity)
-        self._template, self._arguments = template, arguments
+        # As variables of the job, their values are hidden. The commands then inherit them from the node.
+        shared = {name: value for name, value in arguments["variables"].items() if _suits_node(name, value)}
+        self._node = with_variables(NODE, [f"{name}={value}" for name, value in shared.items()])
+        rest = {name: value for name, value in arguments["variables"].items() if name not in shared}
+        self._template, self._arguments = template, arguments | {"variables": rest}
         self._common_folders = file_staging.common_folders()
         self._uploads: dict[Path, FileUpload] = {}
         # For each output file name, the sequence number of the command that wrote the file. The number becomes 0 once
@@ -71,7 +84,7 @@ class ClusterMapBackend:
 
     async def __aenter__(self) -> ClusterMapBackend:
         try:
-            self._caller_job = await CallerJob.open(self._connection, JobSpec("map", [], NODE, b"null", 0))
+            self._caller_job = await CallerJob.open(self._connection, JobSpec("map", [], self._node, b"null", 0))
         except BaseException:
             await self._connection.close()
             raise
@@ -124,6 +137,8 @@ class ClusterMapBackend:
 
     def _staged(self, job: MapJob, request: Request) -> tuple[Request, dict[str, Path]]:
         """Return the request with its paths rewritten for another machine, and the files to copy there."""
+        if os.path.isabs(request.workdir) and is_inside(below := os.path.relpath(request.workdir)):
+            request = request._replace(workdir=below)
         values, workdir = job.values(request.slot), request.workdir
         if workdir == TEMPORARY or not is_inside(workdir):
             self._warn_once(
