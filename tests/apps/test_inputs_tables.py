@@ -114,7 +114,10 @@ def test_a_value_outside_the_sample_is_a_bad_record_until_its_type_is_declared(t
     path = saved(tmp_path / f"{name}.gz", gzip.compress((head + line % 1 * 5_000 + line % late + line % 2).encode()))
     tables, (message,), _ = tables_of(path, ["n"])
     assert pyarrow.concat_tables(tables)["n"].to_pylist() == [1] * 5_000 + [2]
-    assert "the line at byte" in message and "type int64" in message and "columns={'n': 'string'}" in message
+    better = "string" if late == "007" else "float64"
+    assert (
+        "the line at byte" in message and "type int64" in message and message.endswith(f"columns={{'n': '{better}'}}")
+    )
     assert table_of(path, {"n": "float64"})["n"][5_000].as_py() == float(late)
     assert table_of(path, {"n": str})["n"][5_000].as_py() == late
 
@@ -195,3 +198,11 @@ def test_a_cell_that_could_mislead_another_task_of_a_remote_file_is_refused(tmp_
             assert len(table_of(url, {"b": str}, split=200_000)) == 50_301
     with pytest.raises(TaskFailed, match="cannot be divided among tasks"):
         tables_of(url, {"b": str}, split=200_000)
+
+
+def test_nullable_columns_of_pandas_stay_exact(tmp_path):
+    pandas = pytest.importorskip("pandas")
+    frame = pandas.DataFrame({"n": pandas.array([2**60 + 1, None], "Int64"), "m": [1, 2]}, index=["a", "b"])
+    frame.to_parquet(path := tmp_path / "t.parquet")
+    assert table_of(path, ["n"]).to_pandas().equals(frame[["n"]].reset_index(drop=True))
+    assert table_of(path, {"n": str}).to_pandas()["n"][0] == str(2**60 + 1)

@@ -8,6 +8,7 @@ from collections import Counter
 import pytest
 
 from tasksprint import Executor, MapReduceFailed
+from tasksprint.executor.mapreduce import InputWarning
 
 pyarrow = pytest.importorskip("pyarrow")
 parquet = pytest.importorskip("pyarrow.parquet")
@@ -77,3 +78,12 @@ def test_mistakes_with_tables_are_errors(ex, files):
         sales.map(dict).map_tables(list)
     with pytest.raises(TypeError, match="'columns' needs map_table"):
         list(ex.read(files[0], columns=["shop"]))
+    with pytest.raises(MapReduceFailed, match="join needs .* but got the row"):
+        list(sales.map(lambda row: {"a": 1, "b": 2}).join(products.map(lambda row: ("a", 3))))
+
+
+def test_null_keys_match_nothing_and_empty_ones_get_a_warning(ex, tmp_path):
+    (tmp_path / "t.jsonl").write_text('{"k": null, "v": 1}\n{"k": "", "v": 2}\n')
+    side = ex.read(tmp_path / "t.jsonl").map_tables(lambda table: table)
+    with pytest.warns(InputWarning, match="the join's key 'k' has empty strings"):
+        assert list(side.join(side)) == [("", (2, 2))]

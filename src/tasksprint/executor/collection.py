@@ -86,7 +86,11 @@ class Join:
     """The shuffle of `Collection.join`."""
 
     def records(self, items: Items, side: int) -> Records:
-        return ((key, pickle.dumps((side, key, value))) for key, value in items)
+        for item in items:
+            if type(item) is dict:  # A row of two columns would give their names.
+                raise TypeError(f"join needs (key, value) pairs, but got the row {item!r:.200}: use map first")
+            key, value = item
+            yield key, pickle.dumps((side, key, value))
 
     def items(self, values: Iterable[bytes]) -> Items:
         first: list[Any] = []
@@ -151,13 +155,14 @@ def linked(verbs: Sequence[Verb], following: Gathering | None) -> Sequence[Verb]
     count = sum(isinstance(verb, OnTables) for verb in verbs)
     if not count:
         return verbs
-    from tasksprint.apps.mapreduce.returned_tables import as_pairs, as_rows
+    from tasksprint.apps.mapreduce.returned_tables import as_pairs, as_rows, joinable
     from tasksprint.executor.table_join import TableJoin
 
-    if isinstance(following, TableJoin):
-        return verbs
-    takes_pairs = count == len(verbs) and isinstance(following, Join | ReduceByKey)
-    return (*verbs[:count], as_pairs if takes_pairs else as_rows, *verbs[count:])
+    if count < len(verbs) or not isinstance(following, TableJoin | Join | ReduceByKey):
+        return (*verbs[:count], as_rows, *verbs[count:])
+    if isinstance(following, ReduceByKey):
+        return (*verbs, as_pairs)
+    return (*verbs, joinable, as_pairs) if isinstance(following, Join) else (*verbs, joinable)
 
 
 def counted(key: Callable[[Any], Any] | None, item: Any) -> tuple[Any, int]:
@@ -323,7 +328,12 @@ class Collection:
 
         Returns:
             A collection of `(key, count)` pairs, in no particular order.
+
+        Raises:
+            TypeError: `key` is not a function.
         """
+        if key is not None and not callable(key):
+            raise TypeError(f"count_by takes a function, such as lambda row: row[{key!r}]")
         return self.map(partial(counted, key)).reduce_by_key(operator.add)
 
     def group(self, key: Callable[[Any], Any]) -> Collection:

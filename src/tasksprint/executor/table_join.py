@@ -18,15 +18,13 @@ from tasksprint.native.batches import buckets
 
 @dataclass(frozen=True)
 class TableJoin:
-    """An inner join on the first column of each side."""
+    """An inner join on the first column of each side, which has no nulls."""
 
     def records(self, items: Iterable[Any], side: int) -> Iterator[tuple[int, bytes]]:
         for table in items:
             if type(table) is not pyarrow.Table:
                 raise TypeError("both sides of a join must return tables if map_tables follows it")
-            keys = _comparable(table.column(0))
-            table = table.set_column(0, table.column_names[0], keys)
-            table = table.filter(keys.is_valid()) if keys.null_count else table
+            table = table.set_column(0, table.column_names[0], _comparable(table.column(0)))
             if not len(table):
                 continue
             yield 0, _packed(table.slice(0, 0), side)  # The sides meet in this bucket even if their key types differ.
@@ -48,7 +46,7 @@ class TableJoin:
         if left.field(0).type != right.field(0).type:
             raise TypeError(
                 f"the keys of a join must have one type, but {left.column_names[0]!r} has {left.field(0).type} and "
-                f"{right.column_names[0]!r} has {right.field(0).type}: declare their types in `columns`"
+                f"{right.column_names[0]!r} has {right.field(0).type}: cast one, or declare it in `columns`"
             )
         # Only the keys are joined, because pyarrow cannot carry nested columns through a join.
         numbered = [
@@ -70,7 +68,7 @@ def _comparable(keys: Any) -> Any:
     kind = keys.type.value_type if types.is_dictionary(keys.type) else keys.type
     if types.is_integer(kind) and kind != pyarrow.uint64():
         kind = pyarrow.int64()
-    elif types.is_large_string(kind) or types.is_string_view(kind):
+    elif types.is_large_string(kind):
         kind = pyarrow.string()
     elif types.is_nested(kind):
         raise TypeError(f"the first column of a joined table is its key, which cannot have the type {kind}")

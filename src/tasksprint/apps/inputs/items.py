@@ -96,12 +96,8 @@ def _in_shape(blocks: Iterator[Block], path: str, form: str, shape: Shape, warn:
         if block.items and order is None:
             names = list(block.items[0]) if form in (*TABLE_TEXT_FORMATS, "parquet") else []
             order = [] if shape.ordered(names) == names else shape.ordered(names)
-            if form != shape.format:
-                warn(
-                    f"{path} is read as {form}, but {shape.path} as {shape.format}: choose the files with a pattern, "
-                    "or give them all one --input-format"
-                )
-            elif form == "parquet" and shape.columns:
+            shape.check_format(path, form, warn)
+            if form == shape.format == "parquet" and shape.columns:
                 shape.check_columns(path, names, warn)
         if order:
             block.items = [{name: row[name] for name in order} for row in block.items]

@@ -77,7 +77,8 @@ def parquet_tables(content: Content, listed: Range, columns: list[str] | None) -
     with _opened(content) as file:
         sizes = [file.metadata.row_group(group).num_rows for group in range(file.num_row_groups)]
         names = file.schema_arrow.names
-        wanted = [name for name in names if columns is None or name in columns] or names[:1]
+        selected = set(names if columns is None else columns)
+        wanted = [name for name in names if name in selected] or names[:1]
         rows, total, batch_rows = 0, max(sum(sizes), 1), _batch_rows(file, TABLE_ROWS)
         for group, size in enumerate(sizes):
             if size and begin <= (position := listed.size * rows // total) < end:

@@ -41,6 +41,13 @@ class Shape(NamedTuple):
         known = [name for name in self.columns if name in rest]
         return list(dict.fromkeys([*known, *rest]))
 
+    def check_format(self, path: str, form: str, warn: Callable[[str], None]) -> None:
+        if form != self.format:
+            warn(
+                f"{path} is read as {form}, but {self.path} as {self.format}: choose the files with a pattern, or give "
+                "them all one --input-format"
+            )
+
     def check_columns(self, path: str, names: Sequence[str], warn: Callable[[str], None], advice: str = "") -> None:
         """Warn if the file `path`, whose columns are `names`, disagrees with the input."""
         if not self.has_columns(names):

@@ -195,7 +195,7 @@ def _stage(namespace: Any, where: str, number: int) -> Stage:
     if isinstance(stage.map, Columns):
         _check_columns(stage.map, what)
         if not stage.reduces and not column:
-            raise Unusable(f"{what} defines no function map(line)")
+            raise Unusable(f"{what} defines no function map(line) or map_table(table)")
     if not stage.reduces and (stage.combine or stage.partition):
         raise Unusable(f"{what} defines no function reduce(key, values), which combine and partition need")
     if (stage.blocks or stage.tables) and number > 1:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import numbers
+import sys
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import repeat
 from typing import Any
 
 import pyarrow
+from pyarrow import compute, types
 
+from tasksprint.apps.inputs.notices import warn
 from tasksprint.apps.inputs.parquet import in_microseconds
 
 ROWS = 10_000  # How many rows are converted to Python objects at once.
@@ -15,15 +19,60 @@ ROWS = 10_000  # How many rows are converted to Python objects at once.
 
 def results_of(returned: Any) -> Iterator[Any]:
     """Yield the Arrow tables and the other items in a function's result, which is one table or an iterable."""
-    if isinstance(returned, Mapping | str | bytes):
+    if hasattr(type(returned), "collect"):
+        raise TypeError(f"the function returned a lazy {type(returned).__name__}: call its collect()")
+    if isinstance(returned, Mapping | str | bytes | numbers.Number):
         raise TypeError(f"the function must return a table or an iterable of pairs, not a {type(returned).__name__}")
     for each in () if returned is None else [returned] if _is_table(returned) else returned:
-        yield pyarrow.table(each) if type(each) is not tuple and _is_table(each) else each
+        yield _as_table(each) if type(each) is not tuple and _is_table(each) else each
 
 
 def _is_table(value: Any) -> bool:
-    """Return whether the value is a table of any library that follows Arrow's protocol, such as pandas or Polars."""
-    return hasattr(type(value), "__arrow_c_stream__") and not isinstance(value, pyarrow.ChunkedArray)
+    """Return whether the value is a table of pandas, or of any library that follows Arrow's protocol."""
+    has_protocol = hasattr(type(value), "__arrow_c_stream__") and not isinstance(value, pyarrow.ChunkedArray)
+    return has_protocol or _is_of_pandas(value)
+
+
+def _is_of_pandas(value: Any) -> bool:
+    pandas = sys.modules.get("pandas")
+    return pandas is not None and isinstance(value, pandas.DataFrame | pandas.Series)
+
+
+def _as_table(value: Any) -> Any:
+    if _is_of_pandas(value):
+        # pyarrow would put a named index last, or drop it if it is a range. It is usually the key, so it comes first.
+        named = [level for level, name in enumerate(value.index.names) if name is not None]
+        frame = value.to_frame() if value.ndim == 1 else value
+        return pyarrow.Table.from_pandas(frame.reset_index(named) if named else frame, preserve_index=False)
+    table = pyarrow.table(value.to_frame() if hasattr(type(value), "to_frame") else value)
+    plain = pyarrow.schema([each.with_type(_without_views(each.type)) for each in table.schema], table.schema.metadata)
+    return table if plain == table.schema else table.cast(plain)
+
+
+def _without_views(kind: Any) -> Any:
+    """Replace the string types of Polars, for which pyarrow lacks many operations."""
+    if types.is_string_view(kind) or types.is_binary_view(kind):
+        return pyarrow.large_string() if types.is_string_view(kind) else pyarrow.large_binary()
+    if types.is_dictionary(kind):
+        return pyarrow.dictionary(kind.index_type, _without_views(kind.value_type), kind.ordered)
+    if types.is_large_list(kind):
+        return pyarrow.large_list(kind.value_field.with_type(_without_views(kind.value_type)))
+    if types.is_struct(kind):
+        return pyarrow.struct([each.with_type(_without_views(each.type)) for each in kind])
+    return kind
+
+
+def joinable(results: Iterable[Any]) -> Iterator[Any]:
+    """Drop the rows of each table whose key is null, because they match nothing, and warn about empty keys."""
+    for each in results:
+        if type(each) is pyarrow.Table:
+            keys = each.column(0)
+            each = each.filter(keys.is_valid()) if keys.null_count else each
+            if (types.is_string(keys.type) or types.is_large_string(keys.type)) and compute.index(
+                keys, ""
+            ).as_py() >= 0:
+                warn(f"the join's key {each.column_names[0]!r} has empty strings, which match each other")
+        yield each
 
 
 def as_rows(results: Iterable[Any]) -> Iterator[Any]:

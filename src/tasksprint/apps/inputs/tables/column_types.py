@@ -38,13 +38,16 @@ class TableSchema(NamedTuple):
     is_selection: bool  # Whether the user has named the columns. Otherwise a file should have no others.
 
     def encoded(self) -> str:
-        fields = self.fields.with_metadata({"options": json.dumps([self.declared, self.is_selection])})
+        options = {"options": json.dumps([self.declared, self.is_selection])}
+        fields = self.fields.with_metadata({**(self.fields.metadata or {}), **options})
         return base64.b64encode(zlib.compress(fields.serialize())).decode()
 
     @classmethod
     def decoded(cls, text: str) -> TableSchema:
         fields = pyarrow.ipc.read_schema(pyarrow.py_buffer(zlib.decompress(base64.b64decode(text))))
-        return cls(fields.remove_metadata(), *json.loads(fields.metadata[b"options"]))
+        metadata = fields.metadata
+        options = json.loads(metadata.pop(b"options"))
+        return cls(fields.with_metadata(metadata) if metadata else fields.remove_metadata(), *options)
 
 
 def type_of_text(column: Any) -> Any:
@@ -76,6 +79,16 @@ def array_of(values: list[Any]) -> Any:
         return pyarrow.array(values)
     except _ERRORS:
         raise Misfit from None
+
+
+def other_type(kind: Any, value: Any, *, is_text: bool) -> str:
+    """Return the name of a type to suggest for a column in which `value` does not fit, or "" if it has no short one."""
+    try:
+        own = type_of_text(array_of([value])) if is_text else array_of([value]).type
+        found = own if kind == STRING else widened([kind, own])  # A column without any sampled value has strings.
+    except Misfit:
+        return "string"
+    return "" if types.is_nested(found) or found == kind else str(found).replace("double", "float64")
 
 
 def from_values(values: list[Any], kind: Any, *, is_text: bool, is_declared: bool) -> Any:

@@ -36,7 +36,8 @@ def csv_tables(content: Content, options: ReadOptions, schema: TableSchema, limi
     dialect = layout.dialect
     if unit.ends != b"\n" or dialect.quoting == "backslash" or len(dialect.delimiter.encode()) > 1 or not layout.names:
         raise Irregular
-    wanted = [name for name in layout.names if name in schema.fields.names or not schema.is_selection]
+    selected = set(schema.fields.names if schema.is_selection else layout.names)
+    wanted = [name for name in layout.names if name in selected]
     for data, position in _whole_rows(content, unit, dialect, data_start):
         if data:
             yield _csv_table(data, layout, wanted or layout.names[:1]), position

@@ -17,7 +17,7 @@ from tasksprint.apps.inputs.parquet import parquet_tables
 from tasksprint.apps.inputs.partitions import partition_values
 from tasksprint.apps.inputs.plan import Range
 from tasksprint.apps.inputs.ranges import shown_path
-from tasksprint.apps.inputs.tables.column_types import Misfit, TableSchema, converted, from_values
+from tasksprint.apps.inputs.tables.column_types import Misfit, TableSchema, converted, from_values, other_type
 from tasksprint.apps.inputs.tables.parsing import Irregular, Parsed, csv_tables, json_tables
 from tasksprint.sdk import TaskFailed
 
@@ -72,6 +72,8 @@ class _Reader:
 
     def _parsed(self, content: Content) -> Iterable[Parsed]:
         schema = self._schema
+        if self._options.shape is not None and self._form != "lines" and content.span[0] == 0:
+            self._options.shape.check_format(self._path, self._form, self._warn)
         if self._form == "parquet":
             return parquet_tables(content, self._listed, schema.fields.names if schema.is_selection else None)
         if self._form not in (*TABLE_TEXT_FORMATS, "jsonl"):
@@ -138,10 +140,9 @@ class _Reader:
         if type(value) is str and any("\ud800" <= letter <= "\udfff" for letter in value):
             return f"in the column {field.name!r}, which is not UTF-8: name the file's --encoding"
         origin = "as declared" if field.name in self._schema.declared else "judging by a sample of the input"
-        return (
-            f"in the column {field.name!r}, which has the type {field.type} {origin}: declare another type, as in "
-            f"columns={{{field.name!r}: 'string'}}"
-        )
+        better = other_type(field.type, value, is_text=self._form in TABLE_TEXT_FORMATS)
+        advice = f", as in columns={{{field.name!r}: {better!r}}}" if better else " in `columns`"
+        return f"in the column {field.name!r}, which has the type {field.type} {origin}: declare another type{advice}"
 
     def _check_names(self, found: Iterable[Any]) -> None:
         names, has = self._schema.fields.names, set(found)

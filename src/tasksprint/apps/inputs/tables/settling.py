@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, chain
@@ -52,7 +53,7 @@ def settled(groups: Sequence[Sequence[InputFile]], columns: Any, limit: int) -> 
             raise InputError(f"{sample.path} has none of the columns {', '.join(map(repr, wanted or ()))}")
         fields = [(name, sample.type_of(name) if kind is None else kind) for name, kind in own.items()]
         declared = [name for name, kind in own.items() if kind is not None]
-        schemas.append(TableSchema(pyarrow.schema(fields), declared, wanted is not None))
+        schemas.append(TableSchema(pyarrow.schema(fields, sample.metadata_for(fields)), declared, wanted is not None))
     return schemas
 
 
@@ -84,6 +85,7 @@ class _Sample:
         self._text_rows: list[dict[str, Any]] = []
         self._typed_rows: list[dict[str, Any]] = []
         self._stored: list[dict[str, Any]] = []  # The types of each Parquet file.
+        self._pandas: dict[str, Any] = {}  # How pandas describes the columns of the first Parquet file.
         try:
             for listed, options in _places(files):
                 self._add(listed, options, limit)
@@ -96,6 +98,7 @@ class _Sample:
             listed = listed if content.is_splittable else listed._replace(begin=0)
             stored = parquet_schema(content) if form == "parquet" else None
         if stored is not None:
+            self._pandas = self._pandas if self._stored else stored.pandas_metadata or {}
             self._stored.append(dict(zip(stored.names, stored.types, strict=True)))
             rows = [dict.fromkeys(stored.names)]
             for name, value in partition_values(without_query(self.path), options.partitions, typed=True).items():
@@ -104,13 +107,25 @@ class _Sample:
             blocks = item_blocks(listed, options, limit, lambda warning: None)  # The tasks give the same warnings.
             items = list(_first_items(blocks))
             if items and form == "lines":
-                raise InputError(f"{self.path} has lines, but no columns: name its --input-format, such as csv")
+                raise InputError(
+                    f"{self.path} has lines, but no columns: name its --input-format (csv, tsv, json or jsonl), or "
+                    "choose the other files with a pattern"
+                )
             rows = [item for item in items if type(item) is dict]
             if items and not rows:
                 raise InputError(f"{self.path} has values such as {items[0]!r:.60}, but no rows with named columns")
             self.is_sparse |= form not in TABLE_TEXT_FORMATS
         (self._text_rows if form in TABLE_TEXT_FORMATS else self._typed_rows).extend(rows)
         self.names |= dict.fromkeys(name for name in dict.fromkeys(chain.from_iterable(rows)) if type(name) is str)
+
+    def metadata_for(self, fields: list[tuple[str, Any]]) -> dict[str, str] | None:
+        """Return pandas' notes on the columns that keep their types. With them, `to_pandas` restores nullable ones."""
+        if not self._pandas:
+            return None
+        kept = {name for name, kind in fields if self._stored[0].get(name) == kind}
+        columns = [each for each in self._pandas.get("columns", ()) if each.get("field_name") in kept]
+        columns = [each | {"name": each["field_name"]} for each in columns]
+        return {"pandas": json.dumps({"columns": columns, "index_columns": [], "column_indexes": []})}
 
     def type_of(self, name: str) -> Any:
         kinds = [pyarrow.null(), *(each[name] for each in self._stored if name in each)]
@@ -122,8 +137,10 @@ class _Sample:
             kinds += [array_of(values).type] if values else []
             kind = widened(kinds)
         except Misfit:
+            seen = ", ".join(sorted({*map(str, kinds[1:]), *(type(value).__name__ for value in values)}))
             raise InputError(
-                f"the column {name!r} has values of different types: declare one, as in columns={{{name!r}: 'string'}}"
+                f"the column {name!r} has values of different types ({seen}): declare one, as in "
+                f"columns={{{name!r}: 'string'}}"
             ) from None
         return STRING if kind == pyarrow.null() else kind
 
