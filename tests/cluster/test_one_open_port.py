@@ -101,9 +101,13 @@ def test_a_coordinator_relays_only_to_members_of_its_cluster(site):
             await connection.query(queries.ClusterStatus())
             await dialer.request_relay(site.tunnel.address, RelayRequest(address), connection.identity)
 
-    with socket.create_server(("127.0.0.1", 0)) as other:
-        with pytest.raises(LinkError, match="no connected client has this address"):
+    def refusal():
+        with pytest.raises(LinkError) as refused:
             asyncio.run(ask(f"127.0.0.1:{other.getsockname()[1]}"))
+        return str(refused.value)
+
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        wait_until(lambda: "no connected client has this address" in refusal(), refusal)  # An election may intervene.
         other.setblocking(False)
         with pytest.raises(BlockingIOError):
             other.accept()
