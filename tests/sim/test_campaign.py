@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 from tests.peers.fetching import SWITCH
@@ -55,6 +56,8 @@ def test_concurrent_runs_of_a_seed_get_the_same_path_in_turn() -> None:
     (folder / "0").mkdir(parents=True)  # As a killed run leaves it.
     assert run(0) == folder
     assert not folder.exists()
+    with run_folder(987_654), run_folder(987_654, "other") as other, mock.patch(f"{run_folder.__module__}.WAIT_S", 0):
+        assert len({str(folder), str(other), str(run(0))}) == 3, "other kinds do not wait, and none waits for ever"
 
 
 def test_a_failure_names_its_checker_and_is_reproducible() -> None:

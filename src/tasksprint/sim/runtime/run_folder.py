@@ -1,7 +1,7 @@
 """The real directory that holds the files of all simulated machines.
 
-Its path appears in simulated error messages, and thus in the log and in the trace hash. So it depends on nothing but
-the seed, and runs of the same seed take turns.
+Its path appears in simulated error messages, and thus in the log and in the trace hash. So it depends only on what
+is simulated, and equal runs take turns.
 """
 
 from __future__ import annotations
@@ -10,19 +10,21 @@ import fcntl
 import os
 import shutil
 import tempfile
+import time
+import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from itertools import count
 from pathlib import Path
 
 MEMORY = Path("/dev/shm")  # An in-memory file system, which is used if it exists.
+WAIT_S, POLL_S = 60, 0.02  # How long to wait for an equal run, and how often to look.
 
 
 @contextmanager
-def run_folder(seed: int) -> Iterator[Path]:
-    """Provide the empty directory of a seed, and remove it afterwards. This waits while another run uses it."""
+def run_folder(seed: int, kind: str = "") -> Iterator[Path]:
+    """Provide the empty directory for a kind of run with this seed, and remove it afterwards."""
     place = MEMORY if MEMORY.is_dir() else Path(tempfile.gettempdir())
-    folder, lock = _locked(place, seed)
+    folder, lock = _locked(place, seed, kind)
     try:
         yield folder
     finally:
@@ -30,23 +32,26 @@ def run_folder(seed: int) -> Iterator[Path]:
         os.close(lock)
 
 
-def _locked(place: Path, seed: int) -> tuple[Path, int]:
-    # A directory of another user forces us to take another name. It has the same length, because the size of a message
-    # affects its timing.
-    tags = (f"{number:03}" for number in count())
-    folder = place / f"tasksprint-sim-{seed}"
+def _locked(place: Path, seed: int, kind: str) -> tuple[Path, int]:
+    # If the directory belongs to another user or stays in use, we must take the next name. All names have the same
+    # length, because the size of a message affects its timing.
+    number, deadline_s = zlib.crc32(kind.encode()), time.monotonic() + WAIT_S
     while True:
+        folder = place / f"tasksprint-{number % 4096:03x}-{seed}"
         try:
             if (lock := _lock_if_new(folder)) is not None:
                 return folder, lock
+        except BlockingIOError:
+            number += time.monotonic() > deadline_s
+            time.sleep(POLL_S)
         except OSError:
             if not os.path.lexists(folder):
                 raise
-            folder = place / f"tasksprint-{next(tags)}-{seed}"
+            number += 1
 
 
 def _lock_if_new(folder: Path) -> int | None:
-    """Create and lock a directory. Return None if it was in use, or had files of a killed run, and is now gone."""
+    """Create and lock a directory. Return None if it is gone, or had files of a killed run and is gone now."""
     with suppress(FileExistsError):
         folder.mkdir(mode=0o700)
     with suppress(FileNotFoundError):
@@ -54,7 +59,7 @@ def _lock_if_new(folder: Path) -> int | None:
         try:
             if os.fstat(lock).st_uid != os.getuid():
                 raise PermissionError(folder)
-            fcntl.flock(lock, fcntl.LOCK_EX)
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             if os.path.samestat(os.fstat(lock), folder.stat()):
                 if not os.listdir(lock):
                     return os.dup(lock)

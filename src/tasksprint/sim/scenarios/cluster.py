@@ -59,6 +59,7 @@ from tasksprint.sim.participants.roles import Roles
 from tasksprint.sim.participants.senders import SimulatedSender, listening
 from tasksprint.sim.participants.submitters import Plan, SimulatedSubmitter
 from tasksprint.sim.participants.visitors import Visitor
+from tasksprint.sim.runtime import plant_registry
 from tasksprint.sim.runtime.hosts import Host
 from tasksprint.sim.runtime.network import Network, choose_bandwidth
 from tasksprint.sim.runtime.patch import Patch
@@ -240,7 +241,8 @@ class SimulatedCluster:
 
     def run(self) -> None:
         """Run the simulation, and raise Violation if a check fails."""
-        with run_folder(self.world.seed) as folder:
+        kind = f"{type(self).__name__} {sorted(self.world.about)} {plant_registry.active()}"
+        with run_folder(self.world.seed, kind) as folder:
             try:
                 with Patch() as patch:
                     self._install_environment(folder, patch)
