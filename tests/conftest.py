@@ -86,6 +86,11 @@ def pytest_make_collect_report(collector):
         return (yield)
 
 
+def pytest_make_parametrize_id(val, argname):
+    """All workers must agree on the names of the tests, but gzip data contains the time at which it was made."""
+    return argname if isinstance(val, bytes) and val.startswith(b"\x1f\x8b") else None
+
+
 def pytest_xdist_auto_num_workers(config):
     """Use at least four workers, because tests of real clusters mostly wait for elections and timeouts."""
     if "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ or not hasattr(os, "sched_getaffinity"):

@@ -269,8 +269,6 @@ def test_a_line_that_cannot_be_read_may_be_skipped(run, tmp_path, name, content)
         ("x.gz", gzip.compress(b"short\n" + b"y" * 3_000), "the line at byte 6"),
         ("x.msgpack", msgpack.packb(1) + msgpack.packb("y" * 3_000), "object 1"),
     ],
-    # Explicit IDs are needed because gzip data contains a timestamp, and all pytest workers must agree on test names.
-    ids=["text", "gz", "msgpack"],
 )
 def test_a_record_larger_than_the_memory_limit_is_reported_with_its_location(
     run, tmp_path, monkeypatch, name, content, place
