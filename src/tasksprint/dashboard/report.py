@@ -74,7 +74,7 @@ def page(timeline: Timeline) -> str:
         picture=_picture(account),
         stages=table(["task", "count", "total", "median", "longest", "longest task"], _stages(account)),
         by_machine=table(["client", "address", "slots", "computing"], _machines(account)),
-        missing=escape("; ".join(f"{silent} did not answer, so its activity is missing" for silent in timeline.silent)),
+        missing=escape("; ".join(timeline.gaps)),
     )
 
 

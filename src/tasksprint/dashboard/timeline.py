@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
 
+from tasksprint.api.jobs.logs import departed_since
 from tasksprint.api.status import FAR_FUTURE_MS
 from tasksprint.client.logs import recent_activity
 from tasksprint.client.logs.job_logs import TIMES
@@ -20,9 +21,11 @@ from tasksprint.names import INTERNAL_TASKS
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import kept
+from tasksprint.units import counted
 from tasksprint.wire import queries
 from tasksprint.wire.task_times import FETCHED, Span, decode
 
+NO_ANSWER = "did not answer, so its activity is missing"
 CONCURRENT_QUERIES = 32
 
 _Answer = TypeVar("_Answer")
@@ -53,8 +56,8 @@ class Timeline:
     deciding: list[tuple[str, float, float, int]] = field(default_factory=list)
     # Leader changes: (time, coordinator id or 0 for none, ballot).
     leads: list[tuple[float, int, int]] = field(default_factory=list)
-    # Descriptions of the clients and coordinators that did not answer, and whose activity is therefore missing.
-    silent: list[str] = field(default_factory=list)
+    # A sentence for each client or coordinator whose activity is missing.
+    gaps: list[str] = field(default_factory=list)
 
     @property
     def span_s(self) -> tuple[float, float]:
@@ -123,19 +126,21 @@ def of_folder(folder: Path, job_id: str) -> Timeline:
 async def of_cluster(connection: ClusterConnection, job_id: str) -> Timeline:
     """Query a running cluster for a job's timeline. Raise ClusterError if there is no such job."""
     job = await connection.query(queries.JobStatus(job_id))
-    clients = (await connection.query(queries.ClusterStatus()))["clients"]
-    timeline = Timeline(job_id, job["name"])
+    cluster = await connection.query(queries.ClusterStatus())
+    clients, timeline = cluster["clients"], Timeline(job_id, job["name"])
+    if departed := departed_since(cluster.get("departed", []), time.time() - job.get("began_s", 0)):
+        timeline.gaps.append(f"{counted(len(departed), 'client')} left the cluster, so tasks may be missing")
     machines = await _gather_limited(_machine(connection, row, job_id) for row in clients)
     for row, machine in zip(clients, machines, strict=True):
         if machine is None:
-            timeline.silent.append(f"client {row['client']} at {row['address']}")
+            timeline.gaps.append(f"client {row['client']} at {row['address']} {NO_ANSWER}")
         elif machine.tasks:
             timeline.machines.append(machine)
     for address in connection.members:
         began_s = time.time()
         data = await connection.query_one(address, queries.RecentActivity(job_id))
         if data is None:
-            timeline.silent.append(f"coordinator {address}")
+            timeline.gaps.append(f"coordinator {address} {NO_ANSWER}")
         else:
             _coordinator(timeline, address, data, began_s)
     timeline.leads.sort()

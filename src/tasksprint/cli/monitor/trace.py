@@ -70,8 +70,8 @@ def with_timeline(job: str, work: Callable[[Any], None], *, data_dir: Path | Non
         process(await timelines.of_cluster(connection, await job_id_of(connection, job)))
 
     def process(timeline: Any) -> None:
-        for silent in timeline.silent:
-            click.echo(f"{silent} does not answer, so its events are missing", err=True)
+        for gap in timeline.gaps:
+            click.echo(gap, err=True)
         if not timeline.machines:
             raise Failure(f"no reachable client has a finished task of job {timeline.job}: {RETENTION_HINT}")
         work(timeline)
