@@ -20,7 +20,7 @@ from tasksprint.cli.shared_options import PathArgument
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.units import DAY_S, counted, size
 
-COLUMNS = ("job", "name", "owner", "state", "began", "took", "tasks", "outputs", "error")
+COLUMNS = ("job", "name", "owner", "state", "began", "took", "tasks", "failed", "outputs", "error")
 
 
 @click.command()

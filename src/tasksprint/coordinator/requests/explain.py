@@ -30,12 +30,14 @@ def explain_job(machine: Machine, job: JobState, progress: Progress) -> Explanat
     head = f"job {job.job_id} is {job.state}"
     if job.state == "finishing":
         return _prefixed(f"{head}: ", _outputs(machine, job, progress))
-    if job.error == CANCELLED_ON_REQUEST:
-        is_named = job.spec.caller == "detached"
-        return Explanation(f"{head}: it was ended by `ex.end()` or `tasksprint cancel`" if is_named else head)
-    if job.state != "running":
-        return Explanation(f"{head}: {job.error}" if job.error else head)
     counts = status.task_counts(job)
+    if job.state != "running":
+        reasons = [job.error]
+        if job.error == CANCELLED_ON_REQUEST:
+            reasons = ["it was ended by `ex.end()` or `tasksprint cancel`" if job.spec.caller == "detached" else ""]
+        if job.raised.latest:
+            reasons.append(f"{counts['failed']} of {counts['started']} tasks failed ({job.raised.latest})")
+        return Explanation(f"{head}: {'; '.join(filter(None, reasons))}" if any(reasons) else head)
     failed = f", {counts['failed']} failed" if counts["failed"] else ""
     failed += f" ({job.raised.latest})" if job.raised.latest else ""
     head += f", {counts['done']} of {counts['started']} tasks are done{failed}: "
