@@ -60,6 +60,8 @@ class Cluster:
         ClusterError: The secret file cannot be used, or the cluster rejects the secret.
     """
 
+    _is_own = True  # Whether this object has started the cluster. That holds unless `__init__` has made it.
+
     def __init__(
         self,
         address: str | None = None,
@@ -73,7 +75,7 @@ class Cluster:
         if address is None:
             address = os.environ.get("TASKSPRINT_COORDINATORS") or LOGIN
         self._address = resolve_address(address, cluster, secret_file)
-        self._is_local = False
+        self._is_local = self._is_own = False
         self._open(BlockingConnection(self._address.connect(round(timeout * 1000))), list_members)
 
     @classmethod
@@ -194,7 +196,7 @@ class Cluster:
         """Return the address for an Executor. It refers to this Cluster, which therefore stays open."""
         if not self._finalizer.alive:
             raise RuntimeError(CLOSED)
-        return replace(self._address, owner=self)
+        return replace(self._address, is_own=self._is_own, owner=self)
 
     def _call(self, work: Callable[[ClusterConnection], Awaitable[_T]], timeout: float | None = None) -> _T:
         """Run `work(connection)` and return its result.

@@ -35,6 +35,7 @@ class ClusterAddress:
     # Returns the addresses at which the coordinators were last seen by other means. If all of them have moved at once,
     # as the only coordinator does when it restarts on another login host, none is left to announce the new addresses.
     latest: Callable[[], Sequence[str]] = field(default=tuple, compare=False)
+    is_own: bool = field(default=False, compare=False)  # Whether this process has started the cluster, and stops it.
     owner: object = field(default=None, compare=False)  # An object that stops the cluster when it is collected.
 
     def read_secret(self) -> bytes:

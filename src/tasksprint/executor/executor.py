@@ -126,10 +126,11 @@ class Executor(futures.ProcessPoolExecutor):
             kept = None if folder is None else Path(folder).absolute()
             backend: Backend = LocalBackend(self._max_workers, coordinators, kept, preparation.environment)
         else:
+            found, workers = resolve_address(address, cluster, secret_file), max_workers or 0
             settings = ExecutorSettings(
-                name, seed, workers=max_workers or 0, in_flight_max=max_workers or 0, grace_s=grace_s
+                name, seed, workers=workers, in_flight_max=workers, grace_s=grace_s, on_own_cluster=found.is_own
             )
-            backend = RemoteBackend(resolve_address(address, cluster, secret_file))
+            backend, preparation.shares_directory = RemoteBackend(found), found.is_own
         self._where = "this machine" if address is None else str(address)
         self._session = session = Session(backend, settings)
         session.start()
@@ -387,7 +388,8 @@ class Executor(futures.ProcessPoolExecutor):
             timeout_s: The time limit for each attempt.
             prints: Whether to print a call's output in this process while it runs, prefixed with the call's number.
                 If false, the output goes only to the job's log. With the default, None, the calls of a local cluster
-                write to this process's standard output and error.
+                write to this process's standard output and error, and those of a `Cluster` that this process has
+                started write to its standard error.
             fetch: Whether a result is sent to this process when its call ends. If false, it stays on the cluster until
                 `result()` is called, which must happen before shutdown. `cache` and `quorum` override this option.
             saves: When an actor is saved. With `"auto"`, each answer waits for a save while the state is small and

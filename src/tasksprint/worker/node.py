@@ -178,7 +178,7 @@ class Calls(Node):
             if voted:  # The replicas must agree on the result.
                 notices.issue_here()
             else:
-                value = notices.attach(value, None if durable else worker.drawn(self._sprint.seed))
+                value = worker.with_notices(value, None if durable else self._sprint.seed)
             result = {"value": result_files.of_value(self._sprint, *self._pickled_result(value, called, durable))}
             result |= pieces.by_key | _reported(call, voted) | _no_handover(may_spread)
             took_s = monotonic() - began_s
@@ -340,8 +340,8 @@ class Calls(Node):
             if call.uses_checkpoints:  # The function has caught `NeedsOwnTask`, so its value cannot be trusted.
                 raise running.NeedsOwnTask
             blobs.verify_mapped()
-            # Looking for drawn numbers takes as long as a short call, so only the first item of a range does it.
-            value = notices.attach(value, self._worker.drawn(seed) if self._is_first_item else None)
+            # Looking for effects takes as long as a short call, so only the first item of a range does it.
+            value = self._worker.with_notices(value, seed) if self._is_first_item else notices.attach(value)
             self._is_first_item = False
             return value if type(value) in blobs.SIMPLE else (blobs.VALUE, *self._pickled_result(value, called, False))
         except BaseException as error:

@@ -24,6 +24,7 @@ from tasksprint.worker.caller_code.imported_modules import ImportedModules
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.local_caller import LocalCaller
 from tasksprint.worker.pickling import blobs, exceptions, given, legacy, notices
+from tasksprint.worker.working_directory import JobDirectory
 
 if TYPE_CHECKING:
     from tasksprint.sdk.task_context import TaskContext
@@ -67,6 +68,7 @@ class Worker:
         self._context: Blob | None = None
         self._table: Blob = ""
         self._packages: list[str] = []  # The directory of the installed requirements, if there are any.
+        self._job_directory: JobDirectory | None = None  # The working directory, unless it is the script's.
         self._filters_warnings = False
         self._may_restart = True
         self._calls, self._calls_limit = 0, math.inf
@@ -145,9 +147,15 @@ class Worker:
                 return blobs.read_file(blob[1:], own=True)[1]
             return blobs.read_text(blob)[1]
 
-    def drawn(self, seed: int) -> int | None:
-        """Return the seed of the running call, if the script must learn that the call has drawn random numbers."""
-        return seed if self._imported.imports.reports_draws and seeding.has_drawn() else None
+    def with_notices(self, value: Any, seed: int | None) -> Any:
+        """Look for effects of a call that the script must be warned of, and attach the warnings to the call's value.
+
+        Pass the call's seed if the script may learn whether the call has drawn random numbers.
+        """
+        if self._job_directory is not None:
+            self._job_directory.warn_of_new_files()
+        has_drawn = seed is not None and self._imported.imports.reports_draws and seeding.has_drawn()
+        return notices.attach(value, seed if has_drawn else None)
 
     def _own_variables(self) -> list[str] | None:
         """Return the environment variables that differ from the script's, or None if this is another machine."""
@@ -225,6 +233,8 @@ class Worker:
         if is_first:
             self._enter(tree if any(not archive.origins for archive in new.archives) else setup.folder)
             self._set_up(setup)
+            if self.local is None and (folder := os.getcwd()) in (self._folder, tree):
+                self._job_directory = JobDirectory(folder)
         wanted_path = [*filter(None, [tree]), *self._packages, *new.path]
         rest = [entry for entry in sys.path if entry not in wanted_path]
         sys.path[:] = [*wanted_path, *rest, *(folder for folder in folders if folder not in rest)]

@@ -153,7 +153,7 @@ class Residents:
             own = (each for each in request.arguments.given.values() if _is_private(each, request))
             self._data.mark_private(each.task for each in own if each.task)
         name = step.calls[0] if step.calls else resident
-        self.job.start(task, partial(resident.on_end, step), name if resident.tasks.options["prints"] else None)
+        self.job.start(task, partial(resident.on_end, step), resident.tasks.options["prints"], name)
         self._watcher.watch()
         self._flush_releases()
 

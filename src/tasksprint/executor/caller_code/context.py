@@ -27,7 +27,7 @@ from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling import pickles
 from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
 from tasksprint.sdk.task_options import whole_number
-from tasksprint.worker import coverage_measurement
+from tasksprint.worker import coverage_measurement, working_directory
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
 from tasksprint.worker.caller_code.imported_modules import install, understood
 from tasksprint.worker.caller_code.user_code import Archive
@@ -80,6 +80,7 @@ class Preparation:
                 raise ValueError(f"environment: {name!r} is not a valid name, or its value has a null byte")
         self.requirements = list(map(os.fspath, requirements))
         self.files = archives.checked_paths(files)
+        self.shares_directory = False  # Whether remote workers enter the script's working directory if they can.
         self.seeds_torch = False  # Whether the workers seed torch's generator for each call.
         self.reports_draws = False  # Whether the workers report the calls that draw random numbers.
 
@@ -173,6 +174,8 @@ class Contexts:
         settings = process_settings.changed() if self.inherits_process_state else []
         if self._preparation.seeds_torch:
             settings.append(("tasksprint.worker.actors.torch_seeding", "seed_each_call", (), {}))
+        if self._preparation.shares_directory and not self._files:
+            settings.append((working_directory.__name__, "enter_shared", (os.getcwd(), os.stat(".").st_ino), {}))
         setup = Setup(
             caller=secrets.token_hex(8),
             environment=self._preparation.environment,

@@ -11,7 +11,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
 
 from tasksprint.api.connect import OpenCluster
-from tasksprint.executor.executor import Executor
+from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.pool.dispatcher import Dispatcher
 from tasksprint.executor.pool.iterators import ResultIterator
 from tasksprint.executor.pool.results import ApplyResult, AsyncResult, ErrorCallback, MapResult
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from tasksprint.api.cluster import Cluster
 
 CHUNKS_PER_SLOT = 4  # The standard pool divides a map into this many chunks for each worker.
+GROWING_SLOTS = 1_000  # The number of workers for which a map is divided if the cluster may still grow.
 # The arguments of `Executor` that a Pool passes on.
 EXECUTOR_SETTINGS = ("cluster", "secret_file", "seed", "environment", "requirements", "files", "grace_s")
 _NO_KEYWORDS: Mapping[str, Any] = MappingProxyType({})
@@ -146,7 +147,8 @@ class Pool:
         Parameters:
             func: The function to call.
             iterable: The items.
-            chunksize: The number of items that form one call. By default there are four calls for each worker.
+            chunksize: The number of items that form one call. By default there are four calls for each worker, and up
+                to 4,000 on a cluster that may still grow.
 
         Returns:
             The results in input order.
@@ -277,7 +279,9 @@ class Pool:
             result.set_empty()
             return result
         if chunksize is None:
-            chunksize = math.ceil(len(items) / (CHUNKS_PER_SLOT * self._processes))
+            may_grow = submission_of(self._dispatcher.executor).session.job.may_grow
+            slots = max(self._processes, GROWING_SLOTS if may_grow else 1)
+            chunksize = math.ceil(len(items) / (CHUNKS_PER_SLOT * slots))
         _check_chunksize(chunksize)
         if chunksize == 1 and kind is Chunk:  # Items and results that are not in a list are cheaper to send.
             result.start(Plain(func, name), items, are_chunks=False)

@@ -105,8 +105,8 @@ class CallRunner:
 
     def _start_task(self, call: Call[Any], task: StartTask) -> None:
         self.by_task[task.task] = call
-        prints = call.request is not None and call.request.options["prints"]
-        self._job.start(task, self._on_task_end, call if prints else None)
+        prints = None if call.request is None else call.request.options["prints"]
+        self._job.start(task, self._on_task_end, prints, call)
         self._arguments.on_task(call)
 
     def kill(self, call: Call[Any]) -> None:

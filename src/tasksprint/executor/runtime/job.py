@@ -36,6 +36,7 @@ class ExecutorJob:
         # The session's thread writes, and any thread reads:
         self.cluster: Future[OpenBackend] = Future()  # Resolved when the cluster has been started or reached.
         self.workers = settings.workers or 1
+        self.may_grow = False  # Whether `workers` is the size of a cluster that may get many more machines.
         self.first_task = 1  # The number of the first task of this process.
         # The session's thread, after `open`:
         self.calls: CallerJob
@@ -52,11 +53,13 @@ class ExecutorJob:
         self.calls.parent_folder, self.first_task = cluster.folder, self.calls.next_task
         self.calls.is_temporary = self.backend.is_temporary
         self.clients = ClientList(self.calls.query)
-        self._output = OutputRelay(self.thread, self.log_poller, self._on_task_end)
+        self._output = OutputRelay(self.thread, self.log_poller, self._on_task_end, shows_all=settings.on_own_cluster)
 
     async def close(self) -> None:
-        self._output.close()
-        await self.calls.close()
+        try:
+            await self._output.close()
+        finally:
+            await self.calls.close()
 
     async def cancel(self) -> None:
         await self.cluster.result().connection.answer(lambda request: CancelRequest(request, self.calls.job_id))
@@ -65,6 +68,7 @@ class ExecutorJob:
         # Include what an autoscaler can add. It sees only the calls that were sent, and `map` sends a few per worker.
         live = sum(row["slots"] for row in (await self.clients.get()).values())
         self.workers = live + self.clients.spare_slots or 1
+        self.may_grow = not live or self.clients.is_autoscaled or self.settings.on_own_cluster
 
     async def follow_slots(self, is_busy: Callable[[], bool]) -> None:
         while True:
@@ -78,11 +82,12 @@ class ExecutorJob:
 
     # --- Tasks ---
 
-    def start(self, task: StartTask, on_end: Callable[[End], None], prints_as: object = None) -> None:
-        """Start a task. With `prints_as`, its output is printed under that name before `on_end` is called."""
+    def start(
+        self, task: StartTask, on_end: Callable[[End], None], prints: bool | None = None, name: object = None
+    ) -> None:
+        """Start a task. With `prints`, its output is printed under `name` before `on_end` is called."""
         self._handlers[task.task] = on_end
-        if prints_as is not None:
-            self._output.begin(prints_as, task.task)
+        self._output.begin(task.task, prints, name)
         self.calls.start(task)
 
     def adopt(self, task: int, on_end: Callable[[End], None]) -> None:

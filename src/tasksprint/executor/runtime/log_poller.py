@@ -45,6 +45,12 @@ class LogPoller:
         self._listed = self._answered.get(LEADER, 0)
         await self._ask(sorted({*self.addresses.values()}), self._read)
 
+    async def poll_last(self, expected: Iterable[str]) -> None:
+        """Run a round that also asks the clients whose earlier request is pending, as its answer may be outdated."""
+        if self._requests:
+            await asyncio.wait(self._requests.values(), timeout=ROUND_S)
+        await self.poll(expected)
+
     def has_read(self, client: str, after_round: int) -> bool:
         """Return whether a later round has read the client's log, or has found that there is no such client."""
         address = self.addresses.get(client)

@@ -1,12 +1,18 @@
-"""Shows the output of calls with `prints=True` while they run, by polling the clients.
+"""Shows the output of calls while they run, by polling the clients.
 
-When such a call ends, its outcome is held back until the clients have been polled once more. The user thus sees the
-call's output before its result.
+When a call with `prints=True` ends, its outcome is held back until the clients have been polled once more. The user
+thus sees the call's output before its result.
+
+The logs of a cluster that the script has started are deleted with it, so there the output of other calls is shown too.
+Their outcomes do not wait for it. A client merges a node's two streams, so it goes to standard error, where a warning
+cannot get into the script's results.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import sys
 from collections.abc import Callable
 
 from tasksprint.executor.runtime.log_poller import LogPoller
@@ -14,56 +20,77 @@ from tasksprint.executor.runtime.thread import SessionThread
 from tasksprint.submitter.caller_job import End
 from tasksprint.wire import node_output
 
+UNHURRIED_S = 1.0  # The additional pause between two polls while no call has the option `prints`.
+
 
 class OutputRelay:
-    """Prints each line of the running calls with the name of its call. It belongs to the session's thread."""
+    """Prints each line of the running calls. It belongs to the session's thread."""
 
     def __init__(
         self,
         thread: SessionThread,
         log_poller: Callable[[str, Callable[[bytes], int]], LogPoller],
         on_end: Callable[[End], None],
+        *,
+        shows_all: bool,
     ) -> None:
-        """Create the relay. `on_end` is called with each call's outcome once all of its output has been printed."""
+        """Create the relay. `on_end` is called with each outcome that was held back, after the call's output."""
         self._thread, self._log, self._on_end = thread, log_poller("said", self._print), on_end
-        self._calls: dict[int, object] = {}  # The calls and streams whose output is relayed, by task number.
+        self._shows_all = shows_all
+        # The calls and streams whose outcomes are held back, by task number. None stands for one with `prints=False`.
+        self._calls: dict[int, object] = {}
         self._ends: list[End] = []
+        self._clients: set[str] = set()  # The clients on which tasks have ended since the latest poll.
         self._has_ends = asyncio.Event()
         self._poller: asyncio.Task[None] | None = None
 
-    def begin(self, call: object, task: int) -> None:
-        self._calls[task] = call
-        if self._poller is None:
+    def begin(self, task: int, prints: bool | None, name: object) -> None:
+        if prints or (self._shows_all and prints is not None):
+            self._calls[task] = name if prints else None
+        if self._poller is None and (self._calls or self._shows_all):
             self._poller = self._thread.in_background(self._poll())
 
     def holds_back(self, end: End) -> bool:
-        """If the task's output is being relayed, hold back its outcome until the next poll and return True."""
+        """If the call's outcome must follow its output, hold it back until the next poll and return True."""
+        if self._poller is not None and end.client:
+            self._clients.add(end.client)
         if end.task not in self._calls:
             return False
         self._ends.append(end)
         self._has_ends.set()
         return True
 
-    def close(self) -> None:
-        if self._poller is not None:
-            self._poller.cancel()
-        self._log.close()
+    async def close(self) -> None:
+        """Show the output that no outcome has waited for, and stop polling."""
+        try:
+            if self._poller is not None:
+                self._poller.cancel()
+                if self._shows_all:
+                    await self._log.poll_last(self._clients)
+        finally:
+            self._log.close()
 
     async def _poll(self) -> None:
-        while self._calls:
+        while self._calls or self._shows_all:
             self._has_ends.clear()
-            ends, self._ends = self._ends, []
-            await self._log.poll(end.client for end in ends)
+            ends, self._ends, clients = self._ends, [], set(self._clients)
+            await self._log.poll(clients)
+            self._clients -= clients
             for end in ends:
                 del self._calls[end.task]
                 self._on_end(end)
+            if self._shows_all and not self._calls:
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self._has_ends.wait(), UNHURRIED_S)
             await self._log.pause(self._has_ends)
         self._poller = None
 
     def _print(self, data: bytes) -> int:
         output = node_output.decode(data)
         for task, text in output.texts:
-            if task in self._calls:
-                for line in text.removesuffix("\n").split("\n"):
-                    print(f"{self._calls[task]}: {line.rpartition(chr(13))[2]}", flush=True)
+            lines = (line.rpartition("\r")[2] for line in text.removesuffix("\n").split("\n"))
+            if (call := self._calls.get(task)) is not None:
+                print(*(f"{call}: {line}" for line in lines), sep="\n", flush=True)
+            elif self._shows_all and task not in self._calls:
+                print(*lines, sep="\n", file=sys.stderr, flush=True)
         return output.next_offset

@@ -1,0 +1,48 @@
+"""The working directory of calls on a cluster: the script's own if it is shared, or else one that ends with the job."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+
+from tasksprint.worker.pickling import notices
+
+FILES_ARE_DELETED = (
+    "a call has created a file in its working directory on the cluster, which is deleted when the job ends: "
+    "to keep such a file, give it an absolute path on a shared file system, or return its content"
+)
+
+
+def enter_shared(path: str, inode: int) -> None:
+    """Enter the script's directory, or warn if this machine has none or another one under that path.
+
+    The machines that mount a shared file system agree on its inode numbers, but not on its device number.
+    """
+    with suppress(OSError):
+        if os.stat(path).st_ino == inode:
+            return os.chdir(path)
+    notices.warn(
+        f"some machines do not share the script's working directory, {path}, so relative paths do not lead to its "
+        "files: start the script on a shared file system, or send the files with Executor(files=[...])"
+    )
+
+
+class JobDirectory:
+    """A directory that is deleted with the job. It notices when calls create files in it."""
+
+    def __init__(self, path: str) -> None:
+        self._path, self._changed_ns = path, 0
+        self._known = self._names()
+
+    def warn_of_new_files(self) -> None:
+        with suppress(OSError):
+            if (changed_ns := os.stat(self._path).st_mtime_ns) != self._changed_ns:
+                self._changed_ns = changed_ns
+                if self._names() - self._known:
+                    notices.warn(FILES_ARE_DELETED)
+
+    def _names(self) -> set[str]:
+        """List the entries, except for hidden ones and bytecode, which TaskSprint and Python create."""
+        with suppress(OSError):
+            return {name for name in os.listdir(self._path) if not name.startswith((".", "__pycache__"))}
+        return set()

@@ -1,0 +1,100 @@
+"""An Executor on a `Cluster` that its script has started, as with `Cluster.slurm`, and on one that it has not."""
+
+import os
+import re
+import warnings
+from pathlib import Path
+
+import pytest
+from tests.waiting import wait_until
+
+from tasksprint import Cluster, Executor, Pool
+from tasksprint.dashboard import timeline
+from tasksprint.worker import working_directory
+from tasksprint.worker.pickling import notices
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster.local(slots=1) as started:
+        yield started
+
+
+def as_long_running(cluster):
+    return {"address": cluster.address, "cluster": cluster.name, "secret_file": cluster.secret_file}
+
+
+def test_calls_run_in_the_directory_of_the_script(cluster, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("given").write_text("42")
+    with warnings.catch_warnings(), Executor(cluster) as ex:
+        warnings.simplefilter("error")
+        assert list(ex.map(lambda name: Path(name).write_text(Path("given").read_text()), "ab")) == [2, 2]
+    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == dict.fromkeys(["given", "a", "b"], "42")
+
+
+@pytest.mark.parametrize("name", ["other", "missing"])
+def test_another_directory_under_the_same_path_is_not_entered(tmp_path, monkeypatch, name):
+    (tmp_path / "other").mkdir()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(notices, "warn", (warned := []).append)
+    working_directory.enter_shared(str(tmp_path / name), tmp_path.stat().st_ino)
+    assert (Path.cwd(), len(warned)) == (tmp_path.resolve(), 1)
+
+
+@pytest.mark.parametrize("has_files", [False, True])
+def test_a_file_that_will_be_deleted_with_the_job_causes_a_warning(cluster, tmp_path, monkeypatch, has_files):
+    monkeypatch.chdir(tmp_path)
+    Path("helper_of_test.py").write_text("")
+    with Executor(cluster, files=["helper_of_test.py"]) if has_files else Executor(**as_long_running(cluster)) as ex:
+        with warnings.catch_warnings():
+            warnings.simplefilter("error")
+            ex.submit(lambda: (Path("scratch").touch(), os.remove("scratch"), os.mkdir("__pycache__"))).result()
+        with pytest.warns(RuntimeWarning, match="deleted when the job ends"):
+            ex.submit(Path("result.csv").touch).result()
+    assert os.listdir() == ["helper_of_test.py"]
+
+
+def test_the_output_of_calls_reaches_the_script(cluster, capfd):
+    with Executor(cluster) as ex:
+        ex.options(prints=False).submit(print, "only for the log").result()
+        ex.options(prints=True).submit(print, "with its name").result()
+        list(ex.map(print, range(300)))
+    with Pool(address=cluster) as pool:  # This block ends without waiting for anything.
+        pool.apply(os.write, (2, b"last\n"))
+    with Executor(**as_long_running(cluster)) as ex:
+        ex.submit(print, "only for the log").result()
+    out, err = capfd.readouterr()
+    assert out.endswith(": with its name\n") and out.count("\n") == 1
+    assert sorted(err.splitlines()) == sorted([*map(str, range(300)), "last"])
+
+
+def test_a_pool_makes_enough_chunks_for_the_machines_that_may_come(cluster):
+    def chunks(pool):
+        """Count the copies of the function, since the items of a chunk share one."""
+        return pool.map(lambda _, seen=[]: seen.append(0) or len(seen), range(100)).count(1)
+
+    with Pool(address=cluster) as own, Pool(**as_long_running(cluster)) as fixed, Pool(2, address=cluster) as limited:
+        assert (chunks(own), chunks(fixed), chunks(limited)) == (100, 4, 8)
+
+
+def test_an_ended_job_still_shows_its_failed_calls(cluster):
+    with Executor(cluster) as ex:
+        assert ex.submit(int, "x").exception() and ex.submit(int, "1").result()
+    (job,) = [each for each in cluster.jobs() if each.tasks_failed]
+    assert re.search(r"1 of 2 tasks failed \(task . \(int\) raised ValueError", cluster.job(job.id).why())
+
+
+def test_a_timeline_says_that_a_client_has_left():
+    with Cluster.local(clients=2, slots=1) as cluster, Executor(cluster) as ex:
+        ex.submit(int).result()
+        (job,) = cluster.jobs()
+
+        def gaps():
+            return cluster._call(lambda connection: timeline.of_cluster(connection, job.id)).gaps
+
+        assert gaps() == []
+        cluster.drain(cluster.clients()[0].id)
+        wait_until(lambda: gaps() == ["1 client left the cluster, so tasks may be missing"], "the client has left")
