@@ -52,6 +52,20 @@ with Cluster.dask(sys.argv[1]) as cluster, Executor(cluster) as ex:
     print(ex.submit(len, bytes(1 << 20)).result(), cluster.secret_file, flush=True)
     ex.submit(__import__("time").sleep, 1000).result()
 """
+CLOSED = """
+from distributed import LocalCluster
+from tasksprint import Cluster, Executor
+
+with LocalCluster(n_workers=2, threads_per_worker=1, processes=False, dashboard_address=None, protocol="tcp") as dask:
+    with Cluster.dask(dask) as cluster, Executor(cluster) as ex:
+        ex.submit(abs, 1).result()
+    print([name for worker in dask.workers.values() for name in worker.plugins if name == cluster.name])
+"""
+
+
+def test_the_clients_have_stopped_before_the_dask_cluster_is_closed(network: Network) -> None:
+    done = network.host("desk").run(sys.executable, "-c", CLOSED, timeout_s=TIMEOUT_S)
+    assert done.stdout.strip() == "[]" and "Traceback" not in done.stderr
 
 
 @pytest.mark.skipif(not shutil.which("/usr/sbin/sge_execd"), reason="needs Grid Engine")

@@ -11,7 +11,7 @@ import logging
 import secrets
 import tempfile
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -21,7 +21,7 @@ import msgspec
 from tasksprint.api.connect import ClusterAddress
 from tasksprint.local.errors import LocalError
 from tasksprint.local.member_file import MemberFile
-from tasksprint.local.owned_host import OwnedHost
+from tasksprint.local.owned_host import STOP_S, OwnedHost
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import write_private
@@ -66,7 +66,14 @@ class ClusterOnDask:
             dask.subscribe_topic(self._name, lambda event: _logger.warning("%s", event[1]))
             for plugin in _plugins(self._name, tokens.write(token), dask.id):
                 await dask.register_plugin(plugin)
+            stack.push_async_callback(self._stop_clients, dask)
             yield await stack.enter_async_context(self.address.connect())
+
+    async def _stop_clients(self, dask: Any) -> None:
+        """Wait until the clients have stopped, because the script may close the Dask cluster next."""
+        if dask.status == "running":
+            with suppress(Exception):  # A worker or the scheduler may have gone. `Cleanup` does what remains.
+                await asyncio.wait_for(dask.unregister_worker_plugin(self._name), CONNECT_TIMEOUT_S + STOP_S)
 
     async def _connect(self) -> Any:
         try:
@@ -101,7 +108,9 @@ def _plugins(cluster: str, token: str, owner: str) -> list[Any]:
 
         async def remove(self, scheduler: Any) -> None:
             scheduler.remove_plugin(cluster)
-            await scheduler.handlers["unregister_worker_plugin"](None, name=cluster)
+            # The script may have unregistered the plugin itself, and workers may be closing.
+            with suppress(ValueError, OSError):
+                await scheduler.handlers["unregister_worker_plugin"](None, name=cluster)
 
     class Clients(WorkerPlugin):  # type: ignore[misc]
         name = cluster
