@@ -258,7 +258,19 @@ def test_the_setup_runs_first_and_stops_the_job_if_it_fails(setup: list[str], la
     options = batch.options_for(checked({"nodes": 1, "setup": setup, "tasksprint": "sh -c 'echo $WORD'"}))
     script = batch.submission("lab", [0], options).script
     done = subprocess.run(["sh", "-c", f"SLURM_ARRAY_TASK_ID=0\n{script}"], capture_output=True, text=True, check=False)
-    assert (done.stdout + done.stderr).strip().endswith(last_line)
+    assert (done.stdout or done.stderr).strip().endswith(last_line)
+
+
+@pytest.mark.parametrize(
+    ("command", "output"),
+    [("echo no such; echo module >&2; false", ": no such module"), ("printf x; false", ": x"), ("false", "")],
+)
+def test_a_failed_setup_command_is_reported_with_its_own_output(tmp_path: Path, command: str, output: str) -> None:
+    script = batch.submission("lab", [0], batch.options_for(checked({"nodes": 1, "setup": ["echo a", command]}))).script
+    with open(tmp_path / "log", "a") as log:
+        for _ in range(2):  # Jobs append to the log.
+            subprocess.run(["sh", "-c", script], stdout=log, stderr=log, check=False)
+    assert batch.last_line(tmp_path / "log") == f"the setup command `{command}` failed with exit code 1{output}"
 
 
 @pytest.mark.parametrize(

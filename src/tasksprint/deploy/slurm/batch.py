@@ -35,6 +35,7 @@ CPU_OPTIONS = (
 # daemons.
 UNSET = "SSH_CONNECTION TASKSPRINT_COORDINATORS TASKSPRINT_CLUSTER TASKSPRINT_SECRET_FILE"
 LOG_END_BYTES = 4096
+SETUP_OUTPUT_CHARS = 600
 JOINED = "joined"  # The name of the file that shows in a machine's directory that its latest job's client has joined.
 
 
@@ -190,12 +191,18 @@ def clients_of(cluster: str, number: int, options: BatchOptions) -> tuple[str, .
 
 
 def last_line(path: Path) -> str:
-    """Return the last line of a log, for an error message."""
+    """Return the last line of a log, for an error message. A failed setup command is followed by its output."""
     text = ""
     with suppress(OSError), open(path, "rb") as log:
         log.seek(max(0, path.stat().st_size - LOG_END_BYTES))
         text = log.read().decode(errors="replace")
-    return text.strip().rpartition("\n")[2].removeprefix("tasksprint: ") or "its log is empty"
+    before, marker, failure = text.strip().rpartition(shell_lines.SETUP_FAILED)
+    if not marker or "\n" in failure:
+        return text.strip().rpartition("\n")[2].removeprefix("tasksprint: ") or "its log is empty"
+    output = " ".join(before.rpartition(shell_lines.SETUP_BEGINS)[2].partition("\n")[2].split())
+    if len(output) > SETUP_OUTPUT_CHARS:  # Programs put the cause first or last.
+        output = f"{output[: SETUP_OUTPUT_CHARS // 2]} ... {output[-SETUP_OUTPUT_CHARS // 2 :]}"
+    return (marker + failure).removeprefix("tasksprint: ") + (output and f": {output}")
 
 
 def log_summary(path: Path) -> str:

@@ -23,6 +23,8 @@ END_TIME = (
     "case $tasksprint_end in *[!0-9]*) tasksprint_end= ;; esac",
     "export TASKSPRINT_END_TIME=$tasksprint_end",
 )
+# These two messages enclose the output of a setup command that has failed, in the job's log.
+SETUP_BEGINS, SETUP_FAILED = "tasksprint: running the setup command ", "tasksprint: the setup command "
 
 
 def setup(commands: Sequence[str]) -> list[str]:
@@ -37,7 +39,9 @@ def setup(commands: Sequence[str]) -> list[str]:
     lines = [DEFINE_MODULE] if re.search(r"\b(module|ml)\b", text) else []
     lines += [f"tasksprint_variables() {{ {LIST_VARIABLES}; }}", "tasksprint_before=$(tasksprint_variables)"]
     for command in commands:
-        error = shlex.quote(f"tasksprint: the setup command `{' '.join(command.split())}` failed with exit code")
+        shown = f"`{' '.join(command.split())}`"
+        error = shlex.quote(f"{SETUP_FAILED}{shown} failed with exit code")
+        lines.append(f"printf '%s\\n' {shlex.quote(SETUP_BEGINS + shown)} >&2")
         lines.append(f"eval {shlex.quote(command)} || {{ echo {error} $? >&2; exit 1; }}")
     exported = "".join(f"{name}," for name in re.findall(r"\bexport +(?!SLURM_)([A-Za-z]\w*)", text, re.ASCII))
     changed = """$(tasksprint_variables | grep -avxF -e "$tasksprint_before" | cut -d= -f1 | tr '\\n' ,)"""
