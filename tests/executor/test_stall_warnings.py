@@ -63,3 +63,17 @@ def test_a_call_that_no_machine_can_run_fails_on_a_local_cluster(monkeypatch, ca
     run_checks(3, lambda call, why: failed.append((call, why)))
     assert failed == [("call 1 (f)", NEEDS)]
     assert not caplog.records
+
+
+@pytest.mark.parametrize(("fail", "expected"), [(None, ["call 1 (f) first", "call 1 (f) second"]), (print, [])])
+def test_each_death_of_a_remote_client_causes_one_warning(caplog, fail, expected) -> None:
+    warnings = stall_warnings.StallWarnings(CALLS, fail)
+    for reason in ("first", "first", "second"):
+        rows = [{"task": task, "code": "client_died", "reason": reason} for task in (1, 2, 3)]
+        warnings.read({"restarted_tasks": rows}, 1)
+    assert caplog.messages == expected
+
+
+def test_an_outage_behind_a_tunnel_does_not_promise_the_grace_time(caplog) -> None:
+    stall_warnings.StallWarnings(CALLS, None).warn_of_outage(["127.0.0.1:7101"])
+    assert "tunnel at 127.0.0.1:7101" in caplog.text and "`name`" in caplog.text and "grace_s" not in caplog.text

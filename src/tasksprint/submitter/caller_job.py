@@ -567,7 +567,11 @@ class CallerJob:
         if not self._over:
             if reason.endswith(CALLER_GONE):
                 grace_s = self._spec.grace_ms / 1000
-                reason += f": its connection was closed, or this process was silent for {grace_s:g} s (the grace time)"
+                reason += ": " + (
+                    "the tunnel to the cluster was closed or interrupted. An Executor with a `name` survives that"
+                    if self._connection.tunnels
+                    else f"its connection was closed, or this process was silent for {grace_s:g} s (the grace time)"
+                )
             self._over = reason
             self._changed.set()
             self._opened.set()

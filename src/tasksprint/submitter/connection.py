@@ -73,6 +73,11 @@ class ClusterConnection:
         """The addresses with which to ask each coordinator once."""
         return [address for address in self.coordinators if address not in self._tunnels]
 
+    @property
+    def tunnels(self) -> list[str]:
+        """The addresses that the user has given, if they are the ends of tunnels or proxies."""
+        return list(self._tunnels)
+
     async def answer(self, make: Callable[[int], wire.ToCoordinator]) -> bytes:
         """Send the request that `make` builds from a request number, and return the data of the leader's answer.
 

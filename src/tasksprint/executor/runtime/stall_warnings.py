@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from tasksprint.executor.futures import Call
@@ -49,7 +49,7 @@ async def report_stalls(
         try:
             warnings.read(await connection.query(queries.JobStatus(job_id)), stalled_s)
         except ClusterUnavailable:
-            warnings.warn_of_outage()
+            warnings.warn_of_outage(connection.tunnels)
         except ClusterError:
             pass  # The calls' futures report that the job is over.
         delay_s = min(2 * delay_s, AUTOSCALED_S if warnings.is_autoscaled else CHECK_MAX_S)
@@ -62,6 +62,7 @@ class StallWarnings:
     def __init__(self, calls: dict[int, Call[Any]], fail: Fail | None) -> None:
         self._calls, self._fail = calls, fail
         self._reported: set[tuple[int, str]] = set()
+        self._reported_restarts: set[tuple[int, str]] = set()
         self._has_reported_limit = self._has_reported_outage = False
         self._autoscaler_error = ""  # The latest one that was reported.
         self.is_autoscaled = False
@@ -70,6 +71,9 @@ class StallWarnings:
         autoscaler = status.get("autoscaler", {})
         self.is_autoscaled, self._has_reported_outage = bool(autoscaler), False
         why, error = autoscaler.get("why", ""), autoscaler.get("error", "")
+        # A task that has got a machine is reported again if it loses it.
+        stuck = {row["task"] for row in status.get("unplaceable_tasks", ())}
+        self._reported = {key for key in self._reported if key[0] in stuck}
         if error or not autoscaler or stalled_s >= AUTOSCALED_S:
             rows = zip(status.get("unplaceable_tasks", ()), status.get("unplaceable", ()), strict=False)
             for row, sentence in rows:
@@ -79,14 +83,20 @@ class StallWarnings:
             self._autoscaler_error = error
             _logger.warning("the cluster may get fewer machines than it needs: %s", error)
         for row in status.get("restarted_tasks", ()):
-            if (row["task"], row["reason"]) not in self._reported:
-                self._reported.add((row["task"], row["reason"]))
-                _logger.warning("%s %s", self._calls.get(row["task"]) or f"task {row['task']}", row["reason"])
+            self._report_restart(row)
         # Waiting for a limit is normal, so one warning is enough.
         for row in status.get("limited_tasks", ()) if self._fail is None else ():
             if not self._has_reported_limit and (call := self._calls.get(row["task"])) is not None:
                 self._has_reported_limit = True
                 _logger.warning("%s %s", call, row["reason"])
+
+    def _report_restart(self, row: dict[str, Any]) -> None:
+        call, has_died = self._calls.get(row["task"]), row.get("code") == "client_died"
+        # A death restarts every call that the client had, so one of them stands for all.
+        key = (0 if has_died else row["task"], row["reason"])
+        if key not in self._reported_restarts and not (has_died and (call is None or self._fail is not None)):
+            self._reported_restarts.add(key)
+            _logger.warning("%s %s", call or f"task {row['task']}", row["reason"])
 
     def _report_unplaceable(self, row: dict[str, Any], sentence: str, suffix: str) -> None:
         call, reason = self._calls.get(row["task"]), row["reason"] + suffix
@@ -100,9 +110,17 @@ class StallWarnings:
         elif self._fail is None or row["code"] != Obstacle.NO_CLIENT:
             _logger.warning("%s", f"{call} {reason}" if call is not None else sentence + suffix)
 
-    def warn_of_outage(self) -> None:
-        if self._fail is None and not self._has_reported_outage:
-            self._has_reported_outage = True
+    def warn_of_outage(self, tunnels: Sequence[str]) -> None:
+        if self._fail is not None or self._has_reported_outage:
+            return
+        self._has_reported_outage = True
+        if tunnels:
+            _logger.warning(
+                "no coordinator answers through the tunnel at %s. If it has closed, open it again: the calls of an "
+                "Executor with a `name` continue meanwhile, but those of others are cancelled",
+                ", ".join(tunnels),
+            )
+        else:
             _logger.warning(
                 "no coordinator answers, so the calls wait for up to `grace_s` seconds; if `tasksprint up` has started "
                 "the cluster, run that command again"
