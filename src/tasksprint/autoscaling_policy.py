@@ -8,9 +8,12 @@ cluster's demand with the batch system's queue. This module does no I/O, so the 
 2. Every allocation in the queue counts against the maximum, in whatever state. Towards the target count only those
    that have a live client, are pending, or have just started.
 3. A running allocation is drained when it has been idle for a while, is near its time limit, or is outdated. Its
-   replacement is requested ahead of that, if the maximum allows it.
+   replacement is requested ahead of that, if the maximum allows it. An allocation that the target needs is kept even
+   if it is idle, because it would be requested again.
 4. A failed submission, or an allocation whose client never joins, delays the next submission exponentially.
 5. If there are several kinds of allocation, each task counts for one kind, and these rules apply to each kind.
+6. Tasks that the running allocations have too little time left for get new ones. At the maximum, idle allocations are
+   drained to make room. Tasks wait for that only while the batch system starts allocations promptly.
 
 The queue is the only durable state. `Memory` holds timers and estimates, and a restarted autoscaler begins without
 them. The one thing that the queue may not show is a submission that timed out or was interrupted, because the batch
@@ -42,6 +45,7 @@ START_S, LOST_S = 120.0, 15.0
 # An allocation that has lost its client for this long is cancelled if its replacement would exceed the maximum.
 BLOCKING_S = 45.0
 DRAIN_MAX_S = 600.0  # Draining begins this long before the time limit, or a fifth of the limit if that is shorter.
+PROMPT_S = 120.0  # The batch system is prompt if the client of a new allocation joins within this time.
 PENDING_MAX = 16  # The maximum number of allocations that may wait in the batch system's queue at a time.
 
 
@@ -103,6 +107,8 @@ class Memory(Struct, frozen=True):
     idle_since_s: dict[str, float] = {}
     # For each running allocation without a live client, the time since which it has had none.
     absent_since_s: dict[str, float] = {}
+    requested_s: dict[str, float] = {}  # For each allocation that has not started a client, when it was first seen.
+    is_slow: bool = False  # Whether the latest allocations took longer than PROMPT_S to start.
 
 
 class Plan(Struct, frozen=True):
@@ -154,10 +160,17 @@ def decide_for_kinds(
             # The tasks of other kinds run on these clients too, but must not keep them, and their GPUs, allocated.
             clients = [replace(client, idle_ms=math.ceil(1000 * rules[kind].idle_s)) for client in clients]
         own = [one for one in queue if one.kind == kind]
-        share = Demand(tasks, clients, 0 if index else demand.voters)
+        refused = [pair for pair in demand.refused if kind_of[pair[0]] == kind]
+        share = Demand(tasks, clients, 0 if index else demand.voters, refused)
         after[kind], plans[kind] = decide(rules[kind], memories[kind], now_s, own, share, taken)
         taken.update(plans[kind].submit)
     return after, plans
+
+
+def replaceable(memories: Mapping[str, Memory], queue: Sequence[Allocation]) -> list[str]:
+    """Return the clients that have a time limit, and for which a new allocation could probably be had soon."""
+    prompt = {kind for kind, one in memories.items() if not (one.is_slow or one.rejections or one.failed_starts)}
+    return [client for one in queue if one.kind in prompt and one.limit_s < math.inf for client in one.clients]
 
 
 def unserved(rules: Mapping[str, Rules], memories: Mapping[str, Memory], demand: Demand) -> list[Need]:
@@ -197,11 +210,18 @@ def decide(
     absent_s = {id: now_s - since_s for id, since_s in memory.absent_since_s.items()}
     lost = [one for one in running if one.id in absent_s and absent_s[one.id] >= _patience_s(one)]
     staying = [one for one in running if one not in lost and not (one.id in joined and joined[one.id].draining)]
-    drain = _to_drain(rules, memory, now_s, staying, joined)
-    leaving = {one.id for one, _ in drain}
-    lasting = sum(one.id not in leaving and not one.outdated and one.left_s > 2 * one.drain_s for one in staying)
-
+    drain = _to_drain(rules, memory, now_s, staying, joined, target)
     pending = [one for one in queue if one.phase is Phase.PENDING and not one.outdated]
+    coming = len(pending) + sum(one.id not in joined and not one.has_started for one in staying)
+    fresh = math.ceil(min(rules.maximum, _allocations_needed(rules, memory.offers, Demand(demand.refused, []))))
+    room = rules.maximum - len(pending) - len(staying) + len(drain)
+    drained = {one for one, _ in drain}
+    idle = [one for one in staying if one.id in joined and joined[one.id].idle_ms and one not in drained]
+    oldest = sorted(idle, key=lambda one: one.left_s)[: max(0, fresh - coming - room)]
+    drain += [(one, "it ends too soon for the tasks that wait") for one in oldest]
+    leaving = {one.id for one, _ in drain}
+    lasting = sum(one.id not in leaving and _is_lasting(one) for one in staying)
+
     is_blocked = len(queue) >= rules.maximum and lasting + len(pending) < target
     cancel = [
         (one, "it has no live client")
@@ -209,7 +229,7 @@ def decide(
         if absent_s[one.id] >= (BLOCKING_S if is_blocked and one.has_started else JOIN_S)
     ]
     cancel += [(one, "its options are outdated") for one in queue if one.phase is Phase.PENDING and one.outdated]
-    surplus = min(len(pending), lasting + len(pending) - target)
+    surplus = min(len(pending), lasting + len(pending) - target, coming - fresh)
     # A place in the batch system's queue is valuable, so cancel surplus pending allocations only after the idle
     # timeout, unless the maximum was lowered.
     surplus_since_s = min(memory.surplus_since_s, now_s) if surplus > 0 else math.inf
@@ -219,7 +239,8 @@ def decide(
     # If some allocation is running, request more only if the demand lasts for two rounds, to ignore short bursts.
     wanted = max(rules.minimum, min(target, memory.target)) if lasting else target
     batch = 1 if memory.failed_starts else max(1, PENDING_MAX >> 2 * memory.rejections)
-    new = min(wanted - lasting - len(pending), rules.maximum - len(queue), PENDING_MAX - len(pending), batch)
+    missing = max(wanted - lasting - len(pending), fresh - coming)
+    new = min(missing, rules.maximum - len(queue), PENDING_MAX - len(pending), batch)
     used = {*taken, *(one.number for one in queue)}
     free = (number for number in count() if number not in used)
     submit = list(islice(free, max(0, new))) if now_s >= memory.not_before_s else []
@@ -257,8 +278,14 @@ def _observe(memory: Memory, now_s: float, queue: Sequence[Allocation], joined: 
     elif memory.unproven - alive:
         not_before_s = max(memory.not_before_s, now_s + _backoff_s(memory.failed_starts + 1))
         memory = replace(memory, failed_starts=memory.failed_starts + 1, not_before_s=not_before_s)
+    starting = (one for one in queue if one.phase is not Phase.ENDING and not one.has_started)
+    requested_s = {one.id: memory.requested_s.get(one.id, now_s) for one in starting if one.id not in joined}
+    new = [memory.requested_s.get(id, now_s) for id in joined if id not in memory.idle_since_s]
+    is_late = any(now_s - since_s > PROMPT_S for since_s in [*new, *requested_s.values()])
     return replace(
         memory,
+        requested_s=requested_s,
+        is_slow=is_late or (memory.is_slow and not new),
         unproven=(memory.unproven & alive) - proven,
         offers=memory.offers | {joined[one.id].offer for one in queue if one.id in joined and not one.outdated},
         idle_since_s={
@@ -273,7 +300,7 @@ def _observe(memory: Memory, now_s: float, queue: Sequence[Allocation], joined: 
 
 
 def _to_drain(
-    rules: Rules, memory: Memory, now_s: float, staying: list[Allocation], joined: dict[str, ClientLoad]
+    rules: Rules, memory: Memory, now_s: float, staying: list[Allocation], joined: dict[str, ClientLoad], target: int
 ) -> list[tuple[Allocation, str]]:
     """Choose the allocations to drain among those that are running and not yet leaving."""
     drain, others = [], []
@@ -284,13 +311,22 @@ def _to_drain(
             others.append(one)
     # Drain the idle allocation with the least time left first. Otherwise its replacement might be drained instead.
     others.sort(key=lambda one: (now_s - memory.idle_since_s[one.id] < rules.idle_s, one.left_s, -one.number))
+    spare = sum(map(_is_lasting, others)) - target
     for index, one in enumerate(others):
-        remaining = len(others) - index
+        remaining, is_idle = len(others) - index, now_s - memory.idle_since_s[one.id] >= rules.idle_s
         if remaining > rules.maximum:
             drain.append((one, "the maximum was lowered"))
-        elif remaining > rules.minimum and now_s - memory.idle_since_s[one.id] >= rules.idle_s:
+        elif remaining > rules.minimum and is_idle and (spare > 0 or not _is_lasting(one)):
             drain.append((one, "it is idle"))
+        else:
+            continue
+        spare -= _is_lasting(one)
     return drain
+
+
+def _is_lasting(allocation: Allocation) -> bool:
+    """Return whether the allocation needs no replacement yet."""
+    return not allocation.outdated and allocation.left_s > 2 * allocation.drain_s
 
 
 def _allocations_needed(rules: Rules, offers: frozenset[Need], demand: Demand) -> float:

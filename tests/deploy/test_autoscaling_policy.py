@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tasksprint.autoscaling_policy import (
+    PROMPT_S,
     Allocation,
     Memory,
     Phase,
@@ -14,6 +16,7 @@ from tasksprint.autoscaling_policy import (
     after_submission,
     decide,
     decide_for_kinds,
+    replaceable,
     unserved,
 )
 from tasksprint.view.placement.demand import ClientLoad, Demand
@@ -57,6 +60,48 @@ def test_a_replacement_is_requested_before_the_drain(left_s: int, submitted: int
     queue = [running(0, limit_s=3600, left_s=left_s)]
     _, plan = decide(RULES, Memory(), 0, queue, demand(1, *queue))
     assert (len(plan.submit), len(plan.drain)) == (submitted, drained)
+
+
+@pytest.mark.parametrize(("is_draining", "tasks", "drained"), [(False, 1, []), (True, 1, []), (True, 0, [1])])
+def test_an_idle_replacement_is_kept_while_it_would_be_requested_again(is_draining, tasks, drained) -> None:
+    queue = [running(0, limit_s=3600, left_s=500 if is_draining else 1000), running(1, limit_s=3600, left_s=3400)]
+    clients = [ClientLoad("0", OFFER, 0, is_draining), ClientLoad("1", OFFER, 200_000, False)]
+    _, plan = decide(RULES, Memory(idle_since_s={"1": 0}), 200, queue, Demand([(ONE, tasks)], clients))
+    assert [one.number for one, _ in plan.drain] == drained and not plan.submit
+
+
+def refused(*queue: Allocation, idle_ms: int) -> Demand:
+    return replace(demand(1, *queue, idle_ms=idle_ms), refused=[(ONE, 1)])
+
+
+def test_a_task_that_needs_more_time_gets_one_new_allocation() -> None:
+    queue = [running(0, limit_s=3600, left_s=2000)]
+    waiting = refused(*queue, idle_ms=0)
+    memory, plan = decide(RULES, Memory(), 0, queue, waiting)
+    assert plan.submit == [1]
+    for now_s, phase in ((10, Phase.PENDING), (100, Phase.PENDING), (110, Phase.RUNNING)):
+        memory, plan = decide(RULES, memory, now_s, [*queue, Allocation("1", 1, phase)], waiting)
+        assert not (plan.submit or plan.cancel or plan.drain)
+
+
+@pytest.mark.parametrize(("maximum", "idle_ms", "drained"), [(2, 1, [1]), (2, 0, []), (3, 1, [])])
+def test_at_the_maximum_an_idle_allocation_makes_room_for_a_new_one(maximum, idle_ms, drained) -> None:
+    rules, queue = Rules(0, maximum, 60), [running(0, limit_s=3600, left_s=3000), running(1, limit_s=3600, left_s=2000)]
+    waiting = refused(*queue, idle_ms=idle_ms)
+    memory, plan = decide(rules, Memory(), 0, queue, waiting)
+    assert [one.number for one, _ in plan.drain] == drained
+    clients = [replace(client, draining=int(client.id) in drained) for client in waiting.clients]
+    assert not decide(rules, memory, 10, queue, replace(waiting, clients=clients))[1].drain
+
+
+def test_replacements_are_offered_only_while_allocations_start_promptly() -> None:
+    old, memory, offers = running(0, limit_s=3600), Memory(), []
+    late, prompt = Allocation("1", 1, Phase.PENDING), Allocation("2", 2, Phase.PENDING)
+    rounds = [[], [late], [late], [running(1)], [prompt], [running(2)]]
+    for now_s, others in zip((0, 10, 11 + PROMPT_S, 200, 210, 220), rounds, strict=True):
+        memory, _ = decide(RULES, memory, now_s, [old, *others], demand(1, old, *(o for o in others if o.clients)))
+        offers.append(replaceable({"": memory}, [old]))
+    assert offers == [["0"], ["0"], [], [], [], ["0"]]
 
 
 def test_tasks_that_complete_between_rounds_keep_an_allocation() -> None:

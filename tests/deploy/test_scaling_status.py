@@ -7,8 +7,13 @@ from typing import Any
 import msgspec
 import pytest
 
+from tasksprint.autoscaling_policy import Allocation, Memory, Phase, Rules
 from tasksprint.cli.jobs.autoscaler_status import show_autoscaler
+from tasksprint.deploy.slurm.commands import Element
+from tasksprint.deploy.slurm.scaling_status import describe
 from tasksprint.executor.runtime.stall_warnings import StallWarnings
+from tasksprint.view.placement.demand import ClientLoad, Demand
+from tasksprint.view.state.records import Need
 from tasksprint.wire.scaling import AllocationStatus, ScalingStatus
 
 STATUS = msgspec.to_builtins(
@@ -36,6 +41,20 @@ def test_an_executor_warns_of_an_error_at_once_even_if_it_has_machines(caplog: p
     for error, is_stuck in (("first", True), ("first", False), ("second", False), ("second", False)):
         warnings.read(job_status(error, error, is_stuck=is_stuck), 1)
     assert caplog.messages == ["task 1 waits; first", "the cluster may get fewer machines than it needs: second"]
+
+
+def test_an_executor_warns_again_if_a_task_loses_its_machine(caplog: pytest.LogCaptureFixture) -> None:
+    warnings = StallWarnings({}, None)
+    for is_stuck in (True, True, False, True):
+        warnings.read(job_status("", is_stuck=is_stuck), 10)
+    assert caplog.messages == ["task 1 waits"] * 2
+
+
+def test_an_allocation_whose_client_has_joined_is_not_shown_as_pending() -> None:
+    queue = [(Element("7", 0, "PENDING", "Priority", 60, 60), Allocation("7_0", 0, Phase.PENDING, clients=("a",)))]
+    demand = Demand([], [ClientLoad("a", Need(1, (), 0), 0, False)])
+    status = describe("lab", {"": Rules(0, 5, 60)}, {"": Memory()}, 0, queue, demand, "")
+    assert (status.allocations[0].state, status.allocations[0].reason, status.why) == ("RUNNING", "", "")
 
 
 def test_status_lists_the_allocations_and_the_reason(capsys: pytest.CaptureFixture[str]) -> None:

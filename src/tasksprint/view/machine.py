@@ -40,6 +40,7 @@ from tasksprint.view.operations import (
     ProgramChunk,
     Register,
     RemoveJob,
+    Replaceable,
     Reports,
     Restart,
     Save,
@@ -53,7 +54,7 @@ from tasksprint.view.rules import RULES, Rulebook, UnknownRules
 from tasksprint.view.state import snapshot
 from tasksprint.view.state.cluster_state import NO_JOB, ApplyError, Changed, ClusterState, Corrupt, News
 from tasksprint.view.state.records import DONE, Client, Event, JobState
-from tasksprint.view.tasks import dependencies, reports
+from tasksprint.view.tasks import dependencies, reports, time_limits
 
 HOLDERS_LISTED = 3  # The maximum number of clients that are listed as holding one output.
 # The cost of replaying a log entry counts as this many state changes, in addition to the changes that the entry makes.
@@ -524,4 +525,5 @@ HANDLERS: dict[type[AnyOperation], Callable[[ClusterState, Any], None]] = {
     RemoveJob: jobs.remove,
     KeepRule: retained_outputs.set_rule,
     Printed: printed,
+    Replaceable: time_limits.mark_replaceable,
 }

@@ -459,6 +459,12 @@ class Drain(Operation, tag="drain", frozen=True, gc=False):
     left_ms: int = 0  # The time until a batch system ends the client, or 0 if that is unknown.
 
 
+class Replaceable(Operation, tag="replaceable", frozen=True, gc=False):
+    """Records that an autoscaler could soon replace these clients with new ones (see tasks/time_limits.py)."""
+
+    clients: list[str]
+
+
 class Reports(Operation, tag="reports", frozen=True, gc=False):
     """A batch of reports from one client."""
 
@@ -613,7 +619,7 @@ class NewRules(Operation, tag="rules", frozen=True, gc=False):
 AnyOperation = (
     Begin | Tick | Register | Offer | Leave | Reports | ProgramChunk | Submit
     | Decide | Save | Restart | FailJob | HandOver | CancelJob | Collected | Members
-    | Message | Adopt | Calls | CallerGone | Drain | NewRules | RemoveJob | KeepRule | Printed
+    | Message | Adopt | Calls | CallerGone | Drain | NewRules | RemoveJob | KeepRule | Printed | Replaceable
 )  # fmt: skip
 _entry = msgspec.msgpack.Decoder(list[AnyOperation])
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import chain, islice
 from typing import Any
 
-from tasksprint.limits import MIB
+from tasksprint.limits import CLIENT_DEATHS, MIB
 from tasksprint.names import INPUT_FILES_JOB, INTERNAL_TASKS
 from tasksprint.view.actors import status as actor_status
 from tasksprint.view.clients import draining
@@ -31,17 +31,20 @@ from tasksprint.view.state.records import (
     WAITING,
     Client,
     JobState,
+    Need,
     Pause,
     QueueKey,
     Task,
 )
 from tasksprint.view.tasks import time_limits, vote_status, vote_tally
-from tasksprint.view.vocabulary import Obstacle
+from tasksprint.view.vocabulary import DEATH_CAUSES, Obstacle
 
 PAUSES_SHOWN = 3  # The maximum number of paused clients (in backoff after failures) that one explanation lists.
 NEEDS_SHOWN = 20  # The maximum number of resource requirements that are listed because no client meets them.
 BUSY_CLIENTS_NAMED = 8  # The maximum number of clients that an explanation lists because their queues are full.
 LIMITS_READ = 1_000  # The maximum number of limits that are read to find those that a job waits for.
+OPEN_READ = 200  # The maximum number of unfinished tasks that are read to find those whose client has died.
+URGENT_READ = 1_000  # The maximum number of urgent tasks that are read to find those that no client can run.
 INPUTS_READ = 1_000  # The maximum number of a task's inputs that are read to find one that the task waits for.
 
 
@@ -214,7 +217,7 @@ def job(state: ClusterState, job: JobState) -> dict[str, Any]:
         "unplaceable": [why(state, job, task.number) for task in stuck],
         "unplaceable_tasks": [unplaceable_row(state, job, task) for task in stuck],
         "limited_tasks": [unplaceable_row(state, job, task) for task in limited(state, job)],
-        "restarted_tasks": [restarted_row(job, number) for number in islice(job.cut_off, NEEDS_SHOWN)],
+        "restarted_tasks": [restarted_row(job, number) for number in restarted(job)],
         "idle": idle(job),
         "paused": backoff.sentences(state, job),
         "handovers": [cannot_run(leader, reason) for _, leader, reason in job.handovers],
@@ -228,7 +231,23 @@ def unplaceable(state: ClusterState, job: JobState) -> list[Task]:
     """
     keys = list(islice(unmet_queues(state, job), NEEDS_SHOWN))
     queued = [task for key in sorted(keys) if (task := task_queues.first_of(state, key)) is not None]
-    return queued + vote_status.stuck_tasks(state, job)[:NEEDS_SHOWN]
+    others: dict[Need, Task] = {}
+    for task in outside_queues(state, job):
+        others.setdefault(task_queues.need_of(task), task)
+    for key in keys:
+        others.pop(key.need, None)
+    unmet = [task for task in islice(others.values(), NEEDS_SHOWN) if all(time_limits.refusals(state, job, task))]
+    return queued + unmet + vote_status.stuck_tasks(state, job)[:NEEDS_SHOWN]
+
+
+def outside_queues(state: ClusterState, job: JobState) -> Iterator[Task]:
+    """Yield some of the runnable tasks that wait outside the queues: retries and recomputations."""
+    urgent = (number for job_number, number in islice(state.urgent, URGENT_READ) if job_number == job.number)
+    reruns = (islice(numbers, NEEDS_SHOWN) for key, numbers in state.reruns.items() if key[0] == job.number)
+    for number in chain(urgent, *reruns):
+        task = job.tasks.get(number)
+        if task is not None and task.active and not task.attempts and not job.counting(task).missing:
+            yield task
 
 
 def limited(state: ClusterState, job: JobState) -> list[Task]:
@@ -251,9 +270,24 @@ def unplaceable_row(state: ClusterState, job: JobState, task: Task) -> dict[str,
     return {"task": task.number, "name": task.spec.name, "code": code.value, "reason": reason}
 
 
+def restarted(job: JobState) -> list[int]:
+    """Return the numbers of a few unfinished tasks that a time limit or the death of a client has interrupted."""
+    orphans = (number for number in islice(job.open, OPEN_READ) if job.tasks[number].deaths)
+    return list(dict.fromkeys(islice(chain(job.cut_off, orphans), NEEDS_SHOWN)))
+
+
 def restarted_row(job: JobState, number: int) -> dict[str, object]:
-    """Describe a task that a client's time limit has interrupted."""
-    return {"task": number, "name": job.tasks[number].spec.name, "reason": time_limits.restart_text(job, number)}
+    task = job.tasks[number]
+    code = "time_limit" if number in job.cut_off else "client_died"
+    return {"task": number, "name": task.spec.name, "code": code, "reason": restart_text(job, task)}
+
+
+def restart_text(job: JobState, task: Task) -> str:
+    if task.number in job.cut_off:
+        return time_limits.restart_text(job, task.number)
+    left = CLIENT_DEATHS - task.deaths
+    more = f"{left} more do" if left > 1 else "one more does"
+    return f"was restarted because its client died, and fails if {more}: {DEATH_CAUSES}"
 
 
 def unmet_queues(state: ClusterState, job: JobState) -> Iterator[QueueKey]:
@@ -452,6 +486,8 @@ def obstacle(state: ClusterState, job: JobState, task: Task) -> tuple[Obstacle, 
         if task.spec.cores and not any(state.clients[client_id].slots for client_id in state.live_clients):
             return Obstacle.NO_CLIENT, "no client with slots is alive"
         return Obstacle.NO_SUITABLE_CLIENT, f"no live client has what it needs: {needs(task)}{lacking(state, task)}"
+    if time_limits.is_refused_by_all(state, job, task):
+        return Obstacle.TIME_LIMIT, "it waits for a new allocation, because the present ones end too soon for it"
     if task_queues.held_back(job):
         if job.spec.caller:
             return Obstacle.SCHEDULER, "its caller has yet to fetch the results of too many earlier calls"

@@ -8,6 +8,8 @@ from tasksprint.limits import CLIENTS_PER_STRETCH
 
 # The error of a job whose caller has not come back. It is part of the replicated state, so it never changes.
 CALLER_GONE = "its caller has gone"
+# Ends the error of a task whose clients have died, so it is part of the replicated state too.
+DEATH_CAUSES = "the likely causes are the time limit of a batch job and a lack of memory"
 # The name of the tasks that carry the calls which running calls make to actors. Placement depends on it.
 MAIL = "actor mail"
 
@@ -33,6 +35,7 @@ class Obstacle(StrEnum):
     NO_SUITABLE_CLIENT = "no_suitable_client"
     NO_QUORUM = "no_quorum"
     DRAINING = "draining"
+    TIME_LIMIT = "time_limit"
     SCHEDULER = "scheduler"
     PAUSED = "paused"
     BUSY = "busy"

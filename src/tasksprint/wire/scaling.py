@@ -37,7 +37,8 @@ class ScalingStatus(Struct, frozen=True):
 
 
 class ReportScaling(WireMessage, tag="scaling", frozen=True):
-    """Replaces the leader's copy of the autoscaler's status. It is only displayed, so it bypasses the log."""
+    """Replaces the leader's copy of the autoscaler's status. That is only displayed, so it bypasses the log."""
 
     request: int
     status: ScalingStatus
+    replaceable: list[Text] = []  # The clients with a time limit for which a new allocation could be had soon.

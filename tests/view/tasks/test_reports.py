@@ -144,7 +144,7 @@ def test_a_task_fails_after_three_clients_died_while_running_it() -> None:
         stage.tick(times=15)
     assert stage.ends() == [("task_failed", 1), ("task_failed", 2)]
     errors = [one.error for one in stage.events() if one.kind == "task_failed"]
-    assert errors[0] == "client_died: 3 clients died while they had this task"
+    assert errors[0].startswith("client_died: 3 clients died while they had this task: ") and "time limit" in errors[0]
     assert stage.job().tasks[1].tries == 0
 
 

@@ -64,7 +64,17 @@ from tasksprint.paxos import NOTHING, Output, Replica, Timing, history
 from tasksprint.paxos.messages import AnyRecord
 from tasksprint.snapshot_chunks import SnapshotChunks
 from tasksprint.view import RULES, ApplyError, Changed, Machine, Rulebook, UnknownRules, broken_sessions, recover
-from tasksprint.view.operations import AnyAction, AnyOperation, Begin, Fail, Finish, ProgramChunk, Submit, pack_entry
+from tasksprint.view.operations import (
+    AnyAction,
+    AnyOperation,
+    Begin,
+    Fail,
+    Finish,
+    ProgramChunk,
+    Replaceable,
+    Submit,
+    pack_entry,
+)
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
 
@@ -296,6 +306,8 @@ class Coordinator:
 
     def _report_scaling(self, link: int, message: wire.ReportScaling) -> None:
         self.progress.autoscaler = message.status
+        if message.replaceable and self.machine.world.rules.knows_time_limits:
+            self._offer(Replaceable(message.replaceable))
         self._send(link, wire.Answer(message.request, "", b""))
 
     def _ask_admission(self, link: int, message: wire.JoinRequest) -> None:

@@ -17,7 +17,10 @@ from tasksprint.view.vocabulary import ActorState, Obstacle
 OUTPUTS_CHECKED = 1_000
 TASKS_CHECKED = 64  # The maximum number of unfinished tasks that are examined to find one that the user started.
 NOT_PLACED = (ActorState.WAITING, ActorState.UNPLACEABLE)
-NEEDS_MACHINE = (Obstacle.NO_CLIENT, Obstacle.NO_SUITABLE_CLIENT, Obstacle.DRAINING, Obstacle.BUSY, Obstacle.ACTOR)
+NEEDS_MACHINE = (
+    Obstacle.NO_CLIENT, Obstacle.NO_SUITABLE_CLIENT, Obstacle.DRAINING, Obstacle.TIME_LIMIT, Obstacle.BUSY,
+    Obstacle.ACTOR,
+)  # fmt: skip
 
 
 def why_job(machine: Machine, job: JobState, progress: Progress) -> str:

@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from tasksprint import autoscaling_policy
 from tasksprint.autoscaling_policy import Allocation, Memory, Phase, Plan, Rules
@@ -39,6 +40,7 @@ ROUND_MIN_S, ROUND_MAX_S = 5.0, 10.0
 # for a round, and Slurm is asked rarely.
 QUIET_ROUND_S, QUIET_S = 1.0, 120.0
 STOP_POLL_S = 0.2
+START_POLL_S = 0.5  # How often the directories of the allocations without a client are checked between rounds.
 PHASES = {"PENDING": Phase.PENDING, "CONFIGURING": Phase.PENDING, "COMPLETING": Phase.ENDING}
 
 
@@ -77,7 +79,7 @@ class Autoscaler:
         memory = autoscaling_policy.initial_memory(time.monotonic(), was_submitting=self._submitting.exists())
         self._memories = dict.fromkeys(self._settings.kinds, memory)
         self._queue: list[tuple[Element, Allocation]] = []  # Slurm's queue in the latest round.
-        self._quiet_until_s = 0.0
+        self._quiet_until_s = self._next_check_s = 0.0
         # The errors that have not been resolved yet, latest last, by the action that has failed and the kind's name.
         self._errors: dict[tuple[str, str], str] = {}
         self._last_message = ""
@@ -92,13 +94,15 @@ class Autoscaler:
         folder, stop = login_folder(self._cluster), stop_file(self._cluster)
         next_round_s = 0.0
         while not stop.exists():
-            if time.monotonic() >= next_round_s and (folder / "host.json").exists():
+            is_due = time.monotonic() >= next_round_s
+            if (is_due or self._notice_starts()) and (folder / "host.json").exists():
                 try:
                     async with heartbeat.connect(self._cluster) as connection:
-                        await self.scale(connection)
+                        await (self.scale if is_due else self._refresh)(connection)
                 except ClusterError as error:
                     self._log(f"{error}; retrying")
-                next_round_s = time.monotonic() + self._pause_s()
+                if is_due:
+                    next_round_s = time.monotonic() + self._pause_s()
             await asyncio.sleep(STOP_POLL_S)
         # Cancel the allocations while the coordinator still runs, so that their clients can deregister and no attempt
         # counts as lost.
@@ -111,8 +115,7 @@ class Autoscaler:
 
     async def scale(self, connection: ClusterConnection) -> None:
         """Perform one scaling round, and report the outcome to the coordinator."""
-        demand = msgspec.convert(await connection.query(queries.MeasureDemand()), Demand)
-        await self._publish(connection, demand)  # Slurm's commands may take long.
+        demand = await self._refresh(connection)  # Slurm's commands may take long.
         try:
             await self._act(connection, demand)
             self._errors.pop(("round", ""), None)
@@ -121,11 +124,30 @@ class Autoscaler:
             self._fail("round", "", f"the autoscaler has failed: {error}", "retrying")
         await self._publish(connection, demand)
 
+    def _notice_starts(self) -> bool:
+        """Record the clients that have started since Slurm was asked, and return whether there are any."""
+        if time.monotonic() < self._next_check_s:
+            return False
+        has_news, self._next_check_s = False, time.monotonic() + START_POLL_S
+        for index, (element, one) in enumerate(self._queue):
+            options = self._settings.kinds[one.kind].options
+            is_starting = not one.clients and one.phase is not Phase.ENDING
+            if is_starting and (clients := batch.clients_of(self._cluster, one.number, options)):
+                self._queue[index], has_news = (element, replace(one, clients=clients)), True
+        return has_news
+
+    async def _refresh(self, connection: ClusterConnection) -> Demand:
+        """Read the demand, and report the allocations without asking Slurm."""
+        demand = msgspec.convert(await connection.query(queries.MeasureDemand()), Demand)
+        await self._publish(connection, demand)
+        return demand
+
     async def _publish(self, connection: ClusterConnection, demand: Demand) -> None:
         error = next(reversed(self._errors.values()), "")
         state = (self._rules, self._memories, time.monotonic(), self._queue, demand)
         status = scaling_status.describe(self._cluster, *state, error)
-        await connection.answer(lambda request: wire.ReportScaling(request, status))
+        clients = [] if error else autoscaling_policy.replaceable(self._memories, [one for _, one in self._queue])
+        await connection.answer(lambda request: wire.ReportScaling(request, status, clients))
 
     async def _act(self, connection: ClusterConnection, demand: Demand) -> None:
         """Submit and release allocations. Nothing is changed unless both the TaskSprint cluster and Slurm answer."""

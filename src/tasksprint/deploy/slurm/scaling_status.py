@@ -30,8 +30,9 @@ def describe(
     rows = [_row(element, one, len(live.intersection(one.clients))) for element, one in queue]
     groups = [_group(one, row) for (_, one), row in zip(queue, rows, strict=True)]
     absent = [pair for pair, group in zip(queue, groups, strict=True) if group == "without_client"]
+    pending = [pair for pair, group in zip(queue, groups, strict=True) if group == "pending"]
     in_use = Counter(row.kind for row in rows if row.clients)
-    reasons = [*(_waiting(kind, queue) for kind in rules), _without_client(cluster, memories, now_s, absent), error]
+    reasons = [*(_waiting(kind, pending) for kind in rules), _without_client(cluster, memories, now_s, absent), error]
     if unserved(rules, memories, demand):
         reasons.append("the autoscaler has no kind of allocation that fits some of the tasks")
     if not any(reasons) and demand.tasks and any(in_use[kind] >= rules[kind].maximum for kind in rules):
@@ -50,6 +51,8 @@ def describe(
 def _row(element: Element, one: Allocation, clients: int) -> AllocationStatus:
     reason = "" if element.reason == "None" else plain(element.reason)[:NAME_CHARS]
     left_s = None if one.left_s == math.inf else int(one.left_s)
+    if clients and one.phase is Phase.PENDING:  # It has started since Slurm was asked.
+        return AllocationStatus(element.id, one.kind, "RUNNING", "", clients, left_s)
     return AllocationStatus(element.id, one.kind, element.state, reason, clients, left_s)
 
 
@@ -60,7 +63,7 @@ def _group(one: Allocation, row: AllocationStatus) -> str:
 
 
 def _waiting(kind: str, queue: Queue) -> str:
-    pending = {element.reason for element, one in queue if one.phase is Phase.PENDING and one.kind == kind}
+    pending = {element.reason for element, one in queue if one.kind == kind}
     reasons = ", ".join(sorted(pending - {"None"}))
     sentence = f"{kind} allocations are waiting in Slurm's queue".strip() + (reasons and f" (reason: {reasons})")
     return sentence if pending else ""

@@ -56,7 +56,8 @@ def register(state: ClusterState, operation: Register) -> None:
     )  # fmt: skip
     client.window = smallest_window(state, client)
     if state.rules.knows_time_limits:
-        client.joined_ms = state.time_ms
+        is_same_process = old is not None and old.nonce >> 8 == client.nonce >> 8
+        client.joined_ms = old.joined_ms if old is not None and is_same_process else state.time_ms
         time_limits.set_limit(state, client, operation.left_ms)
     state.clients.pop(client.id, None)
     state.clients[client.id] = client

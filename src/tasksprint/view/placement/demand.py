@@ -11,8 +11,8 @@ from msgspec import Struct
 from tasksprint.view.placement import task_queues
 from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import ClusterState
-from tasksprint.view.state.records import ASIDE, READY, Client, Need, QueueKey, Reserved, Task
-from tasksprint.view.tasks import vote_tally
+from tasksprint.view.state.records import ASIDE, READY, Client, JobState, Need, QueueKey, Reserved, Task
+from tasksprint.view.tasks import time_limits, vote_tally
 
 # These limits keep the query short, because the leader answers it on its event loop.
 QUEUES_READ = 1_000  # The maximum number of task queues read for each job and kind of attempt.
@@ -37,13 +37,21 @@ class Demand(Struct, frozen=True):
     tasks: list[tuple[Need, int]]  # The number of tasks for each combination of required slots, labels and memory.
     clients: list[ClientLoad]
     voters: int = 0  # The largest number of clients that any one task needs to reach its quorum.
+    # Those of `tasks` that wait although a client has their resources, because its time limit is too near.
+    refused: list[tuple[Need, int]] = []
 
 
 def measure(state: ClusterState) -> Demand:
     """Return the current demand. Tasks that wait for a prerequisite or for their scheduler are not included."""
     clients = [state.clients[client_id] for client_id in state.live_clients]
     tasks: Counter[Need] = Counter()
-    for source in (_unassigned(state), _actors(state), *(_assigned(state, client) for client in clients)):
+    refused: Counter[Need] = Counter()
+    has_limits = any(client.ends_ms for client in clients)
+    for job, task, count in _unassigned(state):
+        tasks[task_queues.need_of(task)] += count
+        if has_limits and time_limits.needs_time(job, task) and any(time_limits.refusals(state, job, task)):
+            refused[task_queues.need_of(task)] += count
+    for source in (_reruns(state), _actors(state), *(_assigned(state, client) for client in clients)):
         for need, count in source:
             tasks[need] += count
     loads = [
@@ -54,22 +62,25 @@ def measure(state: ClusterState) -> Demand:
         )
         for client in clients
     ]  # fmt: skip
-    voting = (task for task in _urgent(state) if task.attempts and task.spec.quorum > 1)
+    voting = (task for _, task in _urgent(state) if task.attempts and task.spec.quorum > 1)
     voters = max((vote_tally.wanted(state, task) for task in voting), default=0)
-    return Demand(sorted((+tasks).items()), loads, voters)
+    return Demand(sorted((+tasks).items()), loads, voters, sorted(refused.items()))
 
 
-def _unassigned(state: ClusterState) -> Iterator[tuple[Need, int]]:
+def _unassigned(state: ClusterState) -> Iterator[tuple[JobState, Task, int]]:
+    """Yield the first task of each queue with the queue's length, and each urgent task that has no attempt."""
     for kind in (READY, ASIDE):
         for number, of_job in list(state.queues.jobs[kind].items()):
             for need, queue in list(islice(of_job.queues.items(), QUEUES_READ)):
-                if task_queues.first_of(state, QueueKey(kind, number, need)) is not None:
-                    yield need, len(TaskSet(queue.words))
+                if (task := task_queues.first_of(state, QueueKey(kind, number, need))) is not None:
+                    yield state.jobs[number], task, len(TaskSet(queue.words))
+    yield from ((job, task, 1) for job, task in _urgent(state) if not task.attempts)
+
+
+def _reruns(state: ClusterState) -> Iterator[tuple[Need, int]]:
     for (number, need), numbers in state.reruns.items():
         if number in state.jobs and number not in state.ended:
             yield need, len(numbers)
-    for task in _urgent(state):
-        yield task_queues.need_of(task), int(not task.attempts)
 
 
 def _actors(state: ClusterState) -> Iterator[tuple[Need, int]]:
@@ -78,12 +89,12 @@ def _actors(state: ClusterState) -> Iterator[tuple[Need, int]]:
         yield from ((actor.need, 1) for actor in state.jobs[number].actors.values() if not actor.error)
 
 
-def _urgent(state: ClusterState) -> Iterator[Task]:
+def _urgent(state: ClusterState) -> Iterator[tuple[JobState, Task]]:
     for number, task_number in islice(state.urgent, URGENT_READ):
         job = state.jobs.get(number)
         task = None if job is None else job.tasks.get(task_number)
         if job is not None and task is not None and task.active and not job.counting(task).missing:
-            yield task
+            yield job, task
 
 
 def _assigned(state: ClusterState, client: Client) -> Iterator[tuple[Need, int]]:

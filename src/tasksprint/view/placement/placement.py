@@ -22,6 +22,8 @@ Complications:
 - While a job's scheduler is far behind, no more of its tasks are placed, except the one that an ordered scheduler is
   waiting for.
 - A task with a `limit` reaches the queues only once it has a permit (`permits`).
+- A client may refuse a task because its time limit is too near (`time_limits`). The task then waits as an urgent one,
+  so that it does not block its queue, and is the first to get a new client.
 """
 
 from __future__ import annotations
@@ -74,6 +76,8 @@ INPUTS_PER_STEP = 4  # Placing a task costs one extra unit of work (see PLACED_P
 # Scanning a client's attempts costs one unit of work (see PLACED_PER_ENTRY) for every this many attempts.
 ATTEMPTS_PER_STEP = 200
 INPUTS_SAMPLED = 128  # The approximate number of a task's inputs that are sampled to decide where to place it.
+# Tasks that are refused because of their timeout stay in their queue while there are this many urgent tasks.
+SET_ASIDE_MAX = 64
 BEFORE_ALL = Need(-1, (), 0)  # A dummy set of task requirements that sorts before every real one.
 
 
@@ -152,8 +156,8 @@ def place_task(state: ClusterState, key: QueueKey, task: Task) -> bool:
         offered = state.clients.get(split_given_arguments(task.args)[1])
         if offered is not None and is_in_pool(state, offered, pool):
             client = offered
-    if client.ends_ms:
-        client = time_limits.preferred(state, job, task, client, pool)
+    if client.ends_ms and (client := time_limits.choose(state, job, task, client, pool)) is None:
+        return kind != WAITING and set_aside(state, key, task)
     take_out(state, key, task.number)
     attach(state, job, task, client, kind)
     state.placement_budget -= cost_of(task)
@@ -161,6 +165,19 @@ def place_task(state: ClusterState, key: QueueKey, task: Task) -> bool:
     if task.spec.replicas > 1 and kind != WAITING:
         state.urgent[number, task.number] = None
         state.urgent_due = True
+    return True
+
+
+def set_aside(state: ClusterState, key: QueueKey, task: Task) -> bool:
+    """Make a task urgent that every client with capacity has refused. Return False if it stays in its queue."""
+    job = state.jobs[key.job]
+    if task.number not in job.cut_off and (
+        len(state.urgent) >= SET_ASIDE_MAX or not time_limits.is_refused_by_all(state, job, task)
+    ):
+        return False
+    take_out(state, key, task.number)
+    make_urgent(state, job, task)
+    state.placement_budget -= cost_of(task)
     return True
 
 
@@ -233,6 +250,8 @@ def place_run(state: ClusterState, job: JobState) -> None:
     while state.placement_budget > 0 and has_capacity(client, READY) and (number := queue.first()) is not None:
         task = job.tasks[number]
         if task.spec.replicas > 1 or not waits_here(state, job, task, READY):
+            break
+        if client.ends_ms and time_limits.refuses(state, job, task, client):
             break
         queue.discard(number)
         attach(state, job, task, client, READY)
@@ -364,7 +383,8 @@ def attach_urgent(state: ClusterState, job: JobState, task: Task) -> bool:
         if client.ends_ms:
             pool = unpaused(job, kind, need_of(task), within_limits=False)
             avoided = [*ruled_out(state, job, task), *(attempt.client for attempt in task.attempts)]
-            client = time_limits.preferred(state, job, task, client, pool, avoided)
+            if (client := time_limits.choose(state, job, task, client, pool, avoided)) is None:
+                return False
         attach(state, job, task, client, kind)
     del state.urgent[job.number, task.number]
     return True
@@ -449,10 +469,12 @@ def ruled_out(state: ClusterState, job: JobState, task: Task) -> tuple[str, ...]
 
 
 def may_move_to(state: ClusterState, job: JobState, task: Task, client: Client) -> bool:
-    """Return whether the task's past failures allow it to go to this client while other clients can run it.
+    """Return whether the task's past failures and the client's time limit allow the task to move to this client.
 
     A task must be taken out of a queue only for such a client. Otherwise it would return to the same queue.
     """
+    if time_limits.refuses(state, job, task, client):
+        return False
     avoided = ruled_out(state, job, task)
     has_long_shots = len(set(avoided)) < failover.LONG_SHOTS_MAX or not state.rules.retries_repaired_clients
     return client.id not in avoided and (has_long_shots or client.id in job.proven)

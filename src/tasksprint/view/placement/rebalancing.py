@@ -8,6 +8,8 @@ tasks that another client would start sooner. Its prefetch window shrinks to wha
 refilled. The window grows again when the client completes a task or has a free slot.
 
 If all tasks take equally long, no client is quicker than another and nothing moves.
+
+A client with a time limit also gives back the tasks that have waited on it until too little of its time is left.
 """
 
 from __future__ import annotations
@@ -19,7 +21,8 @@ from tasksprint.limits import TICK_MS
 from tasksprint.view.placement import backoff, capacity, placement
 from tasksprint.view.placement.task_queues import ONE_SLOT, need_of
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
-from tasksprint.view.state.records import READY, Client, ClientPool, JobState, Task
+from tasksprint.view.state.records import READY, WAITING, Client, ClientPool, JobState, Task
+from tasksprint.view.tasks import time_limits
 from tasksprint.view.tasks.reports import smallest_window
 
 STALL_MS: Final = 1_000
@@ -37,6 +40,28 @@ def check_stalls(state: ClusterState) -> None:
     others = some + [state.clients[client_id] for client_id in islice(state.working, CLIENTS_PER_TICK)]
     for client in some:
         check_client(state, client, others)
+        if client.ends_ms:
+            check_time_left(state, client)
+
+
+def check_time_left(state: ClusterState, client: Client) -> None:
+    """Ask the client for the tasks that have not got a slot yet, and that it would refuse by now."""
+    if 0 < client.replaceable_ms <= state.time_ms:
+        client.replaceable_ms, state.urgent_due = 0, True
+    if state.time_ms - client.done_ms < STALL_MS:
+        # A task that the client has refused while it was full may fit now.
+        state.urgent_due |= bool(state.urgent) and not client.replaceable_ms and client.ready < client.slots
+        return  # Its tasks are short, and may be very many.
+    free = client.slots
+    for job_number in sorted(client.attempts):
+        job = state.work_on(job_number)
+        for number, attempt in client.attempts[job_number].items():
+            task = job.tasks[number]
+            free -= task.spec.cores if attempt.kind == READY else 0
+            waits = attempt.kind == WAITING or (attempt.kind == READY and free < 0)
+            if waits and len(task.attempts) == 1 and time_limits.refuses(state, job, task, client):
+                backoff.ask_one_back(state, client, job, number, attempt)
+    state.current_job = NO_JOB
 
 
 def check_client(state: ClusterState, client: Client, others: list[Client]) -> None:

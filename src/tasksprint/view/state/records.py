@@ -378,6 +378,7 @@ class Client(Struct, array_like=True):
     # view/tasks/time_limits.py). 0 means unknown.
     joined_ms: int = 0
     ends_ms: int = 0
+    replaceable_ms: int = 0  # The cluster time until which an autoscaler offers to replace the client, or 0.
 
 
 class Pacing(NamedTuple):
@@ -511,7 +512,10 @@ class CutOff(NamedTuple):
     """How time limits have interrupted a task since it last saved a checkpoint (see view/tasks/time_limits.py)."""
 
     longest_ms: int  # The longest of the interrupted runs.
-    chances: int  # The number of interrupted runs that had much of an allocation's time.
+    chances: int  # The number of interrupted runs that count as having had a whole allocation.
+    interruptions: int = 0
+    needed_ms: int = 0  # The next run should have more time than this.
+    latest_ms: int = 0  # The cluster time of the latest interruption.
 
 
 class JobState(Struct, array_like=True):

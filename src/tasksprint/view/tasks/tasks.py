@@ -42,6 +42,7 @@ from tasksprint.view.state.records import (
     TaskSpec,
 )
 from tasksprint.view.tasks import attempts, dependencies, failover, tombstones
+from tasksprint.view.vocabulary import DEATH_CAUSES
 
 READ_MAX = (1 << 63) - 1
 # The maximum number of tasks that are failed per log entry because one of their prerequisites has failed.
@@ -371,7 +372,8 @@ def client_died(state: ClusterState, job: JobState, task: Task, attempt: Attempt
     if counts:
         task.deaths += 1
     if task.deaths >= CLIENT_DEATHS:
-        fail(state, job, task, f"client_died: {task.deaths} clients died while they had this task")
+        hint = f": {DEATH_CAUSES}" if state.rules.knows_time_limits else ""
+        fail(state, job, task, f"client_died: {task.deaths} clients died while they had this task{hint}")
     else:
         place_again(state, job, task)
 

@@ -4,35 +4,56 @@ A client names its remaining time when it registers, and the autoscaler does whe
 leaves at about that time has *expired*, and lists the runs that it interrupts.
 
 A task that takes longer than an allocation would restart in each new one for ever. So it fails once TIME_LIMIT_CHANCES
-allocations have each given it much of their time, unless it saved a checkpoint meanwhile. Nothing else counts: not a
-preemption or a restart of the client, and not a run that began late in an allocation.
+allocations have each given it nearly all of their time, unless it saved a checkpoint meanwhile. A preemption or a
+restart of the client does not count.
 
-Placement prefers a client that lasts as long as the task's timeout. For a task that was interrupted, it prefers the
-client that lasts longest. A task never waits for such a client.
+A client *refuses* a task that it is known to end too soon for, and the task then waits for another one:
+
+- An interrupted task needs more time than it has had, and after its second interruption a whole allocation.
+- A task needs as much time as its timeout, but waits for that only if an autoscaler can soon replace the client.
+
+No client may last long enough, so a new client accepts a task all the same. Without an autoscaler, every client that
+joined after the interruption counts as new, because nothing would cause a newer one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from itertools import chain, islice
 
 from tasksprint.limits import TIME_LIMIT_CHANCES
 from tasksprint.names import INTERNAL_TASKS
-from tasksprint.view.placement.capacity import is_in_pool, load
+from tasksprint.view.jobs.stage_counts import DONE
+from tasksprint.view.operations import Replaceable
+from tasksprint.view.placement.capacity import eligible, is_in_pool, load
+from tasksprint.view.placement.task_queues import need_of
 from tasksprint.view.results.checkpoint_ids import attempt_of
 from tasksprint.view.rules import UNLIMITED
 from tasksprint.view.state.cluster_state import ClusterState
-from tasksprint.view.state.records import READY, Client, ClientPool, CutOff, JobState, Task
+from tasksprint.view.state.records import OPEN, READY, Client, ClientPool, CutOff, JobState, Task
 
 # A client that leaves this early has expired, because batch systems warn in advance. Short allocations get less.
 EARLY_MIN_MS, EARLY_MAX_MS = 5_000, 150_000
-CANDIDATES = 16  # This many of the newest and of the oldest clients are considered for a task that needs time.
+NEW_MS = 5_000  # A client is new for this long, which lets it fetch the inputs of a task that has waited for it.
+# From this interruption on, a run counts as a chance even if it was short. Starting may take much of an allocation.
+COUNTED_FROM = 3
+REPLACEABLE_MS = 40_000  # How long an autoscaler's offer to replace a client holds. It is repeated in every round.
+# Timeouts are often generous. Once this many tasks of a name are done, the next is expected to take at most
+# RUN_FACTOR times the job's mean run time.
+RUNS_TRUSTED, RUN_FACTOR = 10, 10
+CANDIDATES = 16  # Twice this many clients are compared for a task that needs time, unless all of them refuse it.
 REMEDY = "request a longer time limit, or let it save checkpoints"
 
 
 def set_limit(state: ClusterState, client: Client, left_ms: int) -> None:
     if left_ms and state.rules.knows_time_limits:
         client.ends_ms = state.time_ms + left_ms
+
+
+def mark_replaceable(state: ClusterState, operation: Replaceable) -> None:
+    for name in operation.clients:
+        if (client := state.clients.get(name)) is not None and client.alive and client.ends_ms:
+            client.replaceable_ms = state.time_ms + REPLACEABLE_MS
 
 
 def has_expired(state: ClusterState, client: Client) -> bool:
@@ -52,10 +73,12 @@ def interrupt(state: ClusterState, job: JobState, task: Task, client: Client, ra
     if checkpoint is not None and attempt_of(checkpoint.name)[0] == attempt.number:
         job.cut_off.pop(task.number, None)
         return ""
-    before = job.cut_off.get(task.number, CutOff(0, 0))
-    # Of two allocations that alternate, the one to which the task moves has half of its time left.
-    had_chance = 5 * ran_ms >= 2 * (state.time_ms - client.joined_ms)
-    record = job.cut_off[task.number] = CutOff(max(before.longest_ms, ran_ms), before.chances + had_chance)
+    before, life_ms = job.cut_off.get(task.number, CutOff(0, 0)), state.time_ms - client.joined_ms
+    was_whole = life_ms - ran_ms <= max(life_ms // 20, min(life_ms // 4, NEW_MS))
+    count, longest_ms = before.interruptions + 1, max(before.longest_ms, ran_ms)
+    needed_ms = max(longest_ms, before.needed_ms, client.ends_ms - client.joined_ms if was_whole or count > 1 else 0)
+    chances = before.chances + (was_whole or count >= COUNTED_FROM)
+    record = job.cut_off[task.number] = CutOff(longest_ms, chances, count, needed_ms, state.time_ms)
     if record.chances < TIME_LIMIT_CHANCES or len(task.attempts) > 1:
         return ""
     return (
@@ -64,23 +87,72 @@ def interrupt(state: ClusterState, job: JobState, task: Task, client: Client, ra
     )
 
 
-def preferred(
+def needs_time(job: JobState, task: Task) -> bool:
+    """Return whether a client's time limit matters for placing the task."""
+    return bool(task.spec.timeout_ms) or task.number in job.cut_off
+
+
+def refuses(state: ClusterState, job: JobState, task: Task, client: Client) -> bool:
+    """Return whether the task should rather wait than start on this client now."""
+    if not client.ends_ms or task.spec.actor:
+        return False
+    left_ms = client.ends_ms - state.time_ms
+    awaits_newer = bool(client.replaceable_ms) and state.time_ms - client.joined_ms > NEW_MS
+    record = job.cut_off.get(task.number)
+    if record is not None and left_ms <= record.needed_ms:
+        is_full = task.spec.cores > 0 and client.ready >= client.slots
+        return awaits_newer or is_full or client.joined_ms < record.latest_ms
+    return awaits_newer and left_ms < _expected_ms(job, task) <= client.ends_ms - client.joined_ms
+
+
+def _expected_ms(job: JobState, task: Task) -> int:
+    """Return the time that is worth waiting for because of the task's timeout."""
+    if task.state is not OPEN or task.spec.name in INTERNAL_TASKS:
+        return 0
+    counts = job.stages.get(task.spec.name)
+    if counts is not None and counts[DONE] >= RUNS_TRUSTED:
+        return min(task.spec.timeout_ms, RUN_FACTOR * job.run_us // 1_000)
+    return task.spec.timeout_ms
+
+
+def refusals(state: ClusterState, job: JobState, task: Task) -> Iterable[bool]:
+    """For each client that has the task's resources, yield whether it refuses the task."""
+    need = need_of(task)
+    clients = (state.clients[name] for name in state.live_clients)
+    return (refuses(state, job, task, client) for client in clients if eligible(client, need))
+
+
+def is_refused_by_all(state: ClusterState, job: JobState, task: Task) -> bool:
+    """Return whether there are clients that have the task's resources, and all of them refuse it."""
+    return needs_time(job, task) and all(refusals(state, job, task)) and any(refusals(state, job, task))
+
+
+def choose(
     state: ClusterState, job: JobState, task: Task, chosen: Client, pool: ClientPool, avoided: Collection[str] = ()
-) -> Client:
-    """Return a client of the pool that gives the task more time than `chosen` and starts it as soon, or `chosen`."""
-    needed_ms = UNLIMITED if task.number in job.cut_off else state.time_ms + task.spec.timeout_ms
-    if not (task.spec.timeout_ms or task.number in job.cut_off) or _end_ms(chosen) >= needed_ms:
+) -> Client | None:
+    """Return `chosen`, or a client of the pool that gives the task more time, or None if they all refuse it.
+
+    A further attempt of a task that has one is never refused.
+    """
+    wanted_ms = UNLIMITED if task.number in job.cut_off else state.time_ms + task.spec.timeout_ms
+    if not needs_time(job, task) or _end_ms(chosen) >= wanted_ms:
         return chosen
-    names = chain(islice(reversed(state.live_clients), CANDIDATES), islice(state.live_clients, CANDIDATES))
-    others = [
-        client
-        for client in (state.clients[name] for name in names if name not in avoided)
-        if is_in_pool(state, client, pool) and (client.ready < client.slots or chosen.ready >= chosen.slots)
-    ]
-    if task.number in job.cut_off:
-        return max([chosen, *others], key=_end_ms)
-    lasting = [client for client in others if _end_ms(client) >= needed_ms]
-    return min(lasting, key=lambda client: (load(client, READY), client.id), default=chosen)
+
+    def willing(names: Iterable[str]) -> list[Client]:
+        clients = (state.clients[name] for name in names if name not in avoided)
+        accepting = (client for client in clients if task.attempts or not refuses(state, job, task, client))
+        return [client for client in accepting if is_in_pool(state, client, pool)]
+
+    def rank(client: Client) -> tuple[bool, int, bool, int, str]:
+        lasts_ms = _end_ms(client) if task.number in job.cut_off else _end_ms(client) >= wanted_ms
+        return client.ready >= client.slots, -lasts_ms, client is not chosen, load(client, READY), client.id
+
+    sample = chain(islice(reversed(state.live_clients), CANDIDATES), islice(state.live_clients, CANDIDATES))
+    first = [chosen] if task.attempts or not refuses(state, job, task, chosen) else []
+    found = first + willing(sample)
+    if not found and (found := willing(state.live_clients)):
+        state.placement_budget -= len(state.live_clients) // CANDIDATES
+    return min(found, key=rank, default=None)
 
 
 def _end_ms(client: Client) -> int:
@@ -94,6 +166,7 @@ def restart_text(job: JobState, number: int) -> str:
         return ""
     left = max(TIME_LIMIT_CHANCES - record.chances, 1)
     return (
-        f"was restarted after up to {record.longest_ms // 1_000} s, because its allocation reached its time "
-        f"limit. It fails if {left} more {'are' if left > 1 else 'is'} too short for it: {REMEDY}"
+        f"was restarted after up to {record.longest_ms // 1_000} s, because its allocation reached its time limit. It "
+        f"fails if {left} {'more ' * bool(record.chances)}whole allocation{'s are' if left > 1 else ' is'} too short "
+        f"for it: {REMEDY}"
     )
