@@ -87,6 +87,24 @@ def test_the_registry_of_private_paths_is_shared_and_drops_missing_paths(tmp_pat
     assert len(list(places.iterdir())) == 1, "the link to the missing path must be removed"
 
 
+def test_a_hidden_path_that_is_deleted_during_the_check_does_not_disable_the_sandbox(tmp_path, monkeypatch):
+    (private := tmp_path / "private").mkdir()
+    (tmp_path / "temporary").mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "temporary"))  # Bubblewrap can create nothing elsewhere.
+    try:
+        Sandbox(tmp_path / "temporary", lambda: [private])
+    except NoSandbox as error:
+        pytest.skip(str(error))
+    run = subprocess.run
+
+    def delete_and_run(*arguments, **options):
+        shutil.rmtree(private, ignore_errors=True)
+        return run(*arguments, **options)
+
+    monkeypatch.setattr(subprocess, "run", delete_and_run)
+    assert str(private) not in Sandbox(tmp_path / "temporary", lambda: [private]).around(["true"], tmp_path, {})
+
+
 def test_missing_bubblewrap_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(NoSandbox, match="install bubblewrap"):

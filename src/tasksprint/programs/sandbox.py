@@ -23,7 +23,7 @@ from tasksprint.programs.cgroup import Cgroup
 from tasksprint.sdk.inheritance import OWNER
 from tasksprint.worker.caller_code.requirements import user_folder
 
-PROBE_TIMEOUT_S = 20
+PROBE_TIMEOUT_S, PROBE_TRIES = 20, 5
 NONE, KEYS, BWRAP = KINDS = ("none", "keys", "bwrap")
 BWRAP_OPTIONS = ["--die-with-parent", "--unshare-pid", "--cap-drop", "ALL"]
 # The device files of GPUs, which stay accessible inside the sandbox.
@@ -59,10 +59,15 @@ class Sandbox:
         self._shown = ["--ro-bind-try", results, results]
         # The input files that submitters have uploaded, shared by all jobs (`apps.files`).
         self._shown += ["--bind-try", files, files]
-        tried = subprocess.run(
-            [*self._argv, *self._folders(), "--", "/bin/sh", "-c", 'test -x "$0"', sys.executable],
-            capture_output=True, text=True, timeout=PROBE_TIMEOUT_S, check=False,
-        )  # fmt: skip
+        for _ in range(PROBE_TRIES):
+            folders = self._folders()
+            tried = subprocess.run(
+                [*self._argv, *folders, "--", "/bin/sh", "-c", 'test -x "$0"', sys.executable],
+                capture_output=True, text=True, timeout=PROBE_TIMEOUT_S, check=False,
+            )  # fmt: skip
+            # A hidden path that is deleted meanwhile, as when a local cluster stops, makes bubblewrap fail.
+            if not tried.returncode or self._folders() == folders:
+                break
         if tried.returncode:
             reason = (
                 tried.stderr.strip().removeprefix("bwrap: ") or f"{sys.executable} is not visible inside the sandbox"
