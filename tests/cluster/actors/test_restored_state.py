@@ -232,6 +232,49 @@ with tasksprint.Executor(2) as ex:
     actor.change()
     print(actor.look().result() == plain.look())
 """
+SETTINGS = """
+import os, sys
+import tasksprint
+
+class Configured:
+    def __init__(self):
+        os.makedirs("run", exist_ok=True)
+        os.chdir("run")
+        os.environ["ADDED"] = "1"
+        del os.environ["REMOVED"]
+
+    def change(self):
+        import csv, decimal, numpy  # The process has not imported these before.
+
+        decimal.getcontext().prec += 1
+        sys.setrecursionlimit(sys.getrecursionlimit() + 1)
+        numpy.seterr(divide="raise" if numpy.geterr()["divide"] == "ignore" else "ignore")
+        numpy.set_printoptions(precision=numpy.get_printoptions()["precision"] - 1)
+        csv.register_dialect(f"own{len(csv.list_dialects())}", delimiter=";")
+
+    def look(self):
+        import csv, decimal, numpy
+
+        libraries = decimal.getcontext().prec, numpy.geterr(), str(numpy.ones(1) / 3), sorted(csv.list_dialects())
+        return os.getcwd(), os.getenv("ADDED"), os.getenv("REMOVED"), sys.getrecursionlimit(), libraries
+
+    @tasksprint.read_only
+    def pid(self):
+        return os.getpid()
+
+os.environ["REMOVED"] = "1"
+with tasksprint.Executor(1) as ex:
+    actor = ex.actor(Configured)
+    for _ in range(2):
+        actor.change()
+        ex.save(actor).result()
+        os.kill(actor.pid().result(), 9)
+    found = actor.look().result()
+plain = Configured()
+plain.change()
+plain.change()
+print(found == plain.look() or (found, plain.look()))
+"""
 
 
 def check_output(folder, script, expected):
@@ -249,3 +292,7 @@ def test_an_actor_is_saved_only_if_its_copy_behaves_like_it(tmp_path):
 def test_restored_data_frames_share_what_they_shared_before(tmp_path):
     pytest.importorskip("pandas")
     check_output(tmp_path, FRAMES, "True\n")
+
+
+def test_a_restored_actor_has_the_settings_that_it_had_made(tmp_path):
+    check_output(tmp_path, SETTINGS, "True\n")

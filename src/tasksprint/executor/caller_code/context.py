@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from tasksprint import limits
-from tasksprint.executor.caller_code import archives, process_settings
+from tasksprint.executor.caller_code import archives
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.caller_code.script_imports import ScriptImports
@@ -28,6 +28,7 @@ from tasksprint.executor.pickling import pickles
 from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
 from tasksprint.sdk.task_options import whole_number
 from tasksprint.worker import coverage_measurement, working_directory
+from tasksprint.worker.caller_code import process_settings
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
 from tasksprint.worker.caller_code.imported_modules import install, understood
 from tasksprint.worker.caller_code.user_code import Archive

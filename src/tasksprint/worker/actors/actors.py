@@ -133,7 +133,9 @@ class ActorNode:
         self._outside.begin()
 
     def _has_other_traces(self) -> bool:
-        return tensors.global_state() is not None or bool(self._is_async and _event_loop().background_work())
+        if self._outside.settings.changes() or tensors.global_state() is not None:
+            return True
+        return bool(self._is_async and _event_loop().background_work())
 
     def _create(self, step: Step, durable: bool) -> dict[str, Any]:
         node, check = self._node, Check()

@@ -20,6 +20,7 @@ from itertools import islice
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from tasksprint.worker.actors.changed_settings import ChangedSettings
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.caller_code.object_graph import has_identity
 from tasksprint.worker.pickling import blobs, transient
@@ -106,6 +107,7 @@ class OutsideState:
 
     def __init__(self) -> None:
         self.imported: list[str] = []  # The user's modules that the actor has imported, in order.
+        self.settings = ChangedSettings()
         self._known: dict[Place, Content] = {}
         self._threads: set[threading.Thread] = set()
         self._modules: tuple[int, list[ModuleType]] = (0, [])  # The size of `sys.modules`, and the user's modules.
@@ -117,6 +119,7 @@ class OutsideState:
         if self not in sys.meta_path:
             self._known = self._scan()
             self.accept_threads()
+            self.settings.begin()
             sys.meta_path.insert(0, self)
 
     @contextmanager

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from tasksprint.worker.actors import actor_state, copies, tensors
+from tasksprint.worker.actors import actor_state, changed_settings, copies, tensors
 from tasksprint.worker.actors.actor_state import NotSaveable, State
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.actors.outside_state import Content, OutsideState, Place, content_of, follow
@@ -44,13 +44,14 @@ class Saver:
         """Raise `actor_state.TooLarge`, or else any exception if the object cannot be saved."""
         outside = self._outside
         state = actor_state.dumps(value, outside.mutable_globals(), blobs.SMALL_BYTES if only_if_small else sys.maxsize)
+        settings = outside.settings.changes()
         doubt, of_torch = self._check(value, state), tensors.global_state()
         if "torch.cuda" in sys.modules and sys.modules["torch.cuda"].is_initialized():
             doubt = doubt or "the random generators of the GPUs are not saved"
-        if not (state.has_references or outside.imported or of_torch):
+        if not (state.has_references or outside.imported or of_torch or settings):
             return Saved(state.pickled, state.buffers, doubt)
         parts = [pickle.PickleBuffer(each) for each in state.buffers]
-        pickled, buffers = blobs.dumps_simple(_Whole((state.pickled, parts, outside.imported, of_torch)))
+        pickled, buffers = blobs.dumps_simple(_Whole((state.pickled, parts, outside.imported, of_torch, settings)))
         if only_if_small and not blobs.is_small(pickled, buffers):
             raise actor_state.TooLarge
         return Saved(pickled, buffers, doubt)
@@ -120,11 +121,18 @@ class _Whole:
         return load, self._parts
 
 
-def load(pickled: bytes, buffers: Sequence[Any], modules: Sequence[str], of_torch: tuple[Any, ...] | None) -> Any:
-    """Return an actor's object, after importing the modules that it had imported. Restore the state of torch too."""
+def load(
+    pickled: bytes,
+    buffers: Sequence[Any],
+    modules: Sequence[str],
+    of_torch: bytes | None,
+    settings: changed_settings.Changes,
+) -> Any:
+    """Return an actor's object, after restoring its imports and settings. Restore the generator of torch too."""
     for name in modules:
         import_module(name)
-    value = _loads(pickled, buffers)
+    with changed_settings.restoring(settings):
+        value = _loads(pickled, buffers)
     if of_torch is not None:
         tensors.set_global_state(of_torch)
     return value

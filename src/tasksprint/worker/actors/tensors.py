@@ -79,15 +79,12 @@ def fill(tensor: Any, state: tuple[bool, Any, dict[str, Any]]) -> None:
     vars(tensor).update(state[2])
 
 
-def global_state() -> tuple[Any, ...] | None:
-    """Return the state of torch's generator and its settings, or None if a new process would have the same."""
+def global_state() -> bytes | None:
+    """Return the state of torch's generator, or None if a new process would have the same."""
     torch = torch_seeds.module
-    if torch is None:
+    if torch is None or torch.equal(torch.get_rng_state(), torch_seeds.first_state):
         return None
-    generator = _generator(torch)
-    settings = str(torch.get_default_dtype()), torch.is_grad_enabled(), torch.are_deterministic_algorithms_enabled()
-    is_unused = torch.equal(torch.get_rng_state(), torch_seeds.first_state)
-    return None if is_unused and settings == ("torch.float32", True, False) else (generator, *settings)
+    return _generator(torch)
 
 
 def _generator(torch: Any) -> bytes:
@@ -95,15 +92,10 @@ def _generator(torch: Any) -> bytes:
     return ctypes.string_at(state.data_ptr(), state.numel())
 
 
-def set_global_state(state: tuple[Any, ...]) -> None:
+def set_global_state(generator: bytes) -> None:
     import torch
 
-    generator, dtype, has_gradients, is_deterministic = state
     torch.set_rng_state(torch.frombuffer(bytearray(generator), dtype=torch.uint8))
-    torch.set_default_dtype(getattr(torch, dtype.removeprefix("torch.")))
-    torch.set_grad_enabled(has_gradients)
-    if is_deterministic != torch.are_deterministic_algorithms_enabled():
-        torch.use_deterministic_algorithms(is_deterministic)
 
 
 @contextmanager

@@ -27,20 +27,30 @@ _SETTINGS = [
     _Setting("socket", "setdefaulttimeout", lambda it: it.getdefaulttimeout(), None),
     _Setting("numpy", "seterr", lambda it: it.geterr(), _NUMPY_ERRORS),
 ]
+MODULES = frozenset(["decimal", *(each.module for each in _SETTINGS)])
+Arguments = tuple[tuple[Any, ...], dict[str, Any]]
+
+
+def read(name: str, *, only_changed: bool = False) -> dict[str, Arguments]:
+    """Return the setters of a module, and the arguments with which they reproduce its present settings."""
+    found: dict[str, Arguments] = {}
+    for module, setter, get, default in _SETTINGS:
+        with suppress(KeyError, AttributeError):  # The module is not imported, or its import is still in progress.
+            if module == name and ((value := get(sys.modules[module])) != default or not only_changed):
+                found[setter] = ((), value) if isinstance(value, dict) else ((value,), {})
+    if name == "decimal" and (decimal := sys.modules.get(name)) is not None:
+        context = decimal.getcontext().copy()
+        context.clear_flags()
+        if not only_changed or repr(context) != repr(decimal.DefaultContext):
+            found["setcontext"] = (context,), {}
+    return found
 
 
 def changed() -> list[ProcessSetting]:
     """Return the setter calls that reproduce the script's non-default settings in a worker."""
-    found: list[ProcessSetting] = []
-    for module, setter, read, default in _SETTINGS:
-        with suppress(KeyError, AttributeError):  # The module is not imported, or its import is still in progress.
-            if (value := read(sys.modules[module])) != default:
-                found.append((module, setter, (), value) if isinstance(value, dict) else (module, setter, (value,), {}))
-    if (decimal := sys.modules.get("decimal")) is not None:
-        context, usual = decimal.getcontext().copy(), decimal.DefaultContext.copy()
-        context.clear_flags()
-        if repr(context) != repr(usual):
-            found.append(("decimal", "setcontext", (context,), {}))
+    found = [
+        (name, setter, *call) for name in sorted(MODULES) for setter, call in read(name, only_changed=True).items()
+    ]
     if (logging := sys.modules.get("logging")) is not None:
         names = logging.getLevelNamesMapping().items()
         found += [("logging", "addLevelName", (level, name), {}) for name, level in names if not hasattr(logging, name)]

@@ -1,0 +1,86 @@
+"""The settings of its process that an actor has changed, which are saved with its object.
+
+These are the environment, the working directory, and the settings that a worker otherwise gets from the script. Only
+changes are saved, because the rest may be different on another machine, and rightly so.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from importlib import import_module
+from typing import Any
+
+from tasksprint.worker.caller_code import library_settings, process_settings
+from tasksprint.worker.caller_code.import_hook import ImportHook
+
+Changes = dict[str, dict[Any, Any]]  # For each module, the new values of its settings.
+_MODULES = sorted({"os", *library_settings.MODULES, *process_settings.MODULES})
+_DIRECTORY = ""  # The key of the working directory among the environment variables, which cannot have this name.
+
+
+def _read(module: str) -> dict[Any, Any]:
+    if module != "os":
+        setters = {(setter, None): call for setter, call in process_settings.read(module).items()}
+        return library_settings.read(module) | setters
+    with suppress(OSError):  # The directory may have been deleted.
+        return {**os.environ, _DIRECTORY: os.getcwd()}
+    return dict(os.environ)
+
+
+class ChangedSettings:
+    """Remembers the settings as they were before the actor ran, or when it had imported their module."""
+
+    def __init__(self) -> None:
+        self._first: dict[str, dict[Any, str]] = {}  # Values may be changed in place, so this has their `repr`.
+
+    def begin(self) -> None:
+        self.changes()
+        ImportHook(self._importing).watch(set(_MODULES) - self._first.keys())
+
+    @contextmanager
+    def _importing(self, module: str) -> Iterator[None]:
+        yield
+        self._first[module] = {key: repr(value) for key, value in _read(module).items()}
+
+    def changes(self) -> Changes:
+        found = {}
+        for module in filter(sys.modules.__contains__, _MODULES):
+            now = _read(module)
+            texts = {key: repr(value) for key, value in now.items()}
+            if texts != (first := self._first.setdefault(module, texts)):
+                removed = dict.fromkeys(first.keys() - now.keys()) if module == "os" else {}
+                found[module] = removed | {key: now[key] for key, text in texts.items() if first.get(key) != text}
+        return found
+
+
+@contextmanager
+def restoring(changes: Changes) -> Iterator[None]:
+    """Repeat the changes, for a block that loads the object. Raises an exception if that is impossible."""
+    variables, directory = dict(changes.get("os", {})), os.getcwd()
+    wanted = variables.pop(_DIRECTORY, None)
+    for name, value in variables.items():
+        if value is None:
+            os.environ.pop(name, None)
+        else:
+            os.environ[name] = value
+    with suppress(OSError):
+        os.chdir(wanted or directory)
+    for module in sorted(changes.keys() - {"os"}):
+        _write(module, changes[module])
+    yield
+    if wanted and os.getcwd() == directory:  # The directory is missing, and `__setstate__` has not chosen another.
+        os.chdir(wanted)
+
+
+def _write(module: str, settings: dict[Any, Any]) -> None:
+    imported, of_library = import_module(module), {}
+    for key, value in settings.items():
+        if type(key) is tuple and key[1] is None:
+            getattr(imported, key[0])(*value[0], **value[1])
+        else:
+            of_library[key] = value
+    if failures := library_settings.write(module, of_library):
+        raise RuntimeError(failures[0])
