@@ -60,6 +60,7 @@ with LocalCluster(n_workers=2, threads_per_worker=1, processes=False, dashboard_
     with Cluster.dask(dask) as cluster, Executor(cluster) as ex:
         ex.submit(abs, 1).result()
     print([name for worker in dask.workers.values() for name in worker.plugins if name == cluster.name])
+    left_open = Cluster.dask(dask)
 """
 
 

@@ -80,9 +80,15 @@ class ClusterOnDask:
             from distributed import Client
         except ImportError:
             raise ClusterError("Cluster.dask needs the Dask client: pip install distributed") from None
+
+        class Owner(Client):  # type: ignore[misc]
+            async def _reconnect(self) -> None:
+                # The clients end with the connection. Dask would retry, and log a traceback when it is closed.
+                await self._close()
+
         options = {"set_as_default": False, "security": self._security, "timeout": CONNECT_TIMEOUT_S}
         try:
-            return await Client(self._scheduler, asynchronous=True, **options)
+            return await Owner(self._scheduler, asynchronous=True, **options)
         except (OSError, TimeoutError, ValueError) as error:
             raise ClusterError(f"no Dask scheduler responds at {self._scheduler} ({error})") from None
 
