@@ -111,6 +111,17 @@ def test_an_interrupted_task_waits_for_more_time_than_it_has_had(is_autoscaled):
     assert join(stage, 3 * LIFE_MS).numbers() == [1]
 
 
+def test_the_next_client_is_expected_to_leave_as_early_as_the_last():
+    stage = ViewHarness()
+    first = join(stage, 100_000)
+    wait(stage, 30_000)
+    stage.start(stage.submit(), task(1))
+    replacement = join(stage, 95_000)
+    wait(stage, 40_000)
+    leave(first, 40_000)
+    assert not replacement.numbers(), "it has 55 s left, but the task had 70 s when it began"
+
+
 def test_tasks_that_need_a_whole_allocation_do_not_queue_behind_each_other():
     stage = two_tasks()
     first = join(stage, slots=2)
@@ -158,7 +169,7 @@ def test_many_refused_tasks_stay_in_their_queue_and_all_count_as_demand():
 def test_a_task_is_taken_back_if_too_little_time_is_left_before_it_starts(inputs):
     stage = ViewHarness()
     client = aged(stage, age_ms=0)
-    stage.start(stage.submit(), task(1, timeout_ms=12_000), task(2, *inputs, timeout_ms=12_000))
+    stage.start(stage.submit(), task(1, timeout_ms=8_000), task(2, *inputs, timeout_ms=8_000))
     wait(stage, 7_000)
     assert client.numbers() == [1, 2] and not client.asked
     wait(stage, 2_000)

@@ -34,6 +34,7 @@ from tasksprint.view.state.records import OPEN, READY, Client, ClientPool, CutOf
 
 # A client that leaves this early has expired, because batch systems warn in advance. Short allocations get less.
 EARLY_MIN_MS, EARLY_MAX_MS = 5_000, 150_000
+MARGIN_MAX_MS = 70_000  # A client that Slurm warns of its time limit may leave this early.
 NEW_MS = 5_000  # A client is new for this long, which lets it fetch the inputs of a task that has waited for it.
 # From this interruption on, a run counts as a chance even if it was short. Starting may take much of an allocation.
 COUNTED_FROM = 3
@@ -76,7 +77,9 @@ def interrupt(state: ClusterState, job: JobState, task: Task, client: Client, ra
     before, life_ms = job.cut_off.get(task.number, CutOff(0, 0)), state.time_ms - client.joined_ms
     was_whole = life_ms - ran_ms <= max(life_ms // 20, min(life_ms // 4, NEW_MS))
     count, longest_ms = before.interruptions + 1, max(before.longest_ms, ran_ms)
-    needed_ms = max(longest_ms, before.needed_ms, client.ends_ms - client.joined_ms if was_whole or count > 1 else 0)
+    # Count up to the time limit, because the next client may leave as early as this one.
+    had_ms = (life_ms if was_whole or count > 1 else ran_ms) + max(client.ends_ms - state.time_ms, 0)
+    needed_ms = max(before.needed_ms, had_ms)
     chances = before.chances + (was_whole or count >= COUNTED_FROM)
     record = job.cut_off[task.number] = CutOff(longest_ms, chances, count, needed_ms, state.time_ms)
     if record.chances < TIME_LIMIT_CHANCES or len(task.attempts) > 1:
@@ -102,7 +105,8 @@ def refuses(state: ClusterState, job: JobState, task: Task, client: Client) -> b
     if record is not None and left_ms <= record.needed_ms:
         is_full = task.spec.cores > 0 and client.ready >= client.slots
         return awaits_newer or is_full or client.joined_ms < record.latest_ms
-    return awaits_newer and left_ms < _expected_ms(job, task) <= client.ends_ms - client.joined_ms
+    life_ms, expected_ms = client.ends_ms - client.joined_ms, _expected_ms(job, task)
+    return awaits_newer and 0 < expected_ms <= life_ms and left_ms < expected_ms + min(life_ms // 5, MARGIN_MAX_MS)
 
 
 def _expected_ms(job: JobState, task: Task) -> int:
@@ -135,7 +139,7 @@ def choose(
     A further attempt of a task that has one is never refused.
     """
     wanted_ms = UNLIMITED if task.number in job.cut_off else state.time_ms + task.spec.timeout_ms
-    if not needs_time(job, task) or _end_ms(chosen) >= wanted_ms:
+    if not needs_time(job, task) or (_end_ms(chosen) >= wanted_ms and not refuses(state, job, task, chosen)):
         return chosen
 
     def willing(names: Iterable[str]) -> list[Client]:
