@@ -13,6 +13,7 @@ from tests.peers.fetching import SWITCH
 from tasksprint.client.core import effects as client_effects
 from tasksprint.coordinator.core import effects as coordinator_effects
 from tasksprint.sim.runtime.run_folder import run_folder
+from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.sim.selftest.campaign import SCENARIOS, run_seed, run_seeds
 
 SEEDS = 30 if os.environ.get(SWITCH) == "1" else 12  # The number of seeds, across all scenarios.
@@ -42,6 +43,12 @@ def test_the_same_seed_gives_the_same_trace_in_every_process() -> None:
     assert elsewhere.stdout.split() == [outcome.trace_hash for outcome in here]
     assert len({outcome.trace_hash for outcome in here}) == len(SCENARIOS)
     assert all(len(outcome.trace) > 100 for outcome in here)
+
+
+def test_the_trace_depends_on_no_temporary_name_or_inode() -> None:
+    """Some of these seeds upload a caller's file, and some offer a file for linking."""
+    hashes = [[run_seed(seed, build=SimulatedCluster).trace_hash for seed in range(10)] for _ in range(2)]
+    assert hashes[0] == hashes[1]
 
 
 def test_concurrent_runs_of_a_seed_get_the_same_path_in_turn() -> None:

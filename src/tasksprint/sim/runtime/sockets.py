@@ -35,9 +35,9 @@ BUFFERS_BYTES = 4 << 20  # The combined size of the kernel buffers between a wri
 READ_BYTES = 256 << 10  # The maximum number of bytes that an event loop reads at once.
 # Matches the temporary directory of a process that submits calls (a caller), where a message contains its path. The
 # path differs between runs, so it is left out of the trace hash.
-CALLERS_FOLDER = re.compile(rb"/tasksprint-sim-\w+/tasksprint-calls-\w+")
+CALLERS_FOLDER = re.compile(rb"/tasksprint-calls-\w+")
 # Matches the path of a file that is offered for hard-linking, and the encoded number of its real inode after it.
-PATH_AND_INODE = re.compile(rb"(/tasksprint-sim-[\w./-]+)(?:\xcd.{2}|\xce.{4}|\xcf.{8})", re.DOTALL)
+PATH_AND_INODE = re.compile(rb"(/tasksprint-[\w./-]+)(?:\xcd.{2}|\xce.{4}|\xcf.{8})", re.DOTALL)
 
 
 class Sockets:
