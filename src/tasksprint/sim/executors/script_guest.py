@@ -19,6 +19,7 @@ from types import ModuleType
 from typing import Any
 
 import tasksprint
+from tasksprint.api.connect import ClusterAddress
 from tasksprint.executor import executor
 from tasksprint.executor.caller_code.context import Contexts
 from tasksprint.executor.runtime import output_relay
@@ -130,7 +131,7 @@ def _redirect_executors(setup: ScriptSetup, patch: Patch) -> None:
 
     patch.set(executor, "LocalBackend", lambda *_: SimulatedBackend(setup, replaces_local=True))
     patch.set(executor, "RemoteBackend", lambda _: SimulatedBackend(setup, replaces_local=False))
-    patch.set(executor, "resolve_address", lambda *_: None)
+    patch.set(executor, "resolve_address", lambda *_: ClusterAddress((), "simulated", Path()))
     patch.wrap(executor, "ExecutorSettings", limited)
     patch.wrap(Contexts, "__init__", as_asked)
     patch.set(executor.Executor, "mapreduce", _refuse("MapReduce"))
