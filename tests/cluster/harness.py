@@ -188,6 +188,8 @@ async def running_cluster(
         try:
             if proxied:
                 _add_proxied_clients(harness, clients, proxies)
+            else:
+                await asyncio.wait_for(cluster.settled(), TIMEOUT_S)  # A test may count on each of its clients.
             yield harness
         except BaseException:
             await print_diagnostics(cluster, connection)
