@@ -50,8 +50,7 @@ def test_a_misbehaving_program_fails_only_its_own_job_with_a_clear_error(on_clus
             for text in texts:
                 assert text in outcome.error, f"{mode}: {outcome.error}"
             if not mode.startswith("scheduler"):
-                status = await harness.status(f"job:{bad[mode]}")
-                assert status["second_attempts"] == 1, f"{mode}: retries=1 means two attempts"
+                assert "(the last of 2 tries)" in outcome.error, f"{mode}: retries=1 means two tries"
         assert output_contents(await harness.end(healthy)) == expected
 
     on_cluster(scenario)

@@ -57,7 +57,7 @@ def test_the_large_arguments_of_an_actor_are_released_once_it_is_saved(cluster, 
             return sum(path.stat().st_size >= 4 << 20 for path in cluster.folder.glob("client-1/data/jobs/*/tasks/*/*"))
 
     with cluster.executor(name="sizes") as executor:
-        sizes = executor.named_actor("sizes", Sizes)
+        sizes = executor.options(saves="periodic").named_actor("sizes", Sizes)
         for _ in range(5):
             sizes.add(bytes(4 << 20)).result()
         assert stored_arguments() != 0
