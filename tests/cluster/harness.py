@@ -171,12 +171,12 @@ async def print_diagnostics(cluster: LocalCluster, connection: ClusterConnection
 
 @contextlib.asynccontextmanager
 async def running_cluster(
-    folder: Path, *, clients: int = 1, proxied: bool = False, **options: Any
+    folder: Path, *, clients: int = 1, proxied: bool = False, settled: bool = True, **options: Any
 ) -> AsyncIterator[ClusterHarness]:
     """Run a cluster in `folder`, and print diagnostics if the test fails.
 
-    With `proxied`, the clients are connected through proxies that a test can cut. The other options are those of
-    `LocalCluster`.
+    With `proxied`, the clients are connected through proxies that a test can cut. Without `settled`, the test begins
+    while the daemons are still starting. The other options are those of `LocalCluster`.
     """
     async with contextlib.AsyncExitStack() as stack:
         proxies = stack.enter_context(contextlib.ExitStack())  # They are closed after the cluster.
@@ -188,7 +188,7 @@ async def running_cluster(
         try:
             if proxied:
                 _add_proxied_clients(harness, clients, proxies)
-            else:
+            elif settled:
                 await asyncio.wait_for(cluster.settled(), TIMEOUT_S)  # A test may count on each of its clients.
             yield harness
         except BaseException:

@@ -40,7 +40,7 @@ def test_daemons_nodes_and_schedulers_that_are_killed_as_they_start_are_started_
         return ["/bin/sh", "-c", script, "sh", sys.executable, "-m", "tasksprint.sdk", str(tmp_path / "job.py"), role]
 
     async def scenario():
-        async with running_cluster(tmp_path / "cluster", slots=1) as harness:
+        async with running_cluster(tmp_path / "cluster", slots=1, settled=False) as harness:
             harness.send_sigkill("coordinator-1")
             harness.send_sigkill("client-1")
             job = await harness.start(JobSpec("one", killed_once("scheduler"), killed_once("node"), b"null", 0))
@@ -52,7 +52,8 @@ def test_daemons_nodes_and_schedulers_that_are_killed_as_they_start_are_started_
 
 def test_the_first_answer_has_the_newest_rules_and_connections_learn_the_timing_options(tmp_path):
     async def scenario():
-        async with running_cluster(tmp_path, clients=0, client_timeout_ms=4 * limits.CLIENT_TIMEOUT_MS) as harness:
+        timeout_ms = 4 * limits.CLIENT_TIMEOUT_MS
+        async with running_cluster(tmp_path, clients=0, client_timeout_ms=timeout_ms, settled=False) as harness:
             assert (await harness.status("cluster"))["coordinator"]["rules"] == RULES.newest
             await set_election_timeout(harness.connection, 2 * limits.ELECTION_MS)
             timeouts = harness.connection.identity.timeouts
