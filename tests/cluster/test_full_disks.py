@@ -95,6 +95,7 @@ def test_a_call_that_fills_its_working_directory_runs_elsewhere(first_on_small):
 
     def fills():
         Path("scratch").write_bytes(bytes(LARGE))
+        os.remove("scratch")  # A file that stays in the working directory causes a warning.
         return "written"
 
     future = executor.submit(fills)
@@ -104,6 +105,7 @@ def test_a_call_that_fills_its_working_directory_runs_elsewhere(first_on_small):
 
 @slow
 def test_a_checkpoint_that_does_not_fit_is_skipped(cluster):
+    wait_until(lambda: not small_files(cluster), "earlier jobs have left files")
     with cluster.executor() as executor:
         future = executor.options(labels=["client-1"]).submit(lambda: tasksprint.checkpoint(bytes(LARGE)) or "done")
         assert future.result(TIMEOUT_S) == "done"
