@@ -13,6 +13,7 @@ from pathlib import Path
 
 import psutil
 import pytest
+from tests.waiting import wait_until
 
 from tasksprint import (
     Cluster,
@@ -307,7 +308,7 @@ def test_a_local_cluster_that_is_not_closed_stops_with_its_script():
     assert (ended.returncode, ended.stderr) == (0, "")
     folder, *pids = ended.stdout.split()
     assert len(pids) >= 2
-    assert not psutil.wait_procs([psutil.Process(int(pid)) for pid in pids if psutil.pid_exists(int(pid))], 10)[1]
+    wait_until(lambda: not any(psutil.pid_exists(int(pid)) for pid in pids), "the cluster is still running")
     assert not Path(folder).exists()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -19,10 +20,20 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
+def files_with(cluster, content):
+    """Find the client's files that have this content, while it may be removing those of an earlier job or call."""
+    found = []
+    for folder, _, names in os.walk(cluster.folder / "client-1/data/jobs"):
+        for path in (Path(folder, name) for name in names):
+            with suppress(FileNotFoundError):
+                if path.is_file() and content in path.read_bytes():
+                    found.append(path)
+    return found
+
+
 def damage(cluster, content, *, keeps_time=False):
     """Change a byte, in place, in each of the client's files that has this content."""
-    files = [path for path in (cluster.folder / "client-1/data/jobs").rglob("*") if path.is_file()]
-    files = [path for path in files if content in path.read_bytes()]
+    files = files_with(cluster, content)
     assert files
     for path in files:
         before, at = path.stat(), path.read_bytes().find(content)

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from tests.cluster import jobs
 from tests.cluster.harness import ClusterHarness, OnCluster, output_contents, running_cluster, shared_cluster
-from tests.waiting import TIMEOUT_S
+from tests.waiting import TIMEOUT_S, wait_until_async
 
 from tasksprint.api.jobs.definition import program_hash
 from tasksprint.storage.programs import pack_program
@@ -94,7 +94,8 @@ async def _kill_children(harness: ClusterHarness, job: str, name: str, text: str
             fresh = {child.pid for child in harness.children(name, text)} - old
             await asyncio.sleep(0.01)  # Poll interval.
     assert victims
-    assert not any(victim.is_running() for victim in victims)
+    # A killed process counts as running until its parent has reaped it.
+    await wait_until_async(lambda: not any(victim.is_running() for victim in victims), "a killed process remains")
     return fresh
 
 

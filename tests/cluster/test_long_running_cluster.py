@@ -100,7 +100,7 @@ def test_input_files_are_sent_to_clients_that_cannot_see_them(cluster: TokenClus
         assert copies[0].name == copies[1].name
     finally:
         process.terminate()
-        process.wait(10)
+        process.wait(TIMEOUT_S)
 
 
 def test_a_detached_job_is_followed_by_its_id_alone(cluster: TokenCluster) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
+from contextlib import suppress
 from textwrap import dedent
 
 import pytest
@@ -154,13 +155,14 @@ def test_a_corrupt_retained_output_is_repaired_and_fetch_fails_if_no_copy_is_int
             copies[each].unlink()  # Clients on one machine may share the file through a hard link.
             copies[each].write_text("QQQ")
 
-    def texts():
-        return sorted(path.read_text() for path in copies.values())
+    def is_one_repaired():
+        with suppress(FileNotFoundError):  # A repair moves the corrupt file aside before it replaces it.
+            return [path.read_text() for path in copies.values()].count("QQQ") < 2
 
     damage(("x", 0), ("y", 1))  # Each client has one corrupt file, so the order of the requests does not matter.
     cluster.command("fetch", job_id, "--output", "out")
     assert sorted(path.read_text() for path in (tmp_path / "out").glob("0*")) == ["aaa", "bbb"]
-    wait_until(lambda: texts().count("QQQ") < 2, "no corrupt copy was repaired")
+    wait_until(is_one_repaired, "no corrupt copy was repaired")
     assert [path.read_text() for path in tmp_path.glob("?/kept/*/*.unreadable-1")] == ["QQQ"]
     damage(*copies)
     assert "is damaged on every connected client" in cluster.command("fetch", job_id, "--output", "again", code=1)

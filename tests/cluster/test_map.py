@@ -90,7 +90,7 @@ def test_variables_reach_the_commands_but_not_the_task_logs(cluster, tmp_path):
     assert (done.stdout, done.stderr) == ("a\nterces /none\n", "")
 
     def logs():
-        return "".join(path.read_text() for path in cluster.folder.glob("**/log.tasks"))
+        return "".join(path.read_text() for path in cluster.folder.glob("first/logs/*/log.tasks"))
 
     wait_until(lambda: "PYTHONHOME" in logs())
     assert "terces" not in logs()

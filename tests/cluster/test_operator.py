@@ -218,7 +218,7 @@ def test_jobs_says_when_outputs_are_damaged_or_offline(cluster: TokenCluster, mo
         job = api.submit(cluster.folder / "plan.py")
         job.result(TIMEOUT_S, keep_waiting=True)
         assert job.status().outputs == "available"
-        files = [path for path in (cluster.folder / "client").glob(f"*/{job.id}/*") if path.is_file()]
+        files = [path for path in (cluster.folder / "client" / "kept" / job.id).iterdir() if path.is_file()]
         (output,) = (path for path in files if path.read_bytes() == b"the output")
         output.chmod(0o600)
         output.write_bytes(b"the 0utput")
@@ -258,7 +258,7 @@ def test_only_a_jobs_owner_sees_its_variables(cluster: TokenCluster) -> None:
             with contextlib.closing(ClusterWatcher(connection)) as watcher:
                 return await connection.query(queries.JobStatus(job["job"])), await watcher.job(job["job"])
 
-    (log,) = cluster.folder.glob(f"**/logs/{job['job']}/log.tasks")
+    log = cluster.folder / "client" / "logs" / job["job"] / "log.tasks"  # The replay has made the client write it.
     shown = [asyncio.run(seen_by(viewer))[0], asyncio.run(seen_by(owner))[1], log.read_text()]
     for text in map(str, [*shown, cluster.command("status", "keyed", "--json")]):
         assert "KEY=(hidden)" in text and "top=secret" not in text

@@ -46,12 +46,16 @@ def test_another_directory_under_the_same_path_is_not_entered(tmp_path, monkeypa
 
 @pytest.mark.parametrize("has_files", [False, True])
 def test_a_file_that_will_be_deleted_with_the_job_causes_a_warning(cluster, tmp_path, monkeypatch, has_files):
+    def leave_no_file():
+        Path("scratch").touch(), os.remove("scratch"), os.mkdir("__pycache__")
+        os.utime(".", (1, 1))  # File times may advance only every few milliseconds, which would hide the next change.
+
     monkeypatch.chdir(tmp_path)
     Path("helper_of_test.py").write_text("")
     with Executor(cluster, files=["helper_of_test.py"]) if has_files else Executor(**as_long_running(cluster)) as ex:
         with warnings.catch_warnings():
             warnings.simplefilter("error")
-            ex.submit(lambda: (Path("scratch").touch(), os.remove("scratch"), os.mkdir("__pycache__"))).result()
+            ex.submit(leave_no_file).result()
         with pytest.warns(RuntimeWarning, match="deleted when the job ends"):
             ex.submit(Path("result.csv").touch).result()
     assert os.listdir() == ["helper_of_test.py"]

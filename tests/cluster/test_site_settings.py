@@ -68,7 +68,8 @@ def test_the_nodes_of_a_mapreduce_job_get_them_and_keep_their_outputs_on_the_scr
     assert "".join(path.read_text() for path in (site.folder / "out").glob("part*")).split() == ["the-id", "the-secret"]
     (own,) = (site.folder / "local").iterdir()
     assert list((own / "logs").iterdir())
-    assert not list((site.folder / "home").rglob("results"))
+    # Path.rglob would raise if a directory of the job were removed during the search.
+    assert not [folder for folder, folders, files in os.walk(site.folder / "home") if "results" in folders + files]
 
 
 def test_calls_that_raise_are_shown_as_failed(site):

@@ -166,9 +166,13 @@ def test_a_foreign_server_in_the_address_list_does_not_block_access_to_the_clust
             client.terminate()
             _, output = client.communicate(timeout=LIMIT_S)
         assert client.returncode == 0
-        time, _, line = output.partition(" ")
+        line, *later = output.splitlines()
+        time, _, line = line.partition(" ")
         assert time.endswith("Z")
-        assert line == f"warning client {name}: {first}: refused by the other side: go away\n"
+        assert line == f"warning client {name}: {first}: refused by the other side: go away"
+        # If the coordinator is slow to answer, the client goes on to the next address, and may report its wait.
+        allowed = (f"client {name}: {second}: refused", f"client {name}: no coordinator has accepted this client yet")
+        assert all(any(text in each for text in allowed) for each in later), output
     assert stat.S_IMODE((tmp_path / "client").stat().st_mode) == 0o700, "results and logs must be private"
     assert stat.S_IMODE((tmp_path / "client" / "results").stat().st_mode) == 0o700
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from tests.waiting import wait_until
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint.apps.commands.request import Request
 from tasksprint.apps.commands.spawn import Spawner, Streams
@@ -257,17 +257,17 @@ def test_a_command_runs_while_further_arguments_are_awaited() -> None:
         process.stdin.write(b"first\n")
         process.stdin.flush()
         assert process.stdout.readline() == b"first\n"
-        assert process.communicate(b"last", timeout=10)[0] == b"last\n"
+        assert process.communicate(b"last", timeout=TIMEOUT_S)[0] == b"last\n"
     assert process.returncode == 0
 
 
 def test_ctrl_c_also_kills_the_commands(tmp_path: Path) -> None:
     pid = tmp_path / "pid"
-    command = [*MAP, "echo $$ > {}; exec sleep 60", ":::", str(pid)]
+    command = [*MAP, "echo $$ > {}; exec sleep 200", ":::", str(pid)]
     with subprocess.Popen(command, stderr=subprocess.PIPE) as process:
         wait_until(lambda: pid.exists() and pid.read_text().endswith("\n"), "the command runs")
         process.send_signal(signal.SIGINT)
-        _, errors = process.communicate(timeout=10)
+        _, errors = process.communicate(timeout=TIMEOUT_S)
     assert (process.returncode, errors) == (130, b"tasksprint: ended by Ctrl-C\n")
     wait_until(lambda: not _runs(int(pid.read_text())), "the command is gone")
 
