@@ -95,7 +95,6 @@ def test_a_call_that_fills_its_working_directory_runs_elsewhere(first_on_small):
 
     def fills():
         Path("scratch").write_bytes(bytes(LARGE))
-        os.remove("scratch")  # A file that stays in the working directory causes a warning.
         return "written"
 
     future = executor.submit(fills)

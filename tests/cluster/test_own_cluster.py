@@ -2,7 +2,6 @@
 
 import os
 import re
-import warnings
 from pathlib import Path
 
 import pytest
@@ -29,8 +28,7 @@ def as_long_running(cluster):
 def test_calls_run_in_the_directory_of_the_script(cluster, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("given").write_text("42")
-    with warnings.catch_warnings(), Executor(cluster) as ex:
-        warnings.simplefilter("error")
+    with Executor(cluster) as ex:
         assert list(ex.map(lambda name: Path(name).write_text(Path("given").read_text()), "ab")) == [2, 2]
     assert {path.name: path.read_text() for path in tmp_path.iterdir()} == dict.fromkeys(["given", "a", "b"], "42")
 
@@ -45,19 +43,14 @@ def test_another_directory_under_the_same_path_is_not_entered(tmp_path, monkeypa
 
 
 @pytest.mark.parametrize("has_files", [False, True])
-def test_a_file_that_will_be_deleted_with_the_job_causes_a_warning(cluster, tmp_path, monkeypatch, has_files):
-    def leave_no_file():
-        Path("scratch").touch(), os.remove("scratch"), os.mkdir("__pycache__")
-        os.utime(".", (1, 1))  # File times may advance only every few milliseconds, which would hide the next change.
-
+def test_a_file_that_will_be_deleted_with_the_job_causes_a_warning(cluster, tmp_path, monkeypatch, caplog, has_files):
     monkeypatch.chdir(tmp_path)
     Path("helper_of_test.py").write_text("")
     with Executor(cluster, files=["helper_of_test.py"]) if has_files else Executor(**as_long_running(cluster)) as ex:
-        with warnings.catch_warnings():
-            warnings.simplefilter("error")
-            ex.submit(leave_no_file).result()
-        with pytest.warns(RuntimeWarning, match="deleted when the job ends"):
-            ex.submit(Path("result.csv").touch).result()
+        ex.submit(lambda: (Path("scratch").touch(), os.remove("scratch"), os.mkdir("__pycache__"))).result()
+        assert "deleted when the job ends" not in caplog.text
+        ex.submit(Path("result.csv").touch).result()
+        assert "deleted when the job ends" in caplog.text
     assert os.listdir() == ["helper_of_test.py"]
 
 

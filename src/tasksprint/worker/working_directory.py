@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import os
+import time
 from contextlib import suppress
 
 from tasksprint.worker.pickling import notices
 
-FILES_ARE_DELETED = (
-    "a call has created a file in its working directory on the cluster, which is deleted when the job ends: "
-    "to keep such a file, give it an absolute path on a shared file system, or return its content"
-)
+SETTLED_NS = 2_000_000_000  # File times may be this coarse, so a later change can leave a newer time as it is.
 
 
 def enter_shared(path: str, inode: int) -> None:
@@ -37,9 +35,9 @@ class JobDirectory:
     def warn_of_new_files(self) -> None:
         with suppress(OSError):
             if (changed_ns := os.stat(self._path).st_mtime_ns) != self._changed_ns:
-                self._changed_ns = changed_ns
+                self._changed_ns = changed_ns if time.time_ns() - changed_ns > SETTLED_NS else 0
                 if self._names() - self._known:
-                    notices.warn(FILES_ARE_DELETED)
+                    notices.warn(notices.FILES_ARE_DELETED)
 
     def _names(self) -> set[str]:
         """List the entries, except for hidden ones and bytecode, which TaskSprint and Python create."""

@@ -18,6 +18,11 @@ REPEATED_NUMBERS = (
     "the calls of this Executor draw the same random numbers as those of an earlier one, because both use the default "
     "seed: give each Executor its own seed=, or seed=None for a new one in every run"
 )
+# This one is logged. Such a file is often harmless, so it must not fail the call where warnings are errors.
+FILES_ARE_DELETED = (
+    "a call has created a file in its working directory on the cluster, which is deleted when the job ends: "
+    "to keep such a file, give it an absolute path on a shared file system, or return its content"
+)
 
 caller = ""  # In a worker, the id of its Executor.
 _pending: list[str] = []
@@ -100,7 +105,13 @@ def received(value: Any, sender: str, texts: list[str], drawn_seed: int | None) 
     elif drawn_seed is not None and len(_drawn) < SEEDS_KEPT:
         _drawn[drawn_seed] = sender
     for key, text in keyed:
-        if key not in _known:
-            _known.add(key)
+        if key in _known:
+            continue
+        _known.add(key)
+        if text == FILES_ARE_DELETED:
+            import logging
+
+            logging.getLogger("tasksprint").warning("%s", text)
+        else:
             warnings.warn_explicit(text, RuntimeWarning, "tasksprint", 0, "tasksprint")
     return value
