@@ -267,3 +267,21 @@ def test_a_mapreduce_job_sees_the_changes_to_a_module(cluster, tmp_path):
             print(ex.mapreduce("input.txt", map=weights.weigh))
     """
     assert script(tmp_path, text, cluster.address, **cluster.variables).stdout == "[('a', 7)]\n"
+
+
+@pytest.mark.parametrize("first", ["''", "config.SHARED"])
+def test_the_only_mutable_part_of_a_tuple_stays_shared(tmp_path, first):
+    (tmp_path / "config.py").write_text("SHARED = []")
+    text = f"""
+        import config, tasksprint
+
+        PAIR = ({first}, [])
+
+        class Holder:
+            table = PAIR[1]
+
+        with tasksprint.Executor(1) as ex:
+            ex.submit(lambda: PAIR[1].append(1)).result()
+            print(ex.submit(lambda: Holder.table).result())
+    """
+    assert script(tmp_path, text).stdout == "[1]\n"

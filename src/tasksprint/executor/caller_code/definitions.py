@@ -86,6 +86,11 @@ def is_shareable(value: Any) -> bool:
     return by_value.reduce_generator(value) is NotImplemented
 
 
+def has_inner(parts: Parts, value: Any) -> bool:
+    """Return whether there is a part other than the value itself. A tuple is not among its own parts."""
+    return len(parts) > (id(value) in parts)
+
+
 def root_of_view(value: Any) -> Any:
     """Return the array whose memory this object is a view of, or None."""
     if type(value).__name__ != "ndarray" or value.base is None or value.dtype.hasobject:
@@ -157,7 +162,8 @@ class _LinkedPickler(_DefinitionPickler):
 
     def dump(self, value: Any) -> None:
         super().dump(value)
-        parts, memo = self._subject.parts, self.memo.copy() if len(self._subject.parts) > 1 else {id(value): None}
+        parts = self._subject.parts
+        memo = self.memo.copy() if has_inner(parts, value) else {id(value): None}
         for key in parts.keys() - memo.keys():
             del parts[key]
         if listed := {place: part for place, part in parts.values() if part is not value}:

@@ -290,13 +290,14 @@ class ScriptGlobals:
         if id(value) not in references:
             references |= self._borrow(subject, wanted.keys() - references.keys(), found, checked)
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
-        if references or len(own) > 1 or subject.is_partial or issubclass(type(value), script.NAMED):
+        is_named = issubclass(type(value), script.NAMED)
+        if references or definitions.has_inner(own, value) or subject.is_partial or is_named:
             found.pickled = subject.linked(references, own)
             found.pickled.names |= whole.names | found.lenders.keys()
             found.pickled.assigned |= whole.assigned
         found.shared = (references.keys() & parts.keys()) - {id(value)} if id(value) not in references else set()
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
-        if not (issubclass(type(value), script.NAMED) and script.name_in(sys.modules["__main__"], value)):
+        if not (is_named and script.name_in(sys.modules["__main__"], value)):
             found.parts = {key: place for key, (place, _) in own.items()}
         self._warn_of_loss(subject, own)
 
