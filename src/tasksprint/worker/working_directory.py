@@ -8,7 +8,8 @@ from contextlib import suppress
 
 from tasksprint.worker.pickling import notices
 
-SETTLED_NS = 2_000_000_000  # File times may be this coarse, so a later change can leave a newer time as it is.
+# The coarsest resolution of file times. A directory that has changed more recently may change again with the same time.
+RESOLUTION_NS = 2_000_000_000
 
 
 def enter_shared(path: str, inode: int) -> None:
@@ -35,7 +36,7 @@ class JobDirectory:
     def warn_of_new_files(self) -> None:
         with suppress(OSError):
             if (changed_ns := os.stat(self._path).st_mtime_ns) != self._changed_ns:
-                self._changed_ns = changed_ns if time.time_ns() - changed_ns > SETTLED_NS else 0
+                self._changed_ns = changed_ns if time.time_ns() - changed_ns > RESOLUTION_NS else 0
                 if self._names() - self._known:
                     notices.warn(notices.FILES_ARE_DELETED)
 

@@ -88,7 +88,7 @@ def is_shareable(value: Any) -> bool:
 
 def has_inner(parts: Parts, value: Any) -> bool:
     """Return whether there is a part other than the value itself. A tuple is not among its own parts."""
-    return len(parts) > (id(value) in parts)
+    return any(key != id(value) for key in parts)
 
 
 def root_of_view(value: Any) -> Any:

@@ -20,7 +20,7 @@ from tasksprint.executor.runtime.thread import SessionThread
 from tasksprint.submitter.caller_job import End
 from tasksprint.wire import node_output
 
-UNHURRIED_S = 1.0  # The additional pause between two polls while no call has the option `prints`.
+EXTRA_PAUSE_S = 1.0  # The additional pause between two polls while no call has the option `prints`.
 
 
 class OutputRelay:
@@ -81,7 +81,7 @@ class OutputRelay:
                 self._on_end(end)
             if self._shows_all and not self._calls:
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(self._has_ends.wait(), UNHURRIED_S)
+                    await asyncio.wait_for(self._has_ends.wait(), EXTRA_PAUSE_S)
             await self._log.pause(self._has_ends)
         self._poller = None
 

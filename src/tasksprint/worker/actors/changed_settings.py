@@ -1,7 +1,7 @@
 """The settings of its process that an actor has changed, which are saved with its object.
 
 These are the environment, the working directory, and the settings that a worker otherwise gets from the script. Only
-changes are saved, because the rest may be different on another machine, and rightly so.
+changes are saved, because the rest belongs to the machine on which the actor runs.
 """
 
 from __future__ import annotations
@@ -23,11 +23,16 @@ _DIRECTORY = ""  # The key of the working directory among the environment variab
 
 def _read(module: str) -> dict[Any, Any]:
     if module != "os":
+        # A key of the form (name, None) tells `_write` that the name is a setter to call.
         setters = {(setter, None): call for setter, call in process_settings.read(module).items()}
         return library_settings.read(module) | setters
     with suppress(OSError):  # The directory may have been deleted.
         return {**os.environ, _DIRECTORY: os.getcwd()}
     return dict(os.environ)
+
+
+def _texts(settings: dict[Any, Any]) -> dict[Any, str]:
+    return {key: repr(value) for key, value in settings.items()}
 
 
 class ChangedSettings:
@@ -37,19 +42,19 @@ class ChangedSettings:
         self._first: dict[str, dict[Any, str]] = {}  # Values may be changed in place, so this has their `repr`.
 
     def begin(self) -> None:
-        self.changes()
+        self.changes()  # This records the settings of the modules that are imported already.
         ImportHook(self._importing).watch(set(_MODULES) - self._first.keys())
 
     @contextmanager
     def _importing(self, module: str) -> Iterator[None]:
         yield
-        self._first[module] = {key: repr(value) for key, value in _read(module).items()}
+        self._first[module] = _texts(_read(module))
 
     def changes(self) -> Changes:
         found = {}
         for module in filter(sys.modules.__contains__, _MODULES):
             now = _read(module)
-            texts = {key: repr(value) for key, value in now.items()}
+            texts = _texts(now)
             if texts != (first := self._first.setdefault(module, texts)):
                 removed = dict.fromkeys(first.keys() - now.keys()) if module == "os" else {}
                 found[module] = removed | {key: now[key] for key, text in texts.items() if first.get(key) != text}
