@@ -20,7 +20,8 @@ from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint.local.cluster import free_ports
 
-RELEASES = {"0.1": "ebbcb8d", "0.2": "364c847", "0.3": "df646b4"}  # The commit of each release, oldest first.
+# The commit of each release, oldest first.
+RELEASES = {"0.1": "ebbcb8d", "0.2": "364c847", "0.3": "df646b4", "0.4": "7437485"}
 PREVIOUS = list(RELEASES)[-1]
 BUILD_TIMEOUT_S = 280
 HERE = Path(__file__).parent

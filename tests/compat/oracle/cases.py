@@ -11,9 +11,10 @@ from tests.documents.blocks import blocks
 CORPUS = Path(__file__).parent / "corpus"
 # The pages whose code runs on one machine and needs no download. A test checks that none is forgotten.
 PAGES = [
-    "README.md", "docs/actors.md", "docs/cluster-api.md", "docs/formats.md", "docs/map.md", "docs/mapreduce.md",
-    "docs/python.md", "docs/sdk.md", "docs/start/cluster.md", "docs/start/mapreduce.md", "docs/start/scheduler.md",
-    "docs/start/script.md", "examples/index/README.md", "examples/montecarlo/README.md",
+    "README.md", "docs/actors.md", "docs/cluster-api.md", "docs/executor.md", "docs/formats.md", "docs/map.md",
+    "docs/mapreduce.md", "docs/python.md", "docs/sdk.md", "docs/start/cluster.md", "docs/start/mapreduce.md",
+    "docs/start/scheduler.md", "docs/start/script.md", "docs/tables.md", "examples/index/README.md",
+    "examples/montecarlo/README.md",
 ]  # fmt: skip
 ABOUT_THE_INSTALLATION = ["docs/start/install.md"]  # Its commands print the version.
 NAMES = [*PAGES, *(f"corpus/{path.name}" for path in sorted(CORPUS.glob("*.sh")))]
