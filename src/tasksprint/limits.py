@@ -73,20 +73,24 @@ PAUSE_MS: Final = 1_000
 PAUSE_MAX_MS: Final = 60_000  # The longest backoff for a client that repeatedly fails to run a job's program.
 # The period of cluster time within which at most HANDOVERS_MAX leaders may step down because of one job's scheduler.
 HANDOVERS_MS: Final = 600_000
-# If none of the live clients can run a job, the job waits this much cluster time for a dead client to return.
+# How much cluster time a job waits for a dead client that has a checkpoint, or that alone could run its tasks. A longer
+# client timeout adds to this time.
 RETURN_MS: Final = 30_000
+GRACE_MAX_S: Final = 10**12  # An infinite grace time (an Executor's `grace_s`) is sent as this value.
 # After a task has failed on a client, it avoids that client for this much cluster time. Each further failure multiplies
 # the time by ten.
 SHUNNED_MS: Final = 60_000
 SHUNNED_MAX_MS: Final = 6_000_000  # The longest time for which a task avoids a client on which it failed.
 CANCEL_GRACE_MS: Final = 200  # A node has this long to answer `cancel` before its process group is killed.
-# A node or scheduler program must send its `ready` message within this time after it starts.
+# A node or scheduler program must send its `ready` message within this time after it starts. This time and the next
+# grow with the cluster's timing options (see transport/timeouts.py).
 START_MS: Final = 30_000
 # A scheduler instance is restarted if it leaves an event unanswered for this long.
 SCHEDULER_ANSWER_MS: Final = 60_000
 # A message to a job that is sent again within this much cluster time is treated as a duplicate.
 MESSAGE_MS: Final = 120_000
-FINISHING_MS: Final = 3_600_000  # How long, in cluster time, the outputs of a finished job wait to be collected.
+# How long, in cluster time, a finished job without outputs waits for its submitter to confirm that it has the answer.
+FINISHING_MS: Final = 3_600_000
 FETCH_STALL_MS: Final = 2_000  # A fetch fails if the serving client answers no ping for this long.
 # A stored file is hashed again before use if it was last verified longer ago than this, because it may have left the
 # page cache.

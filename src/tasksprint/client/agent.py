@@ -362,6 +362,7 @@ class Agent:
             # A node without a slot mostly waits for I/O and should respond quickly, so it keeps normal priority.
             nice=self.config.nice if effect.cores else 0,
         )
+        node.start_ms = self.identity.timeouts.to_client(node.start_ms)
         self._nodes[effect.node] = node
         node.start()
 
@@ -586,8 +587,8 @@ class Agent:
         self.core.fetch_failed(piece_id, kind, self._with_advice(kind, reason), self.now_ms())
         self.soon()
 
-    def copied(self, attempt_id: AttemptId, result: Result | str) -> None:
-        self.core.copied(attempt_id, result, self.now_ms())
+    def copied(self, attempt_id: AttemptId, result: Result | str, kind: str = "") -> None:
+        self.core.copied(attempt_id, result, self.now_ms(), kind)
         self.soon()
 
     def _do_restore(self, effect: effects.RestoreResult) -> None:

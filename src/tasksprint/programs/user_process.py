@@ -64,6 +64,7 @@ class UserProcess(ABC):
     ) -> None:
         self.ended = False
         self.closing = False
+        self.start_ms = START_MS  # The time in which the program must become ready. The owner may lengthen it.
         self.was_killed_at_start = False  # Whether a signal from outside ended the program before it was ready.
         self._command, self._folder = command, str(folder)
         self._processes, self._environment = processes, environment
@@ -123,7 +124,7 @@ class UserProcess(ABC):
             self._notify_ended("start", str(error))
             return
         self._send_hello(self._child)
-        self._set_timer(START_MS, self._not_ready)
+        self._set_timer(self.start_ms, self._not_ready)
 
     @property
     def pid(self) -> int:
@@ -166,7 +167,7 @@ class UserProcess(ABC):
     # --- Timers ---
 
     def _not_ready(self) -> None:
-        self._end("start", f"{self.NOUN} did not send 'ready' within {START_MS / 1000:g} s")
+        self._end("start", f"{self.NOUN} did not send 'ready' within {self.start_ms / 1000:g} s")
 
     def _set_timer(self, delay_ms: float, call: Callable[[], None]) -> None:
         """Call `call` after `delay_ms`, not counting time during which this process was suspended."""

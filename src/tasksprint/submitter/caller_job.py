@@ -66,7 +66,6 @@ POLL_MAX_MS = 1_000  # The maximum of that backoff.
 CLOSE_S = 5.0  # How long `close` waits for the cluster's confirmation.
 GRACE_S = 600.0  # By default, an unnamed job ends when its caller has been silent for this long.
 GRACE_MIN_S = 5.0
-GRACE_MAX_S = 1e12  # An infinite grace time is sent as this value.
 HEARTBEAT_MS = 1_000  # The approximate interval between the heartbeats of an idle caller.
 # The maximum time that one connection attempt counts towards the timeout. An attempt takes longer only if this process
 # was suspended.
@@ -154,7 +153,7 @@ class CallerJob:
         """
         if not grace_s >= GRACE_MIN_S:
             raise ValueError(f"the grace time must be at least {GRACE_MIN_S:g} seconds, not {grace_s!r}")
-        caller, grace_ms = "detached" if name else "attached", int(min(grace_s, GRACE_MAX_S) * 1000)
+        caller, grace_ms = "detached" if name else "attached", int(min(grace_s, limits.GRACE_MAX_S) * 1000)
         spec = msgspec.structs.replace(
             with_owner(connection, spec), name=name or spec.name, caller=caller, grace_ms=grace_ms
         )
@@ -352,7 +351,9 @@ class CallerJob:
 
     async def _fetch(self, fetcher: Fetcher, task: int, key: str, to: Destination) -> Piece:
         pause_ms, tries = POLL_MIN_MS, 0
-        limit_s = self._loop.time() + self._connection.patience_ms / 1000
+        # A holder that has died looks unreachable until the client timeout ends. Its result is then recomputed.
+        patience_s = self._timeouts.to_client(self._connection.patience_ms) / 1000
+        limit_s = self._loop.time() + patience_s
         while True:
             try:
                 return await fetch_piece(self._connection, fetcher, self.job_id, task, key, to, tries)
@@ -363,7 +364,7 @@ class CallerJob:
                 if self._over:
                     raise
                 if not isinstance(error, NotReached):
-                    limit_s = self._loop.time() + self._connection.patience_ms / 1000
+                    limit_s = self._loop.time() + patience_s
                 elif self._loop.time() > limit_s:
                     raise
                 if not tries:

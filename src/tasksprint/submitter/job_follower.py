@@ -263,8 +263,8 @@ def no_longer_held(update: wire.JobUpdate) -> str:
     """Return the error message for a successful job whose outputs have been discarded."""
     which = "its output file is" if update.files == 1 else f"its {update.files} output files are"
     return (
-        f"job {update.job_id} is done, but {which} no longer held: collected before, or not collected within "
-        f"{limits.FINISHING_MS / 3_600_000:g} h; submit the job again to recompute the output"
+        f"job {update.job_id} is done, but {which} no longer held: collected before, or discarded; "
+        "submit the job again to recompute the output"
     )
 
 

@@ -310,6 +310,7 @@ class Unreachable(Report, tag="unreachable", frozen=True, gc=False):
     consumer: int
     consumer_attempt: int
     reason: str = ""
+    kind: str = ""  # As for `NotCopied`.
 
 
 class Copied(Report, tag="copied", frozen=True, gc=False):
@@ -331,6 +332,9 @@ class NotCopied(Report, tag="not_copied", frozen=True, gc=False):
     """Reports that the client could not fetch or store a copy that it was asked to make."""
 
     error: str
+    # "unreachable", "disk" if this client could not store the copy, or the kind of the holder's answer `wire.Gone`.
+    # Clients of release 0.4 leave it empty.
+    kind: str = ""
 
 
 class Kept(Report, tag="kept", frozen=True, gc=False):

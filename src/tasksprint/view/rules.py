@@ -97,6 +97,13 @@ class Rules:
     counts_raised_calls: bool = _since(7)  # A call that has raised an exception is recorded as such.
     knows_time_limits: bool = _since(7)  # Clients have a time limit, and a task that outlasts it repeatedly fails.
 
+    # --- Version 8 (release 0.5) ---
+    awaits_holders: bool = _since(8)  # An actor waits for the absent holders of its state for its job's grace time.
+    returns_follow_timeout: bool = _since(8)  # A longer client timeout also lengthens the wait for a dead client.
+    awaits_collection: bool = _since(8)  # Outputs that are not retained stay until their submitter has fetched them.
+    mails_draining_clients: bool = _since(8)  # The calls that finish on a draining client can still reach actors.
+    classifies_failed_fetches: bool = _since(8)  # Only a failed connection marks a client as unreachable.
+
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""
         return limit if self.defers_work else UNLIMITED

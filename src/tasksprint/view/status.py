@@ -121,7 +121,7 @@ def client_row(state: ClusterState, client: Client) -> dict[str, Any]:
         "holds": sum(map(len, client.holds.values())),
         "paused": [pause_row(state, number, pause) for number, pause in backoff.in_force(state, client)],
         "draining": draining.progress(client),
-        "unreached": result_copies.unreached(state, client),
+        "unreached": result_copies.unconnected(state, client),
         "votes": {
             "agreed": client.agreed,
             "disagreed": client.disagreed,

@@ -110,7 +110,7 @@ def test_failed_fetch_is_reported_and_retried() -> None:
     harness.take()
     harness.client.fetch_failed((JOB, 1, 1, "a"), "unreachable", "connection refused", harness.now)
     (progress_sent,) = harness.reported(Unreachable)
-    assert progress_sent == Unreachable(JOB, 1, 1, "other", 2, 1, "connection refused")
+    assert progress_sent == Unreachable(JOB, 1, 1, "other", 2, 1, "connection refused", "unreachable")
     harness.advance(900)
     assert not harness.take(effects.FetchPieces)
     harness.advance(200)

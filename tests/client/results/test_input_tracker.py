@@ -98,7 +98,7 @@ def test_unreachable_supplier_is_reported_and_retried_later() -> None:
     client.fetch_failed((JOB, 1, 1, "part"), "unreachable", "silent", 10)
     found = client.take()
     reports = [each.message for each in found if isinstance(each, effects.SendCoordinator)]
-    assert Unreachable(JOB, 1, 1, "other", 2, 1, "silent") in [
+    assert Unreachable(JOB, 1, 1, "other", 2, 1, "silent", "unreachable") in [
         report for message in reports if isinstance(message, wire.SendReports) for report in message.reports
     ]
     assert fetches(found) == []

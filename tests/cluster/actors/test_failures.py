@@ -1,6 +1,7 @@
 """What happens to actors and pools when their worker or machine dies, or is drained."""
 
 import os
+import shutil
 import time
 
 import pytest
@@ -126,6 +127,10 @@ def test_an_actor_that_has_lost_every_copy_waits_for_one_and_then_fails(ex, clus
         cluster.restart("client-2")
         assert future.result() == 8
     else:
+        for name in ("client-1", "client-2"):
+            (results,) = (cluster.folder / name).glob("**/results")
+            shutil.rmtree(results)
+            cluster.restart(name)
         with pytest.raises(ActorFailed, match="every copy of its saved state was lost"):
             future.result()
         assert small.add(1).result() == 9

@@ -216,7 +216,7 @@ def test_an_actor_waits_for_a_lost_state_and_then_fails(returns):
     if returns:
         assert actor.host.numbers() == [step]
     else:
-        assert actor.failures() == {step: f"actor_failed: {saved_states.LOST}"}
+        assert actor.failures() == {step: f"actor_failed: {saved_states.ABSENT}"}
 
 
 @pytest.mark.parametrize("saved", [SMALL, LARGE])

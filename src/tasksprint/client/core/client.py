@@ -596,17 +596,17 @@ class ClientCore:
         if job in self.jobs and self.results.drop(job, task, attempt):
             self._report(Lost(job, task, attempt))
 
-    def copied(self, attempt_id: AttemptId, result: Result | str, now_ms: int) -> None:
+    def copied(self, attempt_id: AttemptId, result: Result | str, now_ms: int, kind: str = "") -> None:
         """Handle the end of a `CopyResult` effect, which copies a result or a checkpoint from another client.
 
-        `result` is the copy, or an error message if the fetch failed.
+        `result` is the copy, or an error message if the fetch failed. `kind` is then that of `NotCopied`.
         """
         self.now_ms = now_ms
         job, _, attempt = attempt_id
         if job in self.jobs and is_name(attempt):
             self.checkpoints.copied(attempt_id, result)
         elif job in self.jobs:
-            self._report(self.results.copied(attempt_id, result))
+            self._report(self.results.copied(attempt_id, result, kind))
 
     def restored(self, job: int, task: int, result: Result | None, now_ms: int) -> None:
         """Handle the end of a `RestoreResult` effect. `result` is None if the cache does not have it."""

@@ -33,7 +33,7 @@ class _CopyInProgress:
 class CopyListener(Protocol):
     """Receives the outcome of each copy."""
 
-    def copied(self, attempt_id: AttemptId, result: Result | str) -> None: ...
+    def copied(self, attempt_id: AttemptId, result: Result | str, kind: str = "") -> None: ...
 
 
 class ResultCopier:
@@ -61,7 +61,7 @@ class ResultCopier:
             make=lambda request: wire.Fetch(request, effect.job_id, effect.task, effect.attempt, key),
             address=effect.address,
             on_piece=partial(self._arrived, attempt_id, progress, key),
-            on_failed=lambda kind, reason: self._end(attempt_id, progress, f"{kind}: {reason}"),
+            on_failed=lambda kind, reason: self._end(attempt_id, progress, f"{kind}: {reason}", kind),
             file=file,
             # Verify the full digest, because this client will report that it holds a result with that digest.
             proves_digest=True,
@@ -100,9 +100,12 @@ class ResultCopier:
             return folder / "checkpoints" / f"{name}.{number}"
         return folder / "tasks" / name / str(number)
 
-    def _end(self, attempt_id: AttemptId, progress: _CopyInProgress, result: Result | str) -> None:
+    def _end(
+        self, attempt_id: AttemptId, progress: _CopyInProgress, result: Result | str, kind: str = "damaged"
+    ) -> None:
+        """Report the copy, or an error message and the kind of the failure."""
         if self._copies.pop(attempt_id, None) is None:
             return  # The copy has already failed because of another piece.
         for wanted in progress.wanted.values():
             self._fetcher.stop(wanted)
-        self._listener.copied(attempt_id, result)
+        self._listener.copied(attempt_id, result, kind)

@@ -333,13 +333,10 @@ class InputTracker:
         # Report the client that should supply the piece as unreachable, unless the result has only moved elsewhere. In
         # that case the client is not at fault, and the coordinators will announce the new location.
         if kind != "moved":
+            supply = (location.job, location.task, location.attempt, location.client)
             for attempt in _awaiting(job.waits[location.task][key]):
                 consumer = (attempt.assign.task, attempt.assign.attempt)
-                self._report(
-                    Unreachable(
-                        location.job, location.task, location.attempt, location.client, *consumer, reason[:REASON_CHARS]
-                    )
-                )
+                self._report(Unreachable(*supply, *consumer, reason[:REASON_CHARS], kind))
         self._retries.append(_Retry(now_ms + RETRY_FETCH_MS, location, key))
 
     def retry(self, now_ms: int) -> None:

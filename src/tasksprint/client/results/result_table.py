@@ -131,13 +131,13 @@ class ResultTable:
         self._last = _Unpacked(attempt_id, result)
         self._effects.append(effects.KeepResult(job, held.job_id, task, attempt, result, packed))
 
-    def copied(self, attempt_id: AttemptId, result: Result | str) -> Copied | NotCopied:
+    def copied(self, attempt_id: AttemptId, result: Result | str, kind: str = "") -> Copied | NotCopied:
         """Store a result copied from another client, and return the report for the coordinators.
 
-        If the copy failed, `result` is the error message.
+        If the copy failed, `result` is the error message, and `kind` is that of `NotCopied`.
         """
         if isinstance(result, str):
-            return NotCopied(*attempt_id, result)
+            return NotCopied(*attempt_id, result, kind)
         if not self.has(*attempt_id):
             self.keep(attempt_id, result)
         job, task, attempt = attempt_id

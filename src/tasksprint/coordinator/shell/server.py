@@ -486,8 +486,9 @@ class CoordinatorServer:
             owner=self,
             processes=self.processes,
             saved=saved,
-            answer_ms=limits.SCHEDULER_ANSWER_MS,
+            answer_ms=self._timeouts.to_coordinator(limits.SCHEDULER_ANSWER_MS),
         )
+        scheduler.start_ms = self._timeouts.to_coordinator(scheduler.start_ms)
         self._schedulers[effect.instance] = scheduler
         self._instances[scheduler] = (effect.job, effect.instance)
         scheduler.start()

@@ -19,7 +19,7 @@ import msgspec
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.held_outcome import decoded, encoded_piece
 from tasksprint.executor.actors.letters import Address, Letters
-from tasksprint.executor.actors.remote import Letter
+from tasksprint.executor.actors.remote import GRACE, Letter
 from tasksprint.executor.actors.resident import Services
 from tasksprint.executor.runtime.task_builder import INPUT
 from tasksprint.submitter.caller_job import End
@@ -32,6 +32,10 @@ from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 RETRY_S = 0.5  # The pause after a task has failed.
 Files = dict[str, bytes | None]
+
+
+def _may_have_calls(row: dict[str, Any]) -> bool:
+    return not row.get("draining") or bool(row["draining"]["tasks"])
 
 
 class _Outbox:
@@ -87,7 +91,7 @@ class PostOffice:
         while True:
             with contextlib.suppress(ClusterError):  # Connection errors are reported through the futures.
                 rows = await job.clients.get(fresh=not serving)
-                able = [client for client, row in rows.items() if not row.get("draining")]
+                able = [client for client, row in rows.items() if _may_have_calls(row)]
                 for client in [each for each in serving if each not in able]:
                     for task in serving.pop(client):
                         task.cancel()
@@ -98,7 +102,7 @@ class PostOffice:
             await asyncio.sleep(job.clients.interval_s if serving else RETRY_S / 10)
 
     async def _collect(self, client: str) -> None:
-        receipts: Files = {}
+        receipts: Files = {GRACE: str(self._job.settings.grace_s).encode()}
         while True:
             if (letters := await self._run(client, receipts, collects=True)) is None:
                 continue

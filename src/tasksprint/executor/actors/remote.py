@@ -26,7 +26,9 @@ from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.caller_code.script import ResultPickler
 from tasksprint.worker.pickling import by_value, given, unpickling
 
-SILENCE_S = 60.0  # A call gives up if the script collects no letters from its machine for this long.
+# A call gives up if the script collects no letters from its machine for the script's `grace_s`, and at least this long.
+SILENCE_S = 60.0
+GRACE = "grace_s"  # The file in which the script leaves that option among the letters. Release 0.4 left none.
 WAITING_S = 0.5  # A call that has waited this long for an answer tells the script, which looks for a cycle.
 NO_SCRIPT = "the script that passed this actor's handle has exited, or cannot start tasks on this machine"
 CALL, END, WAITING = "call", "end", "waiting"
@@ -177,7 +179,7 @@ def _send(letter: Letter) -> Path:
 
 
 def _no_script() -> Exception:
-    given.work.unfit = NO_SCRIPT  # The script may still reach another machine, for example if this one is draining.
+    given.work.unfit = NO_SCRIPT  # The script may still reach another machine.
     return Unfit(NO_SCRIPT)
 
 
@@ -188,10 +190,12 @@ class _Silence:
         self._mark, self._since_s = b"", time.monotonic()
 
     def is_too_long(self) -> bool:
-        with suppress(FileNotFoundError):
-            if (mark := (mailbox.folder_of(given.work) / mailbox.PRESENCE).read_bytes()) != self._mark:
+        folder, grace_s = mailbox.folder_of(given.work), 0.0
+        with suppress(FileNotFoundError, ValueError):
+            if (mark := (folder / mailbox.PRESENCE).read_bytes()) != self._mark:
                 self._mark, self._since_s = mark, time.monotonic()
-        return time.monotonic() > self._since_s + SILENCE_S
+            grace_s = float((folder / GRACE).read_bytes())
+        return time.monotonic() > self._since_s + max(SILENCE_S, grace_s)
 
 
 class _Answers:

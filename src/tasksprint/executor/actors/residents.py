@@ -27,12 +27,13 @@ from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.executor.runtime.stored_data import StoredData
+from tasksprint.submitter.caller_job import GRACE_S
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.operations import StartTask
 
 # A new cluster switches to the current rules as soon as all its coordinators are up. An actor waits this long for that.
 RULES_S, RULES_POLL_S = 5.0, 0.1
-LAST_SAVE_S = 30.0  # How long the shutdown of a local cluster waits for its named actors to be saved.
+LAST_SAVE_S = 30.0  # Shutdown waits for the named actors to be saved for `grace_s`, and at least this long.
 RELEASE_S = 0.2  # Releases wait this long for a step that they can share a log entry with.
 Relayed = tuple[int, Callable[[Any], None]]  # The number of a call that another has made, and what gets it at its end.
 OLD_CLUSTER = "actors and streams need a cluster whose coordinators all have TaskSprint 0.3 or later"
@@ -244,8 +245,9 @@ class Residents:
 
     async def save_named(self) -> None:
         """Save the actors that outlive a named Executor, so that they need no arguments that only this process has."""
+        grace_s = GRACE_S if self.job.is_local else self.job.settings.grace_s  # A local cluster has no such option.
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LAST_SAVE_S):
+            async with asyncio.timeout(max(LAST_SAVE_S, grace_s)):
                 while self.job.settings.name:
                     for resident in self.live:
                         if isinstance(resident, ActorChain) and resident.is_persistent:

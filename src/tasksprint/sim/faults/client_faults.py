@@ -39,6 +39,7 @@ class ClientFaults:
         self.world = cluster.world
         self.over = False
         self.heal_us = 0
+        self._rebooting: set[str] = set()
         self.kinds: dict[str, Callable[[], None]] = {
             "client crash": self.crash,
             "client pause": self.pause,
@@ -98,8 +99,21 @@ class ClientFaults:
             self.world.after(away_us or self._duration_us(), self.restart, client)
 
     def restart(self, client: SimulatedClient) -> None:
-        if not client.running and not self.over:
+        if not client.running and not self.over and client.name not in self._rebooting:
             client.start()
+
+    def reboot(self, client: SimulatedClient, away_us: int) -> None:
+        """Keep a client down for `away_us`, even beyond the end of the other faults."""
+
+        def boot() -> None:
+            self._rebooting.discard(client.name)
+            if not client.running:
+                client.start()
+
+        self._rebooting.add(client.name)
+        if client.running:
+            client.crash()
+        self.world.after(away_us, boot)
 
     def pause(self, client: SimulatedClient | None = None) -> None:
         """Pause a client. In a run that specifically tests this fault, the pause is longer than the client timeout."""
@@ -215,7 +229,7 @@ class ClientFaults:
                 client.resume() if client.paused else None
                 client.start() if not client.running else None
             return
-        order = list(self.cluster.clients)
+        order = [client for client in self.cluster.clients if client.name not in self._rebooting]
         self.world.random.shuffle(order)
         for place, client in enumerate(order):
             if client.paused:

@@ -15,6 +15,7 @@ from tasksprint.sim.runtime.network import Network
 from tasksprint.sim.runtime.processes import Process
 from tasksprint.sim.runtime.world import MS_US, World
 from tasksprint.view import JobState, Machine
+from tasksprint.view.actors.saved_states import absent_holders
 from tasksprint.view.placement import backoff
 from tasksprint.view.placement.capacity import eligible
 from tasksprint.view.placement.task_queues import need_of
@@ -131,9 +132,12 @@ def waits_for_backoff(state: ClusterState, job: JobState) -> bool:
 
 def waits_for_holder(state: ClusterState, job: JobState) -> bool:
     """Return whether the job is within the time that it gives a dead client to return with a checkpoint or a state."""
-    lost_ms = (save.lost_ms for actor in job.actors.values() if not actor.error for save in actor.saves.values())
-    if any(since_ms and state.time_ms < since_ms + RETURN_MS for since_ms in lost_ms):
-        return True
+    for save in (save for actor in job.actors.values() if not actor.error for save in actor.saves.values()):
+        until_ms = max(save.lost_ms, save.awaited_ms) + RETURN_MS
+        if absent_holders(state, save):
+            until_ms = save.lost_ms + max(job.spec.grace_ms, RETURN_MS)
+        if save.lost_ms and state.time_ms < until_ms:
+            return True
     return any(
         number in job.open and checkpoints.is_awaited(state, job, job.tasks[number]) for number in job.checkpoints
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tasksprint.limits import RETURN_MS
 from tasksprint.sim.checkers.base import Checker
 from tasksprint.sim.checkers.saved_actors import SavedActorChecker
 from tasksprint.sim.executors.script_host import ScriptHost
@@ -18,12 +19,13 @@ SHOWN_CHARS = 2_000  # How much of the script's stderr a failure shows.
 class ExecutorCluster(ScriptCluster):
     """One run of a generated program."""
 
-    ends_us = 120 * SECOND_US  # Each of several actors may have to wait for the holders of its saved state.
+    ends_us = 180 * SECOND_US  # Each of several actors may have to wait for the holders of its saved state.
 
     def __init__(self, world: World) -> None:
         self._kinds = generator.choose_kinds(world.seed, world.about)
         self.preloaded = generator.modules_for(self._kinds)
         self._may_kill_script = generator.NAMED in self._kinds
+        self._has_rebooted = False
         super().__init__(world)
 
     def _prepare(self, patch: Patch) -> None:
@@ -47,9 +49,24 @@ class ExecutorCluster(ScriptCluster):
         self._start_under_faults(script)
         if world.chance(200):
             world.injector.repeat("script pause", lambda: script.pause(world.between(10, 3_000) * MS_US), 2 * SECOND_US)
+        if "actors" in self._kinds and world.has("holders reboot", world.seed % 8 == 5):
+            world.injector.repeat("holders reboot", self._reboot_holders, 50 * MS_US)
         if self._may_kill_script:
             script.handlers["finished"] = self._spare_script
             world.injector.repeat("script killed", self._kill_script, 1_500 * MS_US)
+
+    def _reboot_holders(self) -> None:
+        """Take all holders of a large saved state down for longer than RETURN_MS, while a new client joins."""
+        world, jobs = self.world, self.shadow.running_jobs()
+        saves = [(job, *each) for job in jobs for actor in job.actors.values() for each in actor.saves.items()]
+        safe = [job.tasks[task].holders for job, task, save in saves if save.is_safe and not save.is_logged]
+        if self._has_rebooted or not any(safe):
+            return
+        self._has_rebooted = True
+        world.counters.hit("holders of a saved state rebooted")
+        for client in [client for client in self.clients if client.name in safe[-1]]:
+            self.client_faults.reboot(client, (RETURN_MS + world.between(5_000, 10_000)) * MS_US)
+        self.add_client()
 
     def _kill_script(self) -> None:
         if self._may_kill_script and self.script.running:

@@ -5,9 +5,10 @@ steps retire.
 
 - A small state arrives in the step's report, as the arguments of a task that returns it. These replace the step's
   arguments, so the step can be recomputed from the log alone.
-- A large state is copied to a second client, and again whenever a copy is lost. It cannot be recomputed. If it is
-  needed and every copy is gone, the actor waits RETURN_MS for a holder to come back, and then fails. That time
-  counts only while some client could host the actor.
+- A large state is copied to a second client, and again whenever a copy is lost. It cannot be recomputed.
+- If a large state is needed and no live client has it, the actor waits. Silence does not show that a copy is lost, so
+  it waits for an absent holder for the job's grace time. Once every holder has been drained or has come back, it waits
+  RETURN_MS, in which they list their results. These times count only while some client could host the actor.
 - If there is no second client, a large state counts as safe after ALONE_MS, when the client has written it to disk.
 
 A state is looked after until its step is retired.
@@ -19,7 +20,7 @@ from typing import Final
 
 from tasksprint.limits import RETURN_MS
 from tasksprint.view.actors import hosts
-from tasksprint.view.placement import capacity
+from tasksprint.view.placement import backoff, capacity
 from tasksprint.view.results import result_copies, result_locations
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import DONE, RETIRED, Actor, JobState, SavedActor, Task
@@ -29,6 +30,7 @@ from tasksprint.view.tasks import tombstones
 ALONE_MS: Final = 2_000
 COPY_RETRY_MS: Final = 1_000  # The minimum time between two requests to copy the same state.
 LOST: Final = "every copy of its saved state was lost with the clients that held it"
+ABSENT: Final = "the clients that hold its saved state have not come back within the time that grace_s allows"
 
 
 def fits_log(task: Task, saved: bytes) -> bool:
@@ -90,7 +92,7 @@ def _is_alone(state: ClusterState, holders: list[str]) -> bool:
     others = (state.clients[name] for name in state.live_clients if name not in holders)
     if any(capacity.eligible(client, result_copies.ANY_CLIENT.need) for client in others):
         return False
-    return not state.dead or state.time_ms >= state.clients[next(reversed(state.dead))].heard_ms + RETURN_MS
+    return not state.dead or state.time_ms >= backoff.returns_until(state.clients[next(reversed(state.dead))])
 
 
 def _cut(state: ClusterState, job: JobState, task: Task, save: SavedActor) -> None:
@@ -106,7 +108,7 @@ def _cut(state: ClusterState, job: JobState, task: Task, save: SavedActor) -> No
     state.note("state is safe", job.number, task.number)
 
 
-def is_lost(state: ClusterState, actor: Actor, task: Task) -> bool:
+def is_lost(state: ClusterState, job: JobState, actor: Actor, task: Task) -> bool:
     """Return whether the active step is a saved state that cannot be recomputed. If it stays lost, fail the actor."""
     save = actor.saves.get(task.number)
     if save is None or save.is_logged or not save.is_safe:
@@ -115,6 +117,25 @@ def is_lost(state: ClusterState, actor: Actor, task: Task) -> bool:
         save.lost_ms = 0  # Wait as a task waits for clients. The holders may be among those that come back.
         return True
     save.lost_ms = save.lost_ms or max(state.time_ms, 1)
-    if state.time_ms >= save.lost_ms + RETURN_MS:
+    if absent_holders(state, save):
+        save.awaited_ms = state.time_ms
+        if state.time_ms >= save.lost_ms + patience_ms(job):
+            actor.error = ABSENT
+    elif state.time_ms >= max(save.lost_ms, save.awaited_ms) + RETURN_MS:
         actor.error = LOST
     return True
+
+
+def patience_ms(job: JobState) -> int:
+    """Return how long the job's actors wait for an absent holder."""
+    return max(job.spec.grace_ms, RETURN_MS)
+
+
+def absent_holders(state: ClusterState, save: SavedActor) -> list[str]:
+    """Return the clients that may still come back with the state."""
+    return [name for name in save.holders if name not in state.live_clients and not _was_drained(state, name)]
+
+
+def _was_drained(state: ClusterState, name: str) -> bool:
+    client = state.clients.get(name)
+    return client is not None and client.draining is not None and client.draining.departs

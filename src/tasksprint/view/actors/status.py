@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from tasksprint.view.actors import hosts
+from tasksprint.limits import GRACE_MAX_S
+from tasksprint.view.actors import hosts, saved_states
 from tasksprint.view.placement import gpu_labels
 from tasksprint.view.state.cluster_state import ClusterState
-from tasksprint.view.state.records import AGAIN, Actor, JobState
+from tasksprint.view.state.records import AGAIN, Actor, JobState, SavedActor
 from tasksprint.view.vocabulary import ActorState
+
+HOLDERS_NAMED = 4
 
 
 def rows(state: ClusterState, job: JobState) -> list[dict[str, Any]]:
@@ -58,10 +61,19 @@ def condition(state: ClusterState, job: JobState, actor: Actor) -> tuple[ActorSt
         return ActorState.IDLE, ""
     save = actor.saves.get(first.number)
     if save is not None and save.lost_ms:
-        return ActorState.RECOVERING, "it waits for a client that has its saved state to come back"
+        return ActorState.RECOVERING, _without_state(state, job, save)
     if hosts.host_of(state, actor) is None and not job.counting(first).missing:
         return _without_host(state, actor)
     return (ActorState.RECOVERING if first.state is AGAIN else ActorState.BUSY), ""
+
+
+def _without_state(state: ClusterState, job: JobState, save: SavedActor) -> str:
+    text = "it waits for a client that has its saved state to come back"
+    if not (absent := saved_states.absent_holders(state, save)):
+        return text
+    seconds = saved_states.patience_ms(job) // 1_000
+    limit = f", for up to {seconds} s (grace_s)" if seconds < GRACE_MAX_S else ""
+    return f"{text} ({', '.join(absent[-HOLDERS_NAMED:])}){limit}"
 
 
 def _without_host(state: ClusterState, actor: Actor) -> tuple[ActorState, str]:

@@ -186,7 +186,7 @@ def _assign(state: ClusterState, job: JobState, actor: Actor, search: HostSearch
         if task.attempts:
             continue
         kind = attempt_kind(task, job.counting(task))
-        if kind is None or saved_states.is_lost(state, actor, task):
+        if kind is None or saved_states.is_lost(state, job, actor, task):
             return
         if host is None or _is_unsuitable(state, job, task, host):
             # Let the earlier steps finish where they are, before the actor moves.

@@ -73,6 +73,8 @@ def adopt(state: ClusterState, operation: Adopt) -> None:
         if state.rules.has_companions and job.spec.privileged != operation.spec.privileged:
             # A job is privileged only if the process that currently drives it holds the cluster's secret.
             job.spec = replace(job.spec, privileged=operation.spec.privileged)
+        if state.rules.awaits_holders:
+            job.spec = replace(job.spec, grace_ms=operation.spec.grace_ms)
         state.note("caller", job.number, operation.session)
         state.touch(job)
 

@@ -206,7 +206,9 @@ def finish(state: ClusterState, job: JobState, action: Finish) -> str:
     pin_more(state, job)
     stop_others(state, job)
     if not job.spec.keep or not state.rules.keeps_ended_jobs:
-        events.set_timer(state, job, "", FINISHING_MS)
+        # Ending the job would delete outputs that a slow or suspended submitter has yet to fetch.
+        if not (job.outputs and state.rules.awaits_collection):
+            events.set_timer(state, job, "", FINISHING_MS)
     elif job.outputs:
         kept.begin(state, job)
     else:

@@ -23,7 +23,7 @@ from heapq import heappop, heappush
 from itertools import islice
 from typing import Final
 
-from tasksprint.limits import PAUSE_MAX_MS, PAUSE_MS, RETURN_MS
+from tasksprint.limits import CLIENT_TIMEOUT_MS, PAUSE_MAX_MS, PAUSE_MS, RETURN_MS
 from tasksprint.view.client_changes import GiveBack
 from tasksprint.view.jobs import companions
 from tasksprint.view.state.cluster_state import ClusterState
@@ -93,11 +93,13 @@ def may_return(state: ClusterState, job: JobState) -> bool:
 
 def returns_until(client: Client) -> int:
     """Return the cluster time until which a dead client is expected to return."""
-    return client.heard_ms + RETURN_MS
+    return client.heard_ms + RETURN_MS + client.extra_return_ms
 
 
 def client_died(state: ClusterState, client: Client) -> None:
     """Schedule a new round of task placement for the time at which jobs stop waiting for this dead client."""
+    if state.rules.returns_follow_timeout:
+        client.extra_return_ms = client.timeout_ms - CLIENT_TIMEOUT_MS
     heappush(state.pauses, (returns_until(client), client.id))
 
 

@@ -66,6 +66,7 @@ from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import ASIDE, READY, WAITING, Client, ClientPool, JobState, Need, QueueKey, Task
 from tasksprint.view.tasks import failover, time_limits, vote_tally
 from tasksprint.view.tasks.attempts import attach
+from tasksprint.view.vocabulary import MAIL
 
 # The maximum amount of placement work per log entry, which takes about 10 ms. Placing one task without inputs costs 1.
 PLACED_PER_ENTRY = 600
@@ -377,10 +378,10 @@ def attach_urgent(state: ClusterState, job: JobState, task: Task) -> bool:
     if kind is None or (job.checkpoints and checkpoints.is_awaited(state, job, task)):
         return False
     while len(task.attempts) < vote_tally.wanted(state, task):
-        client = anywhere(state, job, task, kind)
+        client = draining_recipient(state, job, task) or anywhere(state, job, task, kind)
         if client is None:
             return False
-        if client.ends_ms:
+        if client.ends_ms and client.draining is None:
             pool = unpaused(job, kind, need_of(task), within_limits=False)
             avoided = [*ruled_out(state, job, task), *(attempt.client for attempt in task.attempts)]
             if (client := time_limits.choose(state, job, task, client, pool, avoided)) is None:
@@ -388,6 +389,16 @@ def attach_urgent(state: ClusterState, job: JobState, task: Task) -> bool:
         attach(state, job, task, client, kind)
     del state.urgent[job.number, task.number]
     return True
+
+
+def draining_recipient(state: ClusterState, job: JobState, task: Task) -> Client | None:
+    """Return the draining client to which the task carries mail, if a call that may wait for it is still there."""
+    if task.spec.name != MAIL or not state.rules.mails_draining_clients or task.attempts:
+        return None
+    for client in (state.clients[label] for label in task.spec.labels if label in state.draining):
+        if any(job.tasks[number].spec.name != MAIL for number in client.attempts.get(job.number, ())):
+            return client
+    return None
 
 
 def anywhere(state: ClusterState, job: JobState, task: Task, kind: int) -> Client | None:

@@ -1,7 +1,8 @@
 """Copying of results between clients, to drain a client or to relay around a network partition.
 
-If a client cannot reach the holder of an input, a third client that both can reach copies the result (`relay`). Failed
-connections are remembered for a while, for status reports and for choosing that third client.
+If a client cannot reach the holder of an input, a third client that both can reach copies the result (`relay`). A
+failed fetch is remembered for a while, or until a copy succeeds, for status reports and for choosing that third client.
+A client whose own disk cannot take a copy is paused instead.
 
 A result may be dropped, or its job may end, while it is being copied. So a reported copy is checked like any offered
 result: it is accepted if it matches the recorded digest, and dropped if it can no longer be needed.
@@ -57,7 +58,9 @@ def pending_for(state: ClusterState, copier: Client) -> list[Copy]:
 
 def copied(state: ClusterState, job: JobState, task: Task, client: Client, report: Copied) -> None:
     """Record the client as a holder of a result that it has copied, or tell it to drop a copy that is not needed."""
-    forget(state, job, task, client)
+    source = forget(state, job, task, client)
+    if source is not None and state.rules.classifies_failed_fetches:
+        source.unreached.pop(client.id, None)
     held = client.holds.get(job.number, NO_RESULTS).attempt(task.number)
     is_recorded = task.state in (DONE, AGAIN) and task.digest == report.digest
     if is_recorded and not held and (task.wanted or not task.released):
@@ -71,7 +74,10 @@ def not_copied(state: ClusterState, job: JobState, task: Task, client: Client, r
     source = forget(state, job, task, client)
     if source is None:
         return
-    not_reached(state, source, client, report.error)
+    if report.kind == "disk" and state.rules.classifies_failed_fetches:
+        backoff.begin(state, job, client, "disk", report.error.removeprefix("disk: "), transient=True)
+    else:
+        not_reached(state, source, client, report.kind, report.error)
     if source.draining is not None:
         source.draining.leave(job.number, task.number)
         source.draining.avoid(client.id)
@@ -120,9 +126,12 @@ def job_over(state: ClusterState, job: JobState) -> None:
 # --- failed connections between clients -------------------------------------------------------------
 
 
-def not_reached(state: ClusterState, client: Client, by: Client, reason: str) -> None:
-    """Record that client `by` could not fetch from `client`."""
-    if by.id not in client.unreached:
+def not_reached(state: ClusterState, client: Client, by: Client, kind: str, reason: str) -> None:
+    """Record that client `by` could not fetch from `client`. `kind` is that of `NotCopied`."""
+    client.reached_by = tuple(name for name in client.reached_by if name in client.unreached and name != by.id)
+    if kind not in ("unreachable", "") and state.rules.classifies_failed_fetches:
+        client.reached_by += (by.id,)
+    elif by.id not in client.unreached:
         fields: dict[str, object] = {"by": by.id, "client": client.id, "reason": reason}
         state.news.append(("client %(by)s cannot reach client %(client)s: %(reason)s", fields))
     client.unreached.pop(by.id, None)
@@ -132,8 +141,13 @@ def not_reached(state: ClusterState, client: Client, by: Client, reason: str) ->
 
 
 def unreached(state: ClusterState, client: Client) -> dict[str, str]:
-    """Return the clients that recently failed to reach this client, with the reason for each."""
+    """Return the clients that recently failed to fetch from this client, with the reason for each."""
     return {name: why for name, (at_ms, why) in client.unreached.items() if state.time_ms < at_ms + UNREACHED_MS}
+
+
+def unconnected(state: ClusterState, client: Client) -> dict[str, str]:
+    """Like `unreached`, without the clients that are known to have connected."""
+    return {name: why for name, why in unreached(state, client).items() if name not in client.reached_by}
 
 
 def relay(state: ClusterState, job: JobState, task: Task, consumer: Client, avoided: list[str]) -> bool:

@@ -379,6 +379,8 @@ class Client(Struct, array_like=True):
     joined_ms: int = 0
     ends_ms: int = 0
     replaceable_ms: int = 0  # The cluster time until which an autoscaler offers to replace the client, or 0.
+    extra_return_ms: int = 0  # For a dead client, how much longer than RETURN_MS it is expected to return.
+    reached_by: tuple[str, ...] = ()  # The clients in `unreached` that did connect, but did not get the result.
 
 
 class Pacing(NamedTuple):
@@ -438,6 +440,8 @@ class SavedActor(Struct, array_like=True, gc=False):
     is_logged: bool = False  # Whether the state is part of its step's arguments.
     next_copy_ms: int = 0  # The earliest cluster time for another request to copy the state.
     lost_ms: int = 0  # The cluster time since which the state is needed and has no holder, or 0.
+    holders: tuple[str, ...] = ()  # The clients that may still have had the state when it was last missed.
+    awaited_ms: int = 0  # The latest cluster time at which the actor waited for one of them to come back.
 
 
 class Actor(Struct, array_like=True):

@@ -357,7 +357,7 @@ def unreachable(state: ClusterState, job: JobState, task: Task, client: Client, 
         state.refuse("stale unreachable", job)
         return
     if report.holder in state.clients:
-        result_copies.not_reached(state, state.clients[report.holder], client, report.reason)
+        result_copies.not_reached(state, state.clients[report.holder], client, report.kind, report.reason)
     avoided = client.avoids.setdefault(job.number, {}).setdefault(task.number, [])
     if report.holder not in avoided:
         avoided.append(report.holder)

@@ -172,6 +172,10 @@ def continue_decoding(state: ClusterState, job: JobState, task: Task, sharers: S
 def mark_for_recompute(state: ClusterState, job: JobState, task: Task) -> None:
     """Mark a task for recomputation, and reset its counts of failures."""
     task.state = AGAIN
+    actor = job.actors.get(task.spec.actor)
+    if actor is not None and task.number in actor.saves and state.rules.awaits_holders:
+        save = actor.saves[task.number]  # A saved state cannot be recomputed, so its holders are awaited.
+        save.holders = tuple(dict.fromkeys([*save.holders, *task.holders]))
     task.holders = ()
     task.tries = task.deaths = task.setbacks = 0
     task.interrupted = task.unfit = ()

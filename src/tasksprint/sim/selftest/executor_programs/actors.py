@@ -12,7 +12,7 @@ from tasksprint.executor.outcomes import ActorFailed, CallFailed, CallKilled
 from tasksprint.sim.selftest.executor_programs.calls import first_draw
 from tasksprint.sim.selftest.executor_programs.ledger import Ledger
 from tasksprint.sim.selftest.executor_programs.program import Program, outcome, step
-from tasksprint.view.actors.saved_states import LOST
+from tasksprint.view.actors.saved_states import ABSENT, LOST
 
 ACTORS_MAX = 3
 LARGE_BYTES = 40_000  # A state of this size does not fit into the log, so it is copied to a second client.
@@ -34,7 +34,7 @@ def is_lost(program: Program, twins: Twins, future: Future[Any]) -> bool:
     `checkers.saved_actors` checks that every copy of the state really was lost.
     """
     error = future.exception()
-    if twins.is_large and isinstance(error, ActorFailed) and LOST in str(error):
+    if twins.is_large and isinstance(error, ActorFailed) and (LOST in str(error) or ABSENT in str(error)):
         program.count("actor lost with its saved state")
         return True
     return False

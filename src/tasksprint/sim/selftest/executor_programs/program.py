@@ -20,6 +20,7 @@ from tasksprint.sim.lockstep.guest import simulator
 from tasksprint.sim.selftest.executor_programs.generator import NAMED
 
 STEPS = (6, 24)  # The range of the number of steps in a program.
+GRACE_S = 45  # This outlasts every fault, and bounds the wait for a client that never comes back.
 Step = Callable[["Program"], None]
 _steps: dict[str, list[Step]] = defaultdict(list)
 
@@ -133,7 +134,7 @@ def run(seed: int, kinds: Sequence[str], scaled: Callable[[int], int]) -> None:
         "max_tasks_per_child": rng.choice((None,) * 11 + (10,)),
     }
     name = NAMED if NAMED in kinds else ""
-    with Executor("simulated:1", name=name, seed=seed, **options) as executor:
+    with Executor("simulated:1", name=name, seed=seed, grace_s=GRACE_S, **options) as executor:
         Program(seed, rng, executor, scaled).run([each for kind in kinds for each in _steps[kind]])
         if name:
             simulator.send("finished")

@@ -55,6 +55,11 @@ def actor_given_up_early(patch: Patch) -> None:
     patch.wrap(saved_states, "_copy", make)
 
 
+@plant("holders-not-awaited", "an actor fails while its state's holders reboot", EXECUTOR, "actors", "holders reboot")
+def holders_not_awaited(patch: Patch) -> None:
+    patch.set(saved_states, "absent_holders", lambda state, save: [])
+
+
 @plant("actor-calls-reversed", "the calls after a killed one are sent again in reverse order", EXECUTOR, "actors")
 def actor_calls_reversed(patch: Patch) -> None:
     patch.wrap(ActorChain, "_rewind", lambda rewind: lambda self: rewind(self)[::-1])

@@ -1,0 +1,23 @@
+"""How long a call that holds an actor's handle waits for a silent script."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from tasksprint.executor.actors import remote
+from tasksprint.worker.actors import mailbox
+
+
+@pytest.mark.parametrize(("grace", "limit_s"), [(None, remote.SILENCE_S), (b"5.0", remote.SILENCE_S), (b"600.0", 600)])
+def test_a_call_waits_for_the_grace_time_of_its_script(tmp_path, monkeypatch, grace, limit_s):
+    clock = SimpleNamespace(monotonic=lambda: 0)
+    monkeypatch.setattr(remote, "time", clock)
+    monkeypatch.setattr(mailbox, "folder_of", lambda work: tmp_path)
+    monkeypatch.setattr(remote, "given", SimpleNamespace(work=None))
+    (tmp_path / mailbox.PRESENCE).write_bytes(b"mark")
+    if grace is not None:
+        (tmp_path / remote.GRACE).write_bytes(grace)
+    silence = remote._Silence()
+    for now_s in (0, limit_s - 1, limit_s + 1):
+        clock.monotonic = lambda now_s=now_s: now_s
+        assert silence.is_too_long() == (now_s > limit_s)
