@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -32,3 +33,20 @@ def replacing(path: Path, *, private: bool = False, durable: bool = True) -> Ite
         if isinstance(error, OSError) and str(error.filename) == str(new):
             error.filename = str(path)  # The user has never heard of the temporary name.
         raise
+
+
+@contextmanager
+def rewriting(path: Path, *, durable: bool = True) -> Iterator[Path]:
+    """Like `replacing`, for a file that the user has named. It keeps its permissions.
+
+    A link, a pipe or a device such as /dev/stdout is yielded itself. So is a path if it or its directory is read-only,
+    so that writing succeeds or fails as it would in a shell.
+    """
+    is_file = path.is_file() and os.access(path, os.W_OK)
+    if path.is_symlink() or (path.exists() and not is_file) or not os.access(path.parent, os.W_OK):
+        yield path
+        return
+    with replacing(path, private=is_file, durable=durable) as new:
+        yield new
+        if is_file:
+            shutil.copymode(path, new)

@@ -18,7 +18,7 @@ import click
 from tasksprint.api.jobs.definition import JobDefinition, app_module, from_app
 from tasksprint.api.jobs.logs import SchedulerLogTail
 from tasksprint.api.jobs.results import result_of
-from tasksprint.atomic_files import replacing
+from tasksprint.atomic_files import rewriting
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.run import cluster_options, run_job, trace_option
 from tasksprint.cli.jobs.run_dashboard import dashboard_option
@@ -184,10 +184,10 @@ def finish(outcome: Outcome, seconds: float, output: Path | None, plot: Path | N
         click.echo(line)
     try:
         if output is not None:
-            with replacing(output) as new:
+            with rewriting(output) as new:
                 new.write_bytes(report.as_json(values))
         if plot is not None:
-            with replacing(plot) as new:
+            with rewriting(plot) as new:
                 draw(values, new)
     except OSError as error:
         raise Failure(f"cannot write {error.filename}: {error.strerror}") from None

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
+from tasksprint.atomic_files import rewriting
 from tasksprint.cli.cluster_options import ClusterOptions, job_id_of
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.debug.replay import source_options
@@ -33,7 +34,7 @@ def trace(job: str, output: Path, **source: Any) -> None:
     from tasksprint.dashboard import perfetto
 
     def work(timeline: Any) -> None:
-        count = write_or_fail(output, lambda: perfetto.write(timeline, output))
+        count = write_or_fail(output, lambda new: perfetto.write(timeline, new))
         click.echo(f"{count:,} events in {output}: open it at https://ui.perfetto.dev", err=True)
 
     with_timeline(job, work, **source)
@@ -49,15 +50,16 @@ def report(job: str, output: Path, **source: Any) -> None:
 
     def work(timeline: Any) -> None:
         text = page(timeline)
-        write_or_fail(output, lambda: output.write_text(text, encoding="utf-8"))
+        write_or_fail(output, lambda new: new.write_text(text, encoding="utf-8"))
         click.echo(f"{output}: open it in a browser", err=True)
 
     with_timeline(job, work, **source)
 
 
-def write_or_fail(output: Path, write: Callable[[], Any]) -> Any:
+def write_or_fail(output: Path, write: Callable[[Path], Any]) -> Any:
     try:
-        return write()
+        with rewriting(output) as new:
+            return write(new)
     except OSError as error:
         raise Failure(f"cannot write {output}: {error.strerror}") from None
 

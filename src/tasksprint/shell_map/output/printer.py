@@ -7,9 +7,12 @@ import os
 import re
 import select
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
 
 from tasksprint.apps.commands.placeholders import Syntax, Values, has_placeholder
 from tasksprint.apps.commands.request import Request
+from tasksprint.atomic_files import rewriting
 from tasksprint.names import plain
 from tasksprint.shell_map.errors import MapError
 from tasksprint.shell_map.outcomes import STDERR, STDOUT, CommandOutcome
@@ -54,9 +57,11 @@ class ResultFiles:
         out, err, seq = self._paths(end.job, end.request.slot)
         try:
             os.makedirs(os.path.dirname(out) or ".", exist_ok=True)
-            for path, chunks in ((seq, [b"%d" % end.job.number]), (err, end.output(STDERR)), (out, stdout)):
-                with open(path, "wb") as file:
-                    file.writelines(chunks)
+            # The files are renamed once all are written. That of stdout is last, because --resume looks for it.
+            with ExitStack() as renames:
+                for path, chunks in ((out, stdout), (err, end.output(STDERR)), (seq, [b"%d" % end.job.number])):
+                    with renames.enter_context(rewriting(Path(path), durable=False)).open("wb") as file:
+                        file.writelines(chunks)
         except OSError as error:
             raise MapError(f"cannot write the results to {out}: {error.strerror}") from None
 
