@@ -14,6 +14,8 @@ BROWSER = "browser"  # The label of a client that runs in a web page, which anyo
 ONLY = "only:"  # A label prefix: a client with `only:gpu` accepts only tasks that ask for the label `gpu`.
 # The name of the marker file that shows that TaskSprint, and not the user, created an output directory.
 MARKER = ".tasksprint-result"
+# The names of the directories next to an output in which its replacement is written, and to which it is moved aside.
+NEW_OUTPUT, OLD_OUTPUT = ".{}.new", ".{}.old"
 # The names of the internal tasks that carry an Executor's code and data, each with the phrase that users see instead.
 INTERNAL_TASKS = {"$modules": "the caller's code", "$given": "the caller's data"}
 INPUT_FILES_JOB = "input files of "  # The start of the name of a job that copies another job's input files.

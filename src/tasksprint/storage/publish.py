@@ -4,8 +4,9 @@ The files are written to a new directory next to the target and synced, and that
 target. A marker file lists the files that will be written. It is made durable first, so that TaskSprint can always tell
 which files in the directory it created.
 
-An earlier output is first renamed aside, and removed last. A crash between the two renames leaves the old output under
-its temporary name, and the next `publish` restores it before it begins.
+An earlier output is first renamed aside, and removed last. A crash between the two renames leaves it under its
+temporary name, and the next `publish` restores it before it begins. A directory of that name is always a whole output,
+because it is renamed once more before its files are removed.
 """
 
 from __future__ import annotations
@@ -15,9 +16,10 @@ import shutil
 import stat
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
-from tasksprint.names import MARKER
+from tasksprint.names import MARKER, NEW_OUTPUT, OLD_OUTPUT
 from tasksprint.storage import disk
 from tasksprint.storage.errors import ForeignData, StorageError
 from tasksprint.storage.programs import ProgramError, check_name
@@ -69,7 +71,7 @@ def _temporary_paths(target: Path) -> tuple[Path, Path]:
     """Return two temporary paths: where the new output is written, and where the previous output is moved while the new
     one replaces it.
     """
-    return target.with_name(f".{target.name}.new"), target.with_name(f".{target.name}.old")
+    return target.with_name(NEW_OUTPUT.format(target.name)), target.with_name(OLD_OUTPUT.format(target.name))
 
 
 def publish(target: Path, files: Mapping[str, Path | bytes]) -> None:
@@ -80,20 +82,37 @@ def publish(target: Path, files: Mapping[str, Path | bytes]) -> None:
     target = target.absolute()
     check_target(target)
     new, old = _temporary_paths(target)
-    _clear(new)
-    if _is_published(old) and not target.exists():
-        os.rename(old, target)
-    _clear(old)
+    is_replaced = False
     try:
+        _tidy(target)
         _fill(new, files)
         if target.exists():
             os.rename(target, old)
         os.rename(new, target)
+        is_replaced = True
+        _tidy(target)
+    except BaseException as error:
+        with suppress(OSError, StorageError):
+            _tidy(target)
+        if not isinstance(error, OSError):
+            raise
+        where = f"the whole new result is in {target}" if is_replaced else "nothing was replaced"
+        if not is_replaced and os.path.exists(old):
+            where = f"the whole earlier result is in {target if os.path.exists(target / MARKER) else old}"
+        raise StorageError(f"cannot write {target}: {error.strerror or error}; {where}") from error
+
+
+def _tidy(target: Path) -> None:
+    """Remove the temporary directories, but restore an earlier output that nothing has replaced."""
+    new, old = _temporary_paths(target)
+    if old.exists() and not (target / MARKER).exists():
+        os.rename(old, target)  # This also replaces an empty directory.
+    disk.sync_folder(target.parent)
+    _clear(new)
+    if old.exists():
+        os.rename(old, new)
         disk.sync_folder(target.parent)
-    except OSError as error:
         _clear(new)
-        raise StorageError(f"cannot write {target}: {error.strerror or error}") from error
-    _clear(old)
 
 
 def _fill(folder: Path, files: Mapping[str, Path | bytes]) -> None:
@@ -172,6 +191,9 @@ def _is_replaceable(path: Path) -> bool:
 def _clear(path: Path) -> None:
     """Remove what an earlier `publish` left at `path`. Raises ForeignData if something else is there."""
     if _is_replaceable(path):
-        shutil.rmtree(path)
+        # The marker goes last, so that the next `publish` recognizes what an interruption leaves.
+        for each in sorted(path.iterdir(), key=lambda each: each.name == MARKER):
+            (shutil.rmtree if each.is_dir() and not each.is_symlink() else os.unlink)(each)
+        path.rmdir()
     elif path.exists() or path.is_symlink():
         raise ForeignData(f"{path} is in the way, and TaskSprint did not create it: remove it")

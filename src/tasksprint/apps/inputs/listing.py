@@ -10,7 +10,7 @@ import stat
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from tasksprint.names import MARKER
+from tasksprint.names import MARKER, OLD_OUTPUT
 
 Entry = tuple[Any, Any, int, str]  # Directory, name, size, and modification time in nanoseconds.
 
@@ -42,7 +42,9 @@ def listed(
     try:
         found = os.stat(absolute)
     except OSError as error:
-        raise InputError(f"cannot read {path}: {reason(error)}") from None
+        old = os.path.join(os.path.dirname(absolute), OLD_OUTPUT.format(os.path.basename(absolute)))
+        hint = f"; a job was interrupted while replacing it, and the whole earlier result is in {old}"
+        raise InputError(f"cannot read {path}: {reason(error)}{hint * os.path.exists(f'{old}/{MARKER}')}") from None
     if stat.S_ISDIR(found.st_mode):
         yield from walked(absolute, skip, unusual)
     elif stat.S_ISREG(found.st_mode):
