@@ -103,6 +103,26 @@ def test_a_delta_table_that_was_only_appended_to_is_read_and_so_is_its_log(tmp_p
         assert not table_warnings(f"{scheme}{tmp_path}{name}")
 
 
+@pytest.mark.parametrize("has_expired", [False, True], ids=["all commits", "a checkpoint"])
+def test_a_delta_table_is_read_once_a_vacuum_has_removed_its_outdated_files(tmp_path, scheme, has_expired):
+    compaction = [{"remove": {"path": "y=1/a%20b.parquet"}}, {"add": {"path": "y=1/d.parquet"}}]
+    delta_table(tmp_path, ADDED, [], compaction)
+    saved(tmp_path / "y=1/d.parquet", "rows")
+    if has_expired:
+        arrow, parquet = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
+        for part, action in enumerate(ADDED, 1):
+            name = f"_delta_log/{1:020}.checkpoint.{part:010}.{2:010}.parquet"
+            parquet.write_table(arrow.Table.from_pylist([action]), tmp_path / name)
+        (tmp_path / f"_delta_log/{0:020}.json").unlink()
+    with pytest.raises(InputError, match="Delta Lake"):
+        Selection().listing(f"{scheme}{tmp_path}")
+    (tmp_path / "y=1/a b.parquet").unlink()
+    assert not table_warnings(f"{scheme}{tmp_path}")
+    (tmp_path / (name if has_expired else f"_delta_log/{1:020}.json")).unlink()
+    with pytest.raises(InputError, match="Delta Lake"):
+        Selection().listing(f"{scheme}{tmp_path}")
+
+
 @pytest.mark.parametrize(
     ("kind", "metadata", "data"),
     [("Hudi", ".hoodie/hoodie.properties", "y=1"), ("Iceberg", "metadata/00001-9c3e.metadata.json", "data")],
@@ -147,3 +167,15 @@ def test_a_file_that_is_too_large_for_one_run_of_a_mapper_is_named(run, tmp_path
     monkeypatch.setattr(command, "SPLIT_MIN_BYTES", 4)
     values, outputs = run("", saved(tmp_path / "x", "one\ntwo\n"), mapper="echo $mapreduce_map_input_start")
     assert lines_of(outputs) == ["0", "4"] and "x is divided among several runs" in values["warnings"][0]
+
+
+@pytest.mark.parametrize(
+    ("sizes_mib", "split_mib", "is_named"),
+    [([60], None, True), ([60], 2, False), ([60], 128, False), ([2], None, False), ([6] * 20, None, False)],
+)
+def test_a_file_is_named_if_keeping_it_whole_costs_a_mapper_its_parallelism(tmp_path, sizes_mib, split_mib, is_named):
+    for number, size in enumerate(sizes_mib):
+        os.truncate(saved(tmp_path / f"x{number}", ""), size << 20)
+    args = command.arguments([str(tmp_path)], mapper="cat", split_bytes=split_mib and split_mib << 20)
+    assert args["split_bytes"] >= (split_mib or max(sizes_mib)) << 20
+    assert ["x0 goes whole" in each and "--split 2 " in each for each in args["io"]["warnings"]] == [True] * is_named

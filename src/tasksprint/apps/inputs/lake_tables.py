@@ -1,11 +1,13 @@
 """Recognise the directories of Delta Lake, Iceberg and Hudi tables.
 
 Such a directory keeps files with deleted and overwritten rows, and only its metadata says which files are current.
-Reading all files would therefore give wrong rows. A Delta table to which rows were only ever appended is the exception.
+Reading all files would therefore give wrong rows. The exception is a Delta table whose log shows that all of its files
+are current, as it does if rows were only appended, or after a vacuum.
 """
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import re
@@ -24,6 +26,7 @@ _METADATA = re.compile(
     r"(.*?)/(?:(?P<delta>_delta_log)|(?P<hudi>\.hoodie)|metadata/(?:v\d+|\d+-[^/]*)(?:\.gz)?\.metadata\.json)(?:/|$)",
     re.DOTALL,
 )
+_CHECKPOINT = re.compile(r"(?P<version>\d{20})\.checkpoint(?:\.\d{10}\.(?P<parts>\d{10}))?\.parquet")
 _LIBRARIES = {DELTA: "deltalake", "Hudi": "hudi", "Iceberg": "pyiceberg"}
 
 
@@ -63,23 +66,56 @@ def _tables(paths: Iterable[str]) -> list[tuple[str, str]]:
 
 
 def _has_only_current(folder: str, paths: Iterable[str]) -> bool:
-    """Return whether a Delta table was only ever appended to, and has committed all of its Parquet files in `paths`."""
+    """Return whether each Parquet file of a Delta table in `paths` is current, with all its rows and column names.
+
+    The log's rules are in https://github.com/delta-io/delta/blob/master/PROTOCOL.md, under "Action Reconciliation".
+    """
     log = f"{folder}/_delta_log"
-    commits = sorted(name for name in _names_in(log) if re.fullmatch(r"\d{20}\.json", name))
-    if not commits or commits != [f"{version:020}.json" for version in range(len(commits))]:
-        return False
-    added = set()
+    current: set[str] = set()
+    mapping = "none"
     try:
-        lines = (line for name in commits for line in _content_of(f"{log}/{name}").splitlines() if line.strip())
-        for action in map(json.loads, lines):
-            if not _is_plain(action):
-                return False
-            if "add" in action:
-                added.add(f"{folder}/{unquote(action['add']['path'])}")
-    except (ValueError, TypeError, KeyError, AttributeError, OSError, TaskFailed):
+        for name in (names := _log_files(_names_in(log))):
+            actions = _actions(name, _content_of(f"{log}/{name}"))
+            added = [each["add"] for each in actions if each.get("add")]
+            current -= {unquote(each["remove"]["path"]) for each in actions if each.get("remove")}
+            current |= {unquote(each["path"]) for each in added}
+            current -= {unquote(each["path"]) for each in added if each.get("deletionVector")}
+            for settings in (each["metaData"].get("configuration") for each in actions if each.get("metaData")):
+                mapping = dict(settings or {}).get("delta.columnMapping.mode", "none")
+    except (ValueError, TypeError, KeyError, AttributeError, OSError, ImportError, TaskFailed):
         return False
     inside = (path for path in paths if path.startswith(f"{folder}/") and not path.startswith(log))
-    return all(path in added for path in inside if path.endswith(".parquet"))
+    data = (path.removeprefix(f"{folder}/") for path in inside if path.endswith(".parquet"))
+    return bool(names) and mapping == "none" and current.issuperset(data)
+
+
+def _log_files(names: Collection[str]) -> list[str]:
+    """Return the files of a Delta log that give the latest version when applied in order, or none if some are missing.
+
+    These are all commits, or else the last checkpoint and the later commits, because old commits expire.
+    """
+    commits = sorted(name for name in names if re.fullmatch(r"\d{20}\.json", name))
+    checkpoints = sorted(filter(None, map(_CHECKPOINT.fullmatch, names)), key=lambda each: each[0], reverse=True)
+    starts: list[tuple[int, list[str]]] = [(0, [])]  # The first commit to apply, and the files that precede it.
+    for last in checkpoints:
+        parts = [each[0] for each in checkpoints if each.groups() == last.groups()]
+        if len(parts) == int(last["parts"] or 1):
+            starts.append((int(last["version"]) + 1, parts))
+    for first, parts in starts:
+        later = [name for name in commits if int(name[:20]) >= first]
+        if (parts or later) and later == [f"{first + number:020}.json" for number in range(len(later))]:
+            return parts + later
+    return []
+
+
+def _actions(name: str, content: bytes) -> list[dict[str, Any]]:
+    """Return the actions in a commit, or those that describe the current state in a checkpoint."""
+    if name.endswith(".json"):
+        return [json.loads(line) for line in content.splitlines() if line.strip()]
+    from pyarrow.parquet import ParquetFile
+
+    columns = ["add.path", "add.deletionVector", "metaData.configuration"]
+    return list(ParquetFile(io.BytesIO(content)).read(columns).to_pylist())
 
 
 def _names_in(folder: str) -> list[str]:
@@ -94,9 +130,3 @@ def _content_of(path: str) -> bytes:
     from tasksprint.apps.inputs.store_listing import content_of
 
     return content_of(path) if "://" in path else Path(path).read_bytes()
-
-
-def _is_plain(action: dict[str, Any]) -> bool:
-    """Return whether an action of a Delta log leaves the rows and the column names of the data files as they are."""
-    mapping = action.get("metaData", {}).get("configuration", {}).get("delta.columnMapping.mode", "none")
-    return "remove" not in action and mapping == "none" and not action.get("add", {}).get("deletionVector")
