@@ -1,13 +1,18 @@
 """Jobs that read from and write to a real S3 server, behind a proxy that counts bytes and injects faults."""
 
+import itertools
 import json
 import os
+import re
 import subprocess
 import sys
 import textwrap
 from collections import Counter
+from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
+from tests.apps.publication import check_message, parts, result
 from tests.apps.reading import saved
 from tests.peers.fetching import needed
 from tests.peers.store_proxy import store_proxy
@@ -119,7 +124,7 @@ def test_output_survives_throttling_and_broken_connections_and_a_failed_job_leav
     caller.environment["AWS_MAX_ATTEMPTS"] = "2"
     assert "2 files in s3://lake/out" in caller.run("wordcount", source, "--output", target).stderr
     changes = [(method, path) for method, path, _ in caller.proxy.requests if method in ("PUT", "DELETE")]
-    assert changes[-1] == ("PUT", "/lake/out/_SUCCESS")
+    assert [path for method, path in changes if method == "PUT"][-1] == "/lake/out/_SUCCESS"
 
     caller.proxy.fault = lambda method, path: "denied" if method == "PUT" and path.endswith("-1") else None
     failed = caller.run("mapreduce", "sort", source, "--output", target, "--parts", "3", code=1)
@@ -127,3 +132,89 @@ def test_output_survives_throttling_and_broken_connections_and_a_failed_job_leav
     objects = caller.objects(target)
     assert sorted(objects) == ["_SUCCESS", "part-00000.txt", "part-00001.txt"]
     assert sorted((objects["part-00000.txt"] + objects["part-00001.txt"]).splitlines()) == ["a\t999", "b\t999", "c\t1"]
+
+
+def public_objects(server, prefix):
+    """Return the objects below a prefix of the public bucket, by their names."""
+
+    def get(path):
+        with urlopen(f"{server}/{PUBLIC}{path}") as response:
+            return response.read()
+
+    keys = [""]
+    while page := re.findall("<Key>(.*?)</Key>", get(f"?prefix={prefix}/&marker={keys[-1]}").decode()):
+        keys += page
+    return {key.removeprefix(f"{prefix}/"): get(f"/{key}") for key in keys[1:] if not key.endswith("/")}
+
+
+PUBLISHING = """
+import os, sys
+from tests.apps.publication import publish, steps
+steps.S3_UPLOAD["chunksize"] = 5 << 20
+url, server, old, new = sys.argv[1:]
+proxy, os.environ["AWS_ENDPOINT_URL"] = os.environ["AWS_ENDPOINT_URL"], server
+assert not publish(url, "old", eval(old))
+os.environ["AWS_ENDPOINT_URL"] = proxy
+print(publish(url, "new", eval(new)), end="")
+"""
+
+
+def interrupted(caller, server, prefix, old, new, is_due, *, kills):
+    """Replace the parts `old` by `new`, which are expressions, and check what the store holds afterwards.
+
+    At the first request for which `is_due` is true, the process is killed, or the store starts to deny all requests.
+    Return whether that has happened.
+    """
+    has_happened = False
+
+    def fault(method, path):
+        nonlocal has_happened
+        has_happened |= is_due(method, path)
+        if has_happened and kills:
+            process.kill()
+        return "denied" if has_happened and not kills else None
+
+    words = [sys.executable, "-c", PUBLISHING, f"s3://{PUBLIC}/{prefix}", server, old, new]
+    root = Path(__file__).parents[2]
+    with store_proxy(server) as proxy:
+        # Closing the proxy then waits for the requests that a killed process has already sent.
+        proxy.fault, proxy.daemon_threads = fault, False
+        environment = {**caller.environment, "AWS_ENDPOINT_URL": proxy.url}
+        with subprocess.Popen(words, cwd=root, env=environment, stdout=subprocess.PIPE, text=True) as process:
+            error = process.communicate()[0]
+    caller.proxy.requests += proxy.requests
+    assert process.returncode == (-9 if has_happened and kills else 0)
+    objects = public_objects(server, prefix)
+    assert result(objects) in (eval(old), eval(new))
+    if not process.returncode:
+        check_message(error, objects, eval(old), eval(new))
+    assert has_happened or (parts(objects) == eval(new) and len(objects) == len(eval(new)) + 1)
+    return has_happened
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("kills", [False, True], ids=["denied", "killed"])
+def test_a_whole_result_is_left_at_each_request_of_a_publication_with_a_multipart_upload(caller, server, kills):
+    old, new = "[b'old 0', b'old 1', b'old 2']", "[b'new 0', b'1' * (10 << 20)]"
+    for broken in itertools.count():
+        requests = itertools.count()
+        is_due = lambda method, path: next(requests) == broken  # noqa: B023, E731
+        if not interrupted(caller, server, f"each-{kills}-{broken}", old, new, is_due, kills=kills):
+            break
+    assert broken > 25 and any("partNumber=2" in path for _, path, _ in caller.proxy.requests)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    ("method", "name", "kills"),
+    [
+        ("PUT", "part-01005.txt", True),
+        ("DELETE", "part-01015.txt", False),
+        ("DELETE", "new-500", True),
+        ("", "", False),
+    ],
+)
+def test_a_whole_result_is_left_with_more_parts_than_one_page_of_a_listing(caller, server, method, name, kills):
+    old, new = "[b'old %d' % n for n in range(1_020)]", "[b'new %d' % n for n in range(1_010)]"
+    is_due = lambda *request: request[0] == method and request[1].endswith(name)  # noqa: E731
+    assert interrupted(caller, server, f"many-{name}", old, new, is_due, kills=kills) == bool(method)

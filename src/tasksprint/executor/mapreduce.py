@@ -66,6 +66,7 @@ class MapReduceJob:
             options["output"] = output
         elif output is not None:
             check_target(output)
+            options["destination"] = str(output)
         else:
             check_choice("output format", options.get("output_format"), OUTPUT_FORMATS)
             options |= {"output_format": "msgpack", "compression": "", "output_header": True, "escape_formulas": False}

@@ -132,12 +132,15 @@ def from_app(app: App, arguments: Any, seed: int) -> JobDefinition:
     return JobDefinition(JobSpec(app.name, app.scheduler, app.node, b"", seed), app=app).with_arguments(arguments)
 
 
-def app_arguments(app: App, words: Sequence[str]) -> Any:
-    """Parse the words that follow a bundled app's name on a command line, and return the job's arguments."""
+def app_arguments(app: App, words: Sequence[str], output: str = "") -> Any:
+    """Parse the words that follow a bundled app's name on a command line, and return the job's arguments.
+
+    `output` is the directory or URL of the job's output, if that is known, so that it is not read as input.
+    """
     module = app_module(app)
     try:
         with _reading_files():
-            return module.arguments(words)
+            return module.arguments(words, output=output) if app.name in FILE_APPS else module.arguments(words)
     except ValueError as error:
         raise InvalidJob(str(error)) from None
 

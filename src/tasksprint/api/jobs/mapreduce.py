@@ -28,6 +28,7 @@ def mapreduce_job(
     reducer: str = "",
     files: Path | None = None,
     output: str | None = None,
+    destination: str = "",
     **options: Any,
 ) -> JobDefinition:
     """List the input files, check the user's functions, and return the job.
@@ -44,6 +45,7 @@ def mapreduce_job(
         files: A directory that is sent with the job. If `source` is a Python file, its path is relative to this
             directory.
         output: The URL of a directory in a store, to which the nodes write the output files.
+        destination: The directory or URL that the caller will choose for the output later, so that it is not read.
         options: The formats and limits that `apps.mapreduce.command.arguments` takes.
 
     Raises:
@@ -54,6 +56,7 @@ def mapreduce_job(
     try:
         path = str(files / source) if files is not None and source.endswith(".py") else source
         job = "" if mapper else command.find_job(path)
+        options["output"] = os.fspath(output or destination)
         arguments = command.arguments(inputs, job=job, options=settings, mapper=mapper, reducer=reducer, **options)
         if files is not None:
             program = pack_program(files, None)

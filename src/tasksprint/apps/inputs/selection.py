@@ -14,6 +14,7 @@ from tasksprint.apps.inputs import lake_tables
 from tasksprint.apps.inputs.listing import Entry, grouped, listed
 from tasksprint.apps.inputs.naming import COMPRESSIONS, OTHER_COMPRESSIONS, is_http, without_query
 from tasksprint.apps.inputs.notices import Warnings
+from tasksprint.apps.inputs.own_output import own_output_test
 from tasksprint.apps.inputs.partitions import is_partition, partition_columns
 from tasksprint.apps.inputs.plan import joined
 from tasksprint.apps.inputs.ranges import decoded
@@ -24,9 +25,13 @@ NEVER_EMPTY = (".parquet", *COMPRESSIONS, *OTHER_COMPRESSIONS)  # Even without a
 
 
 class Selection:
-    """Lists the inputs of one job, and accounts for every entry that it finds but leaves out."""
+    """Lists the inputs of one job, and accounts for every entry that it finds but leaves out.
 
-    def __init__(self, include_hidden: bool = False) -> None:
+    The job's own `output`, a directory or a URL, is left out without a warning, unless an input names it.
+    """
+
+    def __init__(self, include_hidden: bool = False, output: str = "") -> None:
+        self._output = output
         self.is_expanded = False  # True if an input was a directory or a pattern.
         self._include_hidden = include_hidden
         self._seen: set[tuple[Hashable, str]] = set()
@@ -121,8 +126,9 @@ class Selection:
         is_pattern = glob.has_magic(path) and not os.path.exists(path)
         matches = sorted(glob.glob(path, recursive=True, include_hidden=True)) if is_pattern else []
         root = _fixed_part(path) if matches else path
+        is_output = own_output_test(self._output, root)
         for match in matches or [path]:
-            if matches and self._is_hidden_match(path, root, match):
+            if matches and (is_output(match) or self._is_hidden_match(path, root, match)):
                 continue
             self.is_expanded |= bool(matches) or os.path.isdir(match)
             is_skipped = bool(matches) and not os.path.isfile(match) and not os.path.isdir(match)
@@ -131,7 +137,7 @@ class Selection:
             if is_skipped:
                 continue
             last_folder = None
-            for entry in listed(match, self._is_hidden, self._note_unusual):
+            for entry in listed(match, lambda each: is_output(each) or self._is_hidden(each), self._note_unusual):
                 if entry[0] != last_folder:
                     last_folder = entry[0]
                     self._note_partitions(root, os.path.abspath(root), _path_of(entry))
@@ -141,7 +147,7 @@ class Selection:
         from tasksprint.apps.inputs.store_listing import remote_entries
 
         root = without_query(url) if is_http(url) and "*" not in url else _fixed_part(url)
-        for entry in remote_entries(url):
+        for entry in remote_entries(url, own_output_test(self._output, root)):
             name = without_query(_path_of(entry))
             whole_root = _same_prefix(root, name)
             if name != whole_root:

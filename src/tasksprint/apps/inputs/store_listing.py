@@ -6,13 +6,13 @@ fsspec's `glob` and `find` are not used for this, because they omit a directory 
 from __future__ import annotations
 
 import glob
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from itertools import takewhile
 from typing import Any
 
-from tasksprint.apps.inputs import stores, web
+from tasksprint.apps.inputs import stores, unfinished, web
 from tasksprint.apps.inputs.listing import Entry, InputError, encoded
 from tasksprint.apps.inputs.naming import is_http, without_query
 from tasksprint.sdk import TaskFailed
@@ -20,11 +20,14 @@ from tasksprint.sdk import TaskFailed
 Files = dict[str, dict[str, Any]]  # What fsspec knows about each file, by its path.
 
 
-def remote_entries(url: str) -> list[Entry]:
-    """Return the files that a URL matches, with their versions in place of times, or raise `InputError`."""
+def remote_entries(url: str, skip: Callable[[str], bool]) -> list[Entry]:
+    """Return the files that a URL matches, with their versions in place of times, or raise `InputError`.
+
+    The files of a store for whose URLs `skip` is true are omitted.
+    """
     try:
         if not is_http(url):
-            found = stores.reading(url, lambda system, path: _in_store(url, system, path))
+            found = stores.reading(url, lambda system, path: _in_store(url, system, path, skip))
         elif "*" in without_query(url) or web.is_index(url):
             found = [(name, *web.describe(name)) for name in stores.reading(url, _linked)]
         else:
@@ -59,24 +62,44 @@ def _linked(system: Any, path: str) -> list[str]:
     return sorted(name for name, info in details.items() if not _is_folder(info))
 
 
-def _in_store(url: str, system: Any, path: str) -> list[tuple[str, int, str]]:
-    files = _named(system, path)
-    if not files and glob.has_magic(path):
+def _in_store(url: str, system: Any, path: str, skip: Callable[[str], bool]) -> list[tuple[str, int, str]]:
+    files, server = _named(system, path), _server(url, path)
+
+    def url_of(name: str) -> str:
+        return server + name if server else str(system.unstrip_protocol(name))
+
+    if is_pattern := not files and glob.has_magic(path):
         parts = path.split("/")
         fixed = list(takewhile(lambda part: not glob.has_magic(part), parts))
         files = dict(_matching(system, "/".join(fixed), [*parts[len(fixed) :], *["*"] * url.endswith("/")]))
-    if unfinished := [name for name in files if name.endswith(f"/{stores.UNFINISHED}")]:
-        folder = unfinished[0].removesuffix(f"/{stores.UNFINISHED}")
-        raise TaskFailed(f"cannot read {url}: a job has not finished writing its output to {folder}")
-    server = _server(url, path)
+    files = {name: info for name, info in files.items() if not skip(url_of(name))}
+    for folder in _maybe_unfinished(files, is_pattern):
+        if problem := _incompleteness(system, folder, url_of(folder)):
+            raise TaskFailed(f"cannot read {url}: {problem}")
     return [
-        (
-            server + name if server else system.unstrip_protocol(name),
-            # Some stores write a version differently in a listing than when a task asks about the file.
-            *stores.described(info if info.get("ETag") else system.info(name)),
-        )
+        # Some stores write a version differently in a listing than when a task asks about the file.
+        (url_of(name), *stores.described(info if info.get("ETag") else system.info(name)))
         for name, info in sorted(files.items())
     ]
+
+
+def _maybe_unfinished(files: Files, is_pattern: bool) -> list[str]:
+    """Return the directories in which a job may be replacing the parts. A pattern may match the parts alone."""
+    record = f"/{unfinished.RECORD}"
+    folders = {name.removesuffix(record) for name in files if name.endswith(record)}
+    if is_pattern:
+        folders |= {folder for folder, _, name in (each.rpartition("/") for each in files) if unfinished.is_part(name)}
+    return sorted(folders)
+
+
+def _incompleteness(system: Any, folder: str, url: str) -> str:
+    """Return why the parts in a directory are not a whole result, or "" if nothing shows that."""
+    with suppress(PermissionError):  # The user may have access to the parts only.
+        record = unfinished.record_in(system, folder)
+        if record is not None and not record.get("is_copied") and not system.exists(f"{folder}/{unfinished.SUCCESS}"):
+            where = f"; {unfinished.whereabouts(url, record['job'])}" if "job" in record else ""
+            return f"a job has not finished writing its output to {url}{where}"
+    return ""
 
 
 def _named(system: Any, path: str) -> Files:

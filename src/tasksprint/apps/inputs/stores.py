@@ -22,7 +22,6 @@ VARIABLE_PREFIXES = ("AWS_", "AZURE_", "FSSPEC_", "GCSFS_", "GOOGLE_", "STORAGE_
 # The caller's values of those variables as a JSON object, or the path of a file that holds them. This is how they reach
 # the nodes of a local cluster, because a job's command and arguments are stored in the log.
 CALLERS_VARIABLES = "TASKSPRINT_STORE_VARIABLES"
-UNFINISHED = "_temporary/tasksprint-unfinished"  # This file exists in an output directory while its parts are replaced.
 VERSION_FIELDS = ("ETag", "etag", "generation", "mtime", "LastModified", "last_modified", "modify", "created")
 
 Result = TypeVar("Result")

@@ -75,13 +75,15 @@ def arguments(
     parts: int | None = None,
     memory_mib: int = MEMORY_MIB,
     skip: int = 0,
+    output: str = "",
     **reading: Any,
 ) -> dict[str, Any]:
     """Return the job's arguments.
 
     `job` is what `find_job` returned. If it is empty, `mapper` and `reducer` are shell commands. `reading` takes the
     `READ_OPTIONS`. For a join, `sides` may give each path the number of its side and its own read options, of
-    which `columns` asks for Arrow tables. Raises `InputError` or `functions.Unusable`.
+    which `columns` asks for Arrow tables. `output` is the directory or URL of the job's output, which is not read
+    unless a path names it. Raises `InputError` or `functions.Unusable`.
     """
     if not paths:
         raise InputError("nothing to read: name a file, a folder or a pattern")
@@ -94,7 +96,7 @@ def arguments(
     options, name = options or {}, shipped_jobs.name_of(job)
     stages = _stages(shipped_jobs.accepting(job, options), options, len(paths), skip)
 
-    selection = Selection(include_hidden)
+    selection = Selection(include_hidden, output)
     groups = [side for side, _ in sides] or _groups(paths, stages, is_shipped=bool(name))
     inputs = [selection.listing(path, group) for path, group in zip(paths, groups, strict=True)]
     files = list(_files(inputs, reads))
@@ -250,14 +252,25 @@ def _format_warnings(files: list[tuple[str, ReadOptions]], stages: list[Stage], 
 
 
 def _split_for_programs(inputs: list[Any], split_bytes: int) -> tuple[int, list[str]]:
-    """Return a size of a map task at which a mapper program gets whole files, and a warning if some are too large."""
+    """Return a size of a map task at which a mapper program gets whole files, where others get `split_bytes`.
+
+    Only the user knows whether the mapper works on pieces. So there is a warning if a file is too large to stay whole,
+    and if a whole file takes the place of more than two tasks.
+    """
     files = [(path, size) for listing in inputs for path, size, _ in plan.files(listing) if not cannot_be_cut(path, "")]
     warnings = [
         f"{shown_path(path)} is divided among several runs of the mapper: --split sets the size of the pieces"
         for path, size in files
         if size > WHOLE_FILE_BYTES
-    ]
-    return max([split_bytes, *(size for _, size in files if size <= WHOLE_FILE_BYTES)]), warnings[:1]
+    ][:1]
+    path, size = max((each for each in files if each[1] <= WHOLE_FILE_BYTES), key=lambda each: each[1], default=("", 0))
+    if size > 2 * split_bytes:
+        warnings.append(
+            f"{shown_path(path)} goes whole to one run of the mapper, on one core: if the mapper works on pieces of a "
+            f"file, --split {-(-split_bytes // MIB)} uses more cores, and otherwise --split {WHOLE_FILE_BYTES // MIB} "
+            "turns this warning off"
+        )
+    return max(split_bytes, size), warnings
 
 
 def _default_split(total: int, files: list[tuple[str, ReadOptions]]) -> int:

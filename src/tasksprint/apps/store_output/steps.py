@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -12,15 +11,12 @@ from typing import Any
 
 from tasksprint.apps.inputs import stores
 from tasksprint.apps.inputs.store_listing import files_below
+from tasksprint.apps.inputs.unfinished import RECORD, SUCCESS, TEMPORARY, is_part, record_in, whereabouts
 from tasksprint.sdk import TaskFailed
 
-SUCCESS = "_SUCCESS"
-TEMPORARY = "_temporary/tasksprint-"  # The start of the names of all temporary files.
 REQUESTS_AT_ONCE = 16
 S3_UPLOAD = {"chunksize": 16 << 20, "max_concurrency": 4}  # These limit the memory that an upload takes.
 _MARK = {"made_by": "tasksprint"}
-
-_is_part = re.compile(r"part-\d{5,}(\.\w+){1,2}").fullmatch
 
 
 def run(*files: os.PathLike[str], step: str, url: str, job: str, **args: Any) -> None:
@@ -37,54 +33,74 @@ class _Directory:
     """An output directory in a store. Each public method is a step."""
 
     def __init__(self, url: str, job: str) -> None:
-        self._url, self._staging = url, f"{TEMPORARY}{job}-"
+        self._url, self._job, self._staging = url, job, f"{TEMPORARY}{job}-"
         self._system, path = stores.connected(url)
         self._root = path.rstrip("/")
 
     def check(self) -> None:
         """Fail at the start of the job if the output could not be written at its end."""
-        self._own_files()
-        self._write(f"{self._staging}probe", b"")
-        self._remove([f"{self._staging}probe"])
+        found, record = self._own_files(), self._record()
+        if record.get("job") == self._job:
+            parts = record["count"], record["suffix"]
+            if SUCCESS in found:
+                self._remove([RECORD])
+            elif self._copies(*parts).keys() <= found.keys():  # The user may have removed them.
+                self.publish(*parts)
+                self.seal(*parts)
+        probes = [f"{self._staging}probe", f"{self._staging}probe-copy"]
+        try:
+            self._write(probes[0], b"")
+            self._system.cp_file(*map(self._path, probes))
+        finally:
+            with suppress(FileNotFoundError):
+                self._remove(probes)
 
     def upload(self, file: os.PathLike[str], place: int) -> None:
         options = S3_UPLOAD if stores.is_s3(self._url) else {}
         self._create(f"{self._staging}{place}", lambda path: self._system.put_file(os.fspath(file), path, **options))
 
     def publish(self, count: int, suffix: str) -> None:
-        found = self._own_files()
-        copies = {f"{self._staging}{place}": name for place, name in enumerate(part_names(count, suffix))}
+        found, copies = self._own_files(), self._copies(count, suffix)
         if not copies.keys() <= found.keys():
             raise self._disturbed()
-        self._write(stores.UNFINISHED, b"")
+        record = {"job": self._job, "count": count, "suffix": suffix, "note": whereabouts(self._url, self._job)}
+        self._write(RECORD, json.dumps(record).encode())
         self._remove(found.keys() & {SUCCESS})
-        self._remove(filter(_is_part, found))
         self._for_each(lambda name: self._system.cp_file(self._path(name), self._path(copies[name])), copies)
         sizes = self._sizes()
-        if any(sizes.get(name) != found[staged] for staged, name in copies.items()):
+        if self._record() != record or any(sizes.get(name) != found[staged] for staged, name in copies.items()):
             raise self._disturbed()
+        self._remove(set(filter(is_part, found)) - set(copies.values()))
+        record = {"is_copied": True, "note": f"the whole new result is in {self._url}"}
+        self._write(RECORD, json.dumps(record).encode())
 
     def seal(self, count: int, suffix: str) -> None:
         found, names = self._sizes(), part_names(count, suffix)
-        if set(filter(_is_part, found)) != set(names):
+        if set(filter(is_part, found)) != set(names) or "job" in self._record():
             raise self._disturbed()
-        self._remove(name for name in found if name.startswith(TEMPORARY) and name != stores.UNFINISHED)
-        self._remove(found.keys() & {stores.UNFINISHED})
+        self._remove(name for name in found if name.startswith(TEMPORARY) and name != RECORD)
         self._write(SUCCESS, json.dumps({**_MARK, "files": {name: found[name] for name in names}}).encode())
+        self._remove(found.keys() & {RECORD})
 
     def abandon(self, count: int, suffix: str) -> None:
-        """Remove this job's temporary files, and all parts if the earlier result is no longer complete."""
+        """Remove this job's uploads, unless they may be the only whole result."""
         found = self._sizes()
-        if stores.UNFINISHED in found and SUCCESS not in found:
-            self._remove(filter(_is_part, found))
-        self._remove(name for name in found if name.startswith(self._staging) or name == stores.UNFINISHED)
+        if SUCCESS in found or RECORD not in found:
+            self._remove(name for name in found if name.startswith(self._staging))
+
+    def _copies(self, count: int, suffix: str) -> dict[str, str]:
+        """Return the name of the part for each of this job's uploads."""
+        return {f"{self._staging}{place}": name for place, name in enumerate(part_names(count, suffix))}
+
+    def _record(self) -> dict[str, Any]:
+        return record_in(self._system, self._root) or {}
 
     def _own_files(self) -> dict[str, int]:
         """Return the size of each file in the directory. Raise `TaskFailed` if TaskSprint did not write them all."""
         found = self._sizes()
         own = set(self._published()) if SUCCESS in found else set()
-        if stores.UNFINISHED in found:
-            own.update(filter(_is_part, found))
+        if RECORD in found:
+            own.update([SUCCESS, *filter(is_part, found)])
         if foreign := [name for name in found if name not in own and not name.startswith(TEMPORARY)]:
             raise TaskFailed(
                 f"{self._url} contains files that TaskSprint did not create, such as {foreign[0]!r}: remove them, or "

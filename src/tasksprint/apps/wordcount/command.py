@@ -38,17 +38,19 @@ def arguments(
     top: int = TOP_WORDS,
     encoding: str = "",
     include_hidden: bool = False,
+    output: str = "",
 ) -> dict[str, Any]:
     """Return the job's arguments for these files, directories, patterns and URLs, or raise `InputError`.
 
-    `paths` may also contain options, such as `parts=4` and `encoding=cp1252`.
+    `paths` may also contain options, such as `parts=4` and `encoding=cp1252`. `output` is the directory or URL of the
+    job's output, which is not read unless a path names it.
     """
     paths, options = separated(paths)
     split_bytes, parts = options.get("split_bytes", split_bytes), options.get("parts", parts)
     top, read = options.get("top", top), checked_options(encoding=options.get("encoding", encoding))
     if not paths:
         raise InputError("nothing to count: name a file or a folder")
-    selection = Selection(bool(options.get("include_hidden", include_hidden)))
+    selection = Selection(bool(options.get("include_hidden", include_hidden)), output)
     listing = [group for path in paths for group in selection.listing(path)]
     total, warnings = input_bytes({"files": listing}), selection.warnings()
     if total == 0:

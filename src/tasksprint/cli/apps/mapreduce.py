@@ -11,6 +11,7 @@ import click
 
 from tasksprint.api.errors import InvalidJob
 from tasksprint.api.jobs.definition import JobDefinition
+from tasksprint.api.jobs.results import default_output_folder
 from tasksprint.cli.apps.input_options import (
     encoding_option,
     include_hidden_option,
@@ -154,6 +155,7 @@ def parse_mapreduce_job(
     for name, _, text in (setting.partition("=") for setting in settings):
         if not options.get("set_as_json") and shipped_jobs.is_text_setting(words[0], name, values[name]):
             values[name] = text
+    job_name = options.get("name") or ("mapreduce" if options["mapper"] else Path(words[0]).stem)
     try:
         job = mapreduce_job(
             words[0],
@@ -163,6 +165,7 @@ def parse_mapreduce_job(
             ],
             settings=values,
             files=options["files"],
+            destination=str(options.get("output") or default_output_folder(job_name)),
             compression=options["compress"] or "",
             split_bytes=options["split"] and options["split"] << 20,
             memory_mib=options["memory"],
@@ -202,7 +205,7 @@ def run(
 ) -> None:
     use_store_variables(options["variables"], is_local=True)
     with tempfile.TemporaryDirectory(prefix="tasksprint-") as folder:
-        job = parse_mapreduce_job(words, settings, Path(folder), options)
+        job = parse_mapreduce_job(words, settings, Path(folder), {**options, "output": output})
         run_and_show(job, output, {**cluster, "trace": trace}, dashboard=dashboard)
 
 
@@ -225,5 +228,5 @@ def submit(
 ) -> None:
     refuse_standard_input(words)
     use_store_variables(options["variables"], is_local=False)
-    job = parse_mapreduce_job(words, settings, Path(), options)
+    job = parse_mapreduce_job(words, settings, Path(), {**options, "output": output, "name": name})
     submit_and_show(cluster, job.retained(name, priority), output, detach)

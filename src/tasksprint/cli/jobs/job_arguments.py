@@ -12,6 +12,7 @@ import click
 from tasksprint.api.jobs import definition
 from tasksprint.api.jobs.definition import JobDefinition
 from tasksprint.api.jobs.file_arguments import with_absolute_paths
+from tasksprint.api.jobs.results import default_output_folder
 from tasksprint.apps import APPS
 from tasksprint.cli.shared_options import variable
 
@@ -26,6 +27,8 @@ def parse_job(
     args: str | None = None,
     seed: int = 0,
     variables: Sequence[str] = (),
+    output: Path | str | None = None,
+    name: str | None = None,
 ) -> JobDefinition:
     """Return the job that the arguments and options of `run` or `submit` describe. Raises InvalidJob or UsageError."""
     if scheduler or node:
@@ -40,7 +43,8 @@ def parse_job(
     elif what in APPS:
         if args is not None and words:
             raise click.UsageError("give either --args or positional arguments, not both")
-        arguments = definition.app_arguments(APPS[what], words) if args is None else parse_json(args)
+        destination = str(output or default_output_folder(name or what))
+        arguments = definition.app_arguments(APPS[what], words, destination) if args is None else parse_json(args)
         job = definition.from_app(APPS[what], arguments, seed)
     else:
         # Check the path first, so that a misspelled app name is reported as such, and not as invalid arguments.

@@ -13,6 +13,7 @@ from tasksprint.api.jobs.definition import FILE_APPS, JobDefinition, app_module
 from tasksprint.api.jobs.results import default_output_folder, has_output_folder, published_to, result_of, save_outputs
 from tasksprint.api.jobs.store_output import with_target
 from tasksprint.apps import App
+from tasksprint.apps.inputs.unfinished import RECORD, SUCCESS
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.shared_options import PathArgument
 from tasksprint.cli.terminal import for_stdout
@@ -47,6 +48,13 @@ def output_folder(job_name: str, output: Path | str | None) -> Path | str:
     return target
 
 
+def note_interruption(target: Path | str) -> None:
+    """Say how to find the whole result in a store, because the job may have been stopped while it replaced it."""
+    if isinstance(target, str):
+        note = f"note: if {target} has no {SUCCESS} now, its file {RECORD} says where the whole result is"
+        click.echo(note, err=True)
+
+
 def show_result(outcome: Outcome, seconds: float, app: App | None, target: Path | str, totals: str = "") -> None:
     """Save the output files in `target` and print the result. Raises JobFailed unless the job is done.
 
@@ -54,6 +62,8 @@ def show_result(outcome: Outcome, seconds: float, app: App | None, target: Path 
     """
     if totals:
         click.echo(totals, err=True)
+    if outcome.state == "cancelled":
+        note_interruption(target)
     result = result_of(outcome)
     where = _save(outcome, app, target)
     if app is not None and app.name in FILE_APPS and isinstance(result, dict):

@@ -17,8 +17,9 @@ from tasksprint.api.jobs.definition import JobDefinition
 from tasksprint.api.jobs.input_report import input_totals, uses_store
 from tasksprint.api.jobs.local_run import run_locally
 from tasksprint.apps.inputs.stores import variables_for_nodes
+from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.job_arguments import parse_job
-from tasksprint.cli.jobs.job_result import OutputArgument, output_folder, show_result, with_output
+from tasksprint.cli.jobs.job_result import OutputArgument, note_interruption, output_folder, show_result, with_output
 from tasksprint.cli.jobs.run_dashboard import dashboard_option, show
 from tasksprint.cli.jobs.store_variables import use_store_variables
 from tasksprint.cli.process_exit import cancel_on_signal
@@ -137,7 +138,8 @@ def run(
     tasksprint run --scheduler CMD --node CMD
     """
     use_store_variables(variables, is_local=True)
-    job = parse_job(what, words, scheduler=scheduler, node=node, files=files, args=args, seed=seed, variables=variables)
+    program: dict[str, Any] = {"scheduler": scheduler, "node": node, "files": files}
+    job = parse_job(what, words, args=args, seed=seed, variables=variables, output=output, **program)
     run_and_show(job, output, {**cluster, "trace": trace}, dashboard=dashboard)
 
 
@@ -148,7 +150,12 @@ def run_and_show(job: JobDefinition, output: Path | str | None, cluster: dict[st
     on_end = functools.partial(show_result, app=job.app, target=target, totals=input_totals(job))
     if uses_store(job):
         cluster = {**cluster, "environment": variables_for_nodes()}
-    uvloop.run(run_job(job, cluster, on_end, dashboard=dashboard))
+    try:
+        uvloop.run(run_job(job, cluster, on_end, dashboard=dashboard))
+    except Failure as failure:
+        if failure.code > 128:  # A signal has ended the job.
+            note_interruption(target)
+        raise
 
 
 @cancel_on_signal

@@ -86,7 +86,8 @@ def submit(
         cluster.run(lambda connection: follow_existing(connection, job_id, output))
         return
     use_store_variables(variables, is_local=False)
-    job = parse_job(what, words, scheduler=scheduler, node=node, files=files, args=args, seed=seed, variables=variables)
+    program: dict[str, Any] = {"scheduler": scheduler, "node": node, "files": files}
+    job = parse_job(what, words, args=args, seed=seed, variables=variables, output=output, name=name, **program)
     submit_and_show(cluster, job.with_command_files().retained(name, priority), output, detach)
 
 
