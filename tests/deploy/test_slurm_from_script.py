@@ -108,7 +108,7 @@ def test_a_call_survives_a_moved_autoscaler_and_nothing_survives_a_killed_script
             assert list(tmp_path.glob("local/*/results"))
             with kill_and_take_port(script, tmp_path / "state/hosts/lab/login"):
                 (tmp_path / "gate").touch()
-                assert script.stdout.readline() == "set []\n"
+                assert script.stdout.readline() == "set ['SLURM_CPUS_ON_NODE']\n"
         finally:
             script.kill()
         wait_until(lambda: not leftovers(tmp_path), lambda: f"{leftovers(tmp_path)} are left")

@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from tasksprint.limits import CHILD_BUFFER_BYTES, MIB, STDERR_TAIL_BYTES
-from tasksprint.programs import gpus, spare_node
+from tasksprint.programs import gpus, slurm_allocation, spare_node
 from tasksprint.programs.cgroup import with_children
 from tasksprint.programs.cgroup_tree import read_text
 from tasksprint.programs.deadlines import Deadlines
@@ -59,6 +59,8 @@ MACHINE_VARIABLES = (
     # Without these GPU variables, a program would use GPUs that are allocated to other users.
     gpus.VARIABLE, "CUDA_DEVICE_ORDER", "CUDA_MPS_ACTIVE_THREAD_PERCENTAGE", "CUDA_MPS_PIPE_DIRECTORY",
     "GPU_DEVICE_ORDINAL", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "ZE_AFFINITY_MASK",
+    # SLURM_GTIDS makes programs such as Abaqus assume that `srun` has started them.
+    *(name for name in slurm_allocation.VARIABLES if name != "SLURM_GTIDS"),
 )  # fmt: skip
 
 

@@ -44,10 +44,7 @@ def allocation() -> Allocation | None:
 
 
 def variables() -> dict[str, str]:
-    """Return the variables that describe the allocation, for a daemon that this process starts.
-
-    Tasks do not get them. They describe the whole job, and make libraries assume that `srun` has started the task.
-    """
+    """Return the variables that describe the allocation, for a daemon that this process starts."""
     return {name: os.environ[name] for name in VARIABLES if name in os.environ}
 
 
