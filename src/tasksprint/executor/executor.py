@@ -591,7 +591,8 @@ class Executor(futures.ProcessPoolExecutor):
     def save(self, actor: Actor) -> Call[None]:
         """Save an actor after the calls that have been submitted so far, so that they are never replayed.
 
-        Actors are also saved automatically, as the option `saves` says.
+        Actors are also saved automatically, as the option `saves` says. Unlike those saves, this one is made with a
+        warning if the state lacks something, such as an attribute that your `__getstate__` leaves out.
 
         Parameters:
             actor: An actor of this Executor.

@@ -1,6 +1,7 @@
 """Objects with real kinds of state. `change` advances one, and returns numbers that depend on all its state.
 
-Each class says whether it can be saved. Those that cannot are rebuilt by a replay, and `cause` is part of the reason.
+Each class says whether it is saved automatically. Those that are not are rebuilt by a replay, and `cause` is part of
+the reason. `requested` says whether `Executor.save` then is "refused", is "exact", or "warns" of what the state lacks.
 """
 
 import contextvars
@@ -11,7 +12,7 @@ import threading
 
 import tasksprint
 
-HISTORY, SETTINGS, MODEL = [], {"rates": [1]}, None
+HISTORY, SETTINGS, MODEL, TABLE = [], {"rates": [1]}, None, {"rows": []}
 NOTHING, TICKETS = object(), itertools.repeat(1, 100)
 LOCAL, DEPTH = threading.local(), contextvars.ContextVar("depth")
 NEXT_NUMBER = (lambda numbers: lambda: next(numbers))(iter(range(9)))
@@ -19,6 +20,7 @@ NEXT_NUMBER = (lambda numbers: lambda: next(numbers))(iter(range(9)))
 
 class Kind:
     needs = cause = ""
+    requested = "refused"
 
     @tasksprint.read_only
     def pid(self):
@@ -26,7 +28,7 @@ class Kind:
 
 
 class ModuleGlobal(Kind):
-    cause = "real_kinds.HISTORY"
+    cause, requested = "real_kinds.HISTORY", "exact"
 
     def __init__(self):
         HISTORY.clear()
@@ -36,8 +38,20 @@ class ModuleGlobal(Kind):
         return len(HISTORY)
 
 
+class HeldChangedGlobal(Kind):
+    cause, requested = "real_kinds.TABLE", "exact"
+
+    def __init__(self):
+        self.table, self.rows = TABLE, TABLE["rows"]
+        self.rows.clear()
+
+    def change(self):
+        self.rows.append(1)
+        return self.table is TABLE, self.rows is TABLE["rows"], len(self.rows)
+
+
 class ClassAttribute(Kind):
-    cause = "the class attribute ClassAttribute.count"
+    cause, requested = "the class attribute ClassAttribute.count", "exact"
 
     def __init__(self):
         type(self).count = 0
@@ -51,7 +65,7 @@ class ClassAttribute(Kind):
 
 
 class DefaultArgument(Kind):
-    cause = "DefaultArgument.change"
+    cause, requested = "DefaultArgument.change", "warns"
 
     def __init__(self):
         self.change.__defaults__[0].clear()
@@ -62,7 +76,7 @@ class DefaultArgument(Kind):
 
 
 class ThreadLocal(Kind):
-    cause = "real_kinds.LOCAL"
+    cause, requested = "real_kinds.LOCAL", "warns"
 
     def __init__(self):
         LOCAL.count = 0
@@ -80,7 +94,7 @@ class LocalLock(Kind):
 
 
 class ContextVariable(Kind):
-    cause = "real_kinds.DEPTH"
+    cause, requested = "real_kinds.DEPTH", "warns"
 
     def __init__(self):
         DEPTH.set(0)
@@ -141,7 +155,7 @@ class LockedArrays(Kind):
 
 
 class LateThread(Kind):
-    cause = "the thread late"
+    cause, requested = "the thread late", "warns"
 
     def change(self):
         if not vars(self).setdefault("count", 0):
@@ -177,7 +191,7 @@ class SetUpAgain(Kind):
 class Forgetful(Kind):
     """Loses state only from its second change on."""
 
-    cause = "pickling loses self.later"
+    cause, requested = "pickling loses self.later", "warns"
 
     def __getstate__(self):
         return {"count": vars(self).get("count", 0)}
@@ -187,6 +201,22 @@ class Forgetful(Kind):
         if self.count > 1:
             self.later = vars(self).get("later", 0) + 1
         return vars(self).get("later")
+
+
+class Truncating(Kind):
+    """Loses state only once its contents have grown."""
+
+    cause, requested = "pickling loses self.items", "warns"
+
+    def __init__(self):
+        self.items = [0]
+
+    def __getstate__(self):
+        return {"items": self.items[-2:]}
+
+    def change(self):
+        self.items.append(1)
+        return len(self.items)
 
 
 class Trainer(Kind):
@@ -216,7 +246,7 @@ class Trainer(Kind):
 
 
 class Recurrent(Kind):
-    needs, cause = "torch", "self.hidden belongs to a graph"
+    needs, cause, requested = "torch", "self.hidden belongs to a graph", "warns"
 
     def __init__(self):
         import torch
@@ -231,7 +261,7 @@ class Recurrent(Kind):
 
 
 class TensorAndArray(Kind):
-    needs, cause = "torch", "share memory"
+    needs, cause, requested = "torch", "share memory", "warns"
 
     def __init__(self):
         import torch
@@ -323,6 +353,7 @@ class Swimmer(Pole):
 ALL = [
     *(ModuleGlobal, ClassAttribute, DefaultArgument, LateThread, HeldGlobal, SetUpAgain, Forgetful),
     *(ThreadLocal, LocalLock, ContextVariable, Sentinels, HeldClosure, ByAddress, LockedArrays),
+    *(HeldChangedGlobal, Truncating),
     *(Trainer, Recurrent, TensorAndArray, Classifiers, Distributions, Table, Pole, Swimmer),
 ]
 

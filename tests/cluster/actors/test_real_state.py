@@ -1,5 +1,6 @@
 """An actor with a real kind of state continues like a plain object after its worker is killed."""
 
+import logging
 import os
 import signal
 import subprocess
@@ -31,15 +32,91 @@ def test_an_actor_is_saved_exactly_or_says_why_not(local, kind, caplog):
         pytest.skip(f"{kind.needs} is not installed")
     expected, actor = local.submit(real_kinds.plain_outcomes, kind, 6), local.actor(kind)
     found = [actor.change().result() for _ in range(3)]
-    error = local.save(actor).exception()
-    assert kind.cause in str(error) if kind.cause else error is None
+    if kind.requested != "warns":
+        error = local.save(actor).exception()
+        assert kind.cause in str(error) if kind.cause and kind.requested == "refused" else error is None
     found.append(actor.change().result())
     os.kill(actor.pid().result(), signal.SIGKILL)
     found += [actor.change().result() for _ in range(2)]
-    local.kill(actor)
     assert found == expected.result()
     assert "may differ" not in caplog.text
-    assert caplog.text.count("cannot be saved") == bool(kind.cause)
+    assert caplog.text.count("cannot be saved") == bool(kind.cause) and kind.cause in caplog.text
+    if kind.requested == "warns":
+        local.save(actor).result()
+        assert kind.cause in caplog.text.partition("may differ after a failure")[2]
+    local.kill(actor)
+
+
+def test_a_check_leaves_the_live_process_alone_and_is_not_repeated(local, tmp_path, caplog):
+    class Served(real_kinds.Kind):
+        def __init__(self):
+            self.count, self.model = 0, [7]
+
+        def __getstate__(self):
+            return {"count": self.count}
+
+        def __setstate__(self, state):
+            self.count, self.model = state["count"], [7]
+            logging.getLogger("served").addHandler(logging.NullHandler())
+            with open(tmp_path / "loads", "a") as file:
+                file.write("x")
+
+        def serve(self):
+            self.count += 1
+            return len(logging.getLogger("served").handlers)
+
+    actor = local.actor(Served)
+    assert [actor.serve().result() for _ in range(20)] == [0] * 20
+    local.save(actor).result()
+    assert (tmp_path / "loads").read_text() == "x"
+    os.kill(actor.pid().result(), signal.SIGKILL)
+    assert (actor.serve().result(), caplog.text) == (1, "")
+
+
+def test_a_loss_between_two_checks_is_reported_when_the_actor_is_restored(local, caplog):
+    class Encoded(real_kinds.Kind):
+        def __init__(self):
+            self.count = 0
+
+        def __getstate__(self):
+            return str(self.count)[:1]
+
+        def __setstate__(self, text):
+            self.count = int(text)
+
+        def add(self):
+            self.count += 1
+
+    actor = local.actor(Encoded)
+    for _ in range(10):
+        actor.add().result()
+    os.kill(actor.pid().result(), signal.SIGKILL)
+    actor.pid().result()
+    assert "may differ after a failure: loading has not rebuilt" in caplog.text
+
+
+def test_a_state_that_only_the_live_process_can_load_is_saved(local, caplog):
+    class Bound(list):
+        def __getstate__(self):
+            return os.getpid()
+
+        def __setstate__(self, process):
+            assert process == os.getpid()
+
+    assert (local.save(local.actor(Bound)).result(), caplog.text) == (None, "")
+
+
+def test_an_actor_continues_without_its_working_directory_and_says_so(local, tmp_path, caplog):
+    class Simulation(real_kinds.Kind, list):
+        def __init__(self):
+            os.chdir(tmp_path)
+
+    actor = local.actor(Simulation)
+    actor.append(1).result()
+    tmp_path.rmdir()
+    os.kill(actor.pid().result(), signal.SIGKILL)
+    assert actor.copy().result() == [1]
+    assert f"cannot return to its working directory {tmp_path}" in caplog.text
 
 
 def test_what_cannot_be_compared_causes_one_warning(local, caplog):
@@ -63,7 +140,8 @@ def test_what_cannot_be_compared_causes_one_warning(local, caplog):
     own, foreign = local.actor(Compressor), local.actor(Holder)
     own.add().result(), own.add().result()
     assert caplog.text.count("may differ after a failure: self.stream is created again") == 1
-    assert "self.part.stream is created again" in str(local.save(foreign).exception())
+    foreign.append(1).result()
+    assert "cannot be saved: self.part.stream is created again" in caplog.text
 
 
 def test_the_finalizer_of_a_checked_copy_does_not_run(local, tmp_path):

@@ -193,7 +193,7 @@ Sentinel True True
 Mapped False True
 Reader False True
 Threaded False True
-Loader False True
+Loader True True
 10 100 2 2
 True
 the class Row has been redefined, but the actor has the old one: create a new actor, or rename the class

@@ -40,8 +40,8 @@ from tasksprint.worker.pickling import blobs
 SMALL_AHEAD, AHEAD, NAMED_AHEAD = 2, 4, 1_000
 UNSAFE_S = 2.0  # A state that the user waits for and that is not safe after this time may have been lost.
 UNSAVED_ADVICE = (
-    "After a failure, and after a clean restart of its cluster, all its calls will be repeated. Mark the methods that "
-    "do not change the object with @tasksprint.read_only, or define __getstate__ and __setstate__."
+    "After a failure, and after a clean restart of its cluster, all its unsaved calls will be repeated. Mark the "
+    "methods that do not change the object with @tasksprint.read_only, or keep all state in what __getstate__ returns."
 )
 REPLAY_ADVICE = "To replay no call that has been answered, create it with options(saves='always')"
 NAMED_ADVICE = "Executor.restart continues from its last save, and Executor.kill discards it"
@@ -298,7 +298,10 @@ class ActorChain(Resident):
             self._tail = Link(empty.task, False)
         if_small = is_automatic and self._schedule.holds_answers and self._schedule.mode == "auto"
         sent = SentStep(self.calls.next_task, steps.SAVE, calls, if_small=if_small)
-        self._start(sent, "(save)", steps.Step(op=steps.SAVE, if_small=if_small), Inputs(), self._tail, False)
+        step = steps.Step(op=steps.SAVE, if_small=if_small)
+        if calls:
+            step["requested"] = True
+        self._start(sent, "(save)", step, Inputs(), self._tail, False)
         self._tail = Link(sent.task, True)
         self._schedule.sent()
 
@@ -414,14 +417,15 @@ class ActorChain(Resident):
         else:
             self._confirm(step)
             if "doubt" in end.values:
-                self._warn("doubt", f"{self} may differ after a failure: {json.loads(end.values['doubt'])}")
+                subject = f"doubt of {step.op}" if step.calls else "doubt"
+                self._warn(subject, f"{self} may differ after a failure: {json.loads(end.values['doubt'])}")
             {steps.CREATE: self._created, steps.SAVE: self._saved}.get(step.op, self._returned)(step, end)
         if self.pool is not None:
             self.pool.send_soon()
 
     def _warn(self, subject: str, text: str) -> None:
-        if subject not in self._warned:
-            self._warned.add(subject)
+        if self._warned.isdisjoint((subject, text)):
+            self._warned.update((subject, text))
             _logger.warning("%s", text)
 
     def _confirm(self, step: SentStep) -> None:

@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 
 from tasksprint.sdk.seeding import torch_seeds
 from tasksprint.worker.actors import array_views, tensors
+from tasksprint.worker.actors.outline import Outline
 from tasksprint.worker.actors.outside_state import Route, is_library
 from tasksprint.worker.caller_code.object_graph import once_per_class
 from tasksprint.worker.caller_code.script import NAMED, ResultPickler
@@ -58,6 +59,7 @@ class State(NamedTuple):
     is_plain: bool  # Whether all its parts are of types that are known to be pickled whole.
     kinds: set[type]
     finalized: set[int]  # The `id` of each part that has a `__del__`.
+    outline: Outline
 
 
 def dumps(value: Any, mutable_globals: Mapping[int, Route], limit_bytes: int) -> State:
@@ -70,7 +72,7 @@ def dumps(value: Any, mutable_globals: Mapping[int, Route], limit_bytes: int) ->
         return state
     second = _ReferringPickler(limit_bytes, shared)
     second.references = {key: mutable_globals[key] for key in held}
-    return second.state_of(value)._replace(has_references=bool(held))
+    return second.state_of(value)._replace(has_references=bool(held), outline=state.outline)
 
 
 class _Output(io.BytesIO):
@@ -107,6 +109,7 @@ class _StatePickler(ResultPickler):
         self._shared = shared
         self._kinds: set[type] = set()
         self._finalized: set[int] = set()
+        self._outline = Outline()
         self._has_foreign_memory = False  # Whether an array is a view of something that is not an array.
         self._ndarray: Any = getattr(sys.modules.get("numpy"), "ndarray", ())
         self._block: Any = getattr(sys.modules.get("pandas._libs.internals"), "Block", ())
@@ -124,8 +127,13 @@ class _StatePickler(ResultPickler):
             if not addresses.isdisjoint(index):
                 raise NotSaveable(f"the attribute {name} finds objects by their id(), which changes in a copy")
         is_plain = not self._has_foreign_memory and all(map(_is_pickled_whole, self._kinds))
-        output = self._output
-        return State(output.getvalue(), output.collector.buffers, False, is_plain, self._kinds, self._finalized)
+        pickled, buffers = self._output.getvalue(), self._output.collector.buffers
+        self._outline.features.update(self._kinds, [("foreign memory", self._has_foreign_memory)])
+        if not is_plain:
+            self._outline.features.update(
+                (name, type(each)) for name, each in copy_check.stored_attributes(value).items()
+            )
+        return State(pickled, buffers, False, is_plain, self._kinds, self._finalized, self._outline)
 
     def reducer_override(self, value: Any) -> Any:
         kind = type(value)
@@ -135,6 +143,7 @@ class _StatePickler(ResultPickler):
                 return _reduce_loop(value)
             self._finalized.add(id(value))
         if self._torch and (reduced := self._torch.reduce(value)) is not NotImplemented:
+            self._outline.features.add(("autograd", getattr(value, "grad_fn", None) is not None))
             return reduced
         if issubclass(kind, Future):
             raise NotSaveable("it holds a future")
@@ -156,6 +165,10 @@ class _StatePickler(ResultPickler):
         reduced = super().reducer_override(value)
         if kind is FunctionType and value.__closure__ and reduced is not NotImplemented and len(reduced) > 2:
             self._check_closure(value)
+        if reduced is NotImplemented and not issubclass(kind, NAMED) and not _is_pickled_whole(kind):
+            reduced = self.dispatch_table.get(kind, _reduce_itself)(value)
+            if type(reduced) is tuple:
+                self._outline.add(value, reduced)
         return reduced
 
     def _array(self, value: Any) -> Any:
@@ -211,6 +224,10 @@ class _ReferringPickler(_StatePickler):
 
     def persistent_id(self, value: Any) -> Route | None:
         return self.references.get(id(value))
+
+
+def _reduce_itself(value: Any) -> Any:
+    return value.__reduce_ex__(blobs.PROTOCOL)
 
 
 def _reduce_sentinel(value: object) -> Any:

@@ -22,9 +22,8 @@ from tasksprint.sdk.faults import TaskFailed, describe_error
 from tasksprint.sdk.files import File
 from tasksprint.sdk.seeding import torch_seeds
 from tasksprint.worker import running
-from tasksprint.worker.actors import actor_state, fingerprints, mailbox, steps, tensors
+from tasksprint.worker.actors import actor_state, fingerprints, mailbox, saves, steps, tensors
 from tasksprint.worker.actors.outside_state import OutsideState
-from tasksprint.worker.actors.saves import Saver
 from tasksprint.worker.actors.steps import NodeServices, Step
 from tasksprint.worker.pickling import blobs, given
 from tasksprint.worker.process import InitializerFailed
@@ -84,7 +83,7 @@ class ActorNode:
         self._object: Any = None
         self._token = ""  # The token of the object's current state, or "" if there is no usable object.
         self._outside = OutsideState()
-        self._saver = Saver(self._outside)
+        self._saver = saves.Saver(self._outside)
         self._code: int | None = None  # Which of the actor's versions of code this process has loaded.
         self._setups: set[tuple[Any, ...]] = set()  # The code that calls have brought with their arguments.
         self._is_async = False
@@ -118,8 +117,10 @@ class ActorNode:
                 return {"token": "", "state": "", "stale": True}
             self._restore(step, token, state)
         if op == steps.SAVE:
-            return self._save(only_if_small=step.get("if_small", False))
-        return self._read(step, durable) if op == steps.READ else self._call_all(step, durable)
+            return self._save(only_if_small=step.get("if_small", False), is_requested=step.get("requested", False))
+        result = self._read(step, durable) if op == steps.READ else self._call_all(step, durable)
+        # Every step reports this, because the script does not see the results of those that are replayed.
+        return {"doubt": _brief(saves.unrestored[0])} | result if saves.unrestored else result
 
     def _set_up(self, step: Step) -> None:
         """Load the actor's code. A process that has had an object before may hold its traces, and is replaced."""
@@ -162,6 +163,7 @@ class ActorNode:
                 "value": value,
             }
         check.add("__init__", None, None)
+        self._saver.constructors_threads = self._outside.threads()
         self._token = self._next_token("", check)
         return {
             "token": self._token,
@@ -297,14 +299,16 @@ class ActorNode:
     def _next_token(self, token: str, check: Check) -> str:
         return xxh3_128(f"{token} {self._node.work.task} {check.text()}".encode()).hexdigest()
 
-    def _save(self, *, only_if_small: bool) -> dict[str, Any]:
+    def _save(self, *, only_if_small: bool, is_requested: bool) -> dict[str, Any]:
         """Pickle the object. If that is impossible, the step changes nothing, and the earlier steps stay needed."""
         began_s, began_cpu_s = monotonic(), process_time()
         result: dict[str, Any] = {"token": self._token, "check": SAVE_CHECK}
         try:
             if self._is_async and (work := _event_loop().background_work()):
                 raise actor_state.NotSaveable(f"it has started {work}")
-            pickled, buffers, doubt = self._saver.save(self._object, only_if_small=only_if_small)
+            pickled, buffers, doubt = self._saver.save(
+                self._object, only_if_small=only_if_small, is_requested=is_requested
+            )
         except Exception as error:
             is_ours = isinstance(error, actor_state.NotSaveable | actor_state.TooLarge)
             text = str(error) if is_ours else describe_error(error)[0]

@@ -62,8 +62,8 @@ class ChangedSettings:
 
 
 @contextmanager
-def restoring(changes: Changes) -> Iterator[None]:
-    """Repeat the changes, for a block that loads the object. Raises an exception if that is impossible."""
+def restoring(changes: Changes, unrestored: list[str]) -> Iterator[None]:
+    """Repeat the changes, for a block that loads the object. Those that fail are added to `unrestored`."""
     variables, directory = dict(changes.get("os", {})), os.getcwd()
     wanted = variables.pop(_DIRECTORY, None)
     for name, value in variables.items():
@@ -74,18 +74,23 @@ def restoring(changes: Changes) -> Iterator[None]:
     with suppress(OSError):
         os.chdir(wanted or directory)
     for module in sorted(changes.keys() - {"os"}):
-        _write(module, changes[module])
+        unrestored += _write(module, changes[module])
     yield
     if wanted and os.getcwd() == directory:  # The directory is missing, and `__setstate__` has not chosen another.
-        os.chdir(wanted)
+        try:
+            os.chdir(wanted)
+        except OSError as error:
+            unrestored.append(
+                f"it cannot return to its working directory {wanted} ({error.strerror}), and continues in {directory}. "
+                "If it needs that directory, create and enter it in __setstate__"
+            )
 
 
-def _write(module: str, settings: dict[Any, Any]) -> None:
+def _write(module: str, settings: dict[Any, Any]) -> list[str]:
     imported, of_library = import_module(module), {}
     for key, value in settings.items():
         if type(key) is tuple and key[1] is None:
             getattr(imported, key[0])(*value[0], **value[1])
         else:
             of_library[key] = value
-    if failures := library_settings.write(module, of_library):
-        raise RuntimeError(failures[0])
+    return library_settings.write(module, of_library)

@@ -9,7 +9,6 @@ from types import FunctionType
 from typing import Any
 
 from tasksprint.worker.actors import array_views
-from tasksprint.worker.actors.actor_state import NotSaveable
 from tasksprint.worker.pickling import by_value, copy_check
 from tasksprint.worker.pickling.copy_check import Path, path_text
 
@@ -17,17 +16,13 @@ BUDGET_OBJECTS = 2_000_000
 _kept: list[Any] = []  # Copies whose finalizers could not be turned off, and so must never run.
 
 
-def check(original: Any, copy: Any, finalized: set[int]) -> copy_check.Comparison:
-    """Raise NotSaveable if the copy differs. `finalized` has the `id` of each pickled object with a `__del__`."""
+def check(original: Any, copy: Any, finalized: set[int]) -> tuple[copy_check.Comparison, str]:
+    """Return the differences, and any other problem or "". `finalized` has the `id` of each part with a `__del__`."""
     parts = _Parts(finalized)
     found = copy_check.compare(original, copy, budget=BUDGET_OBJECTS, visit=parts.visit)
     if parts.finalized:
         _kept.append(copy)
-    if found.lost:
-        raise NotSaveable(f"pickling loses {', '.join('self' + path for path in found.lost[:3])}")
-    if problem := parts.problem or parts.separated_memory():
-        raise NotSaveable(problem)
-    return found
+    return found, parts.problem or parts.separated_memory()
 
 
 class _Parts:

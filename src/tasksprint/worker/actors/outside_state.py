@@ -134,7 +134,7 @@ class OutsideState:
             yield
         finally:
             self._known, self._is_accepting = self._scan() | changed, False
-            self._threads = set(threading.enumerate()).difference(threads)
+            self.accept_threads(but=threads)
             # What other hooks do around an import must count as part of it, so this one has to come first.
             sys.meta_path[:] = [self, *(each for each in sys.meta_path if each is not self)]
 
@@ -160,8 +160,8 @@ class OutsideState:
         """Return the running threads that the actor has started."""
         return [each for each in threading.enumerate() if each not in self._threads and not _is_service(each)]
 
-    def accept_threads(self) -> None:
-        self._threads = set(threading.enumerate())
+    def accept_threads(self, but: Iterable[threading.Thread] = ()) -> None:
+        self._threads = set(threading.enumerate()).difference(but)
 
     def _scan(self) -> dict[Place, Content]:
         if self._modules[0] != len(sys.modules):
@@ -224,7 +224,7 @@ def _routes(values: Mapping[Place, Any]) -> dict[int, Route]:
         if kind in (dict, list, tuple):
             items = value.items() if kind is dict else enumerate(value)
             inner = (((key,), each) for key, each in items if type(key) in (str, int))
-        elif is_instance and _is_users_class(kind):  # A library's object may be laid out differently once it is loaded.
+        elif is_instance and is_users_class(kind):  # A library's object may be laid out differently once it is loaded.
             inner = ((name, each) for name, each in getattr(value, "__dict__", {}).items() if _is_watched(name))
         parts += [((*route, key), each) for key, each in islice(inner, max(ROUTES_MAX - len(parts), 0))]
     return found
@@ -237,7 +237,7 @@ def is_library(module: ModuleType) -> bool:
     return is_importable and module.__name__ != "__main__" and not _is_users(fields.get("__file__"))
 
 
-def _is_users_class(kind: type) -> bool:
+def is_users_class(kind: type) -> bool:
     return kind.__module__ == "__main__" or _is_users(getattr(sys.modules.get(kind.__module__), "__file__", None))
 
 

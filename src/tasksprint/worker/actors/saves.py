@@ -1,8 +1,13 @@
 """Saves an actor, but only if a new process that loads the state would behave like this one.
 
-The object is pickled (`actor_state`), loaded again and compared with its copy (`copies`), and the rest of the process
-is compared with what a new one has (`outside_state`). A class may set its process up again in `__setstate__`, so a
-changed global or a thread is accepted if loading the copy has the same effect. Stored pickles refer to `load` by name.
+The object is pickled (`actor_state`). When a check is due (`outline`), a forked process loads it again and compares it
+with its copy (`copies`). The rest of the process is compared with what a new one has (`outside_state`). A class may set
+its process up again in `__setstate__`, so a changed global or a thread is accepted if loading has the same effect.
+
+Nothing shows whether a part that the state lacks will ever be needed. An automatic save is therefore refused, and the
+actor is replayed instead. A save that the user has requested is made with a warning, unless a library has lost the part
+or the constructor's work would be missing. Since not every save is checked, `load` also compares what the pickle omits
+with a digest. Stored pickles refer to `load` by name.
 """
 
 from __future__ import annotations
@@ -10,26 +15,44 @@ from __future__ import annotations
 import io
 import pickle
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+import threading
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from tasksprint.worker.actors import actor_state, changed_settings, copies, tensors
-from tasksprint.worker.actors.actor_state import NotSaveable, State
+from tasksprint.worker.actors import actor_state, changed_globals, changed_settings, copies, forked, tensors
+from tasksprint.worker.actors.actor_state import NotSaveable, State, has_default_pickling
 from tasksprint.worker.actors.fingerprints import ExactTraversal
-from tasksprint.worker.actors.outside_state import Content, OutsideState, Place, content_of, follow
+from tasksprint.worker.actors.outline import CheckSchedule
+from tasksprint.worker.actors.outside_state import Content, OutsideState, Place, content_of, follow, is_users_class
 from tasksprint.worker.pickling import blobs, unpickling
 
 # A state is checked by loading it, which takes as much memory again. The first limit applies if the object has only
 # parts that are known to be pickled whole.
 PLAIN_CHECKED_BYTES, CHECKED_BYTES = 64 << 20, 1 << 30
+REQUEST_ADVICE = "Executor.save would save it nevertheless"
+# An object's pickle may be followed by the digest of what it omits and by this mark. Unpickling ignores both.
+_DIGEST_MARK = b"!"
+unrestored: list[str] = []  # How the object that this process has loaded differs from the one that was saved.
 
 
 class Saved(NamedTuple):
     pickled: bytes
     buffers: blobs.Buffers
-    doubt: str  # What could not be checked, or "".
+    doubt: str  # What could not be checked or saved, or "".
+
+
+class _Verdict(NamedTuple):
+    """What loading a copy has shown."""
+
+    refusal: str = ""  # Why no save is made.
+    loss: str = ""  # Why only a requested save is made.
+    doubt: str = ""
+    assigned: Sequence[str] = ()  # The changed places that loading assigns in the same way.
+    thread_count: int = 0  # The number of threads that loading starts.
+    rebuilds: bool = False  # Whether the pickle omits contents, and loading gives them the same digest again.
 
 
 class Saver:
@@ -37,88 +60,137 @@ class Saver:
 
     def __init__(self, outside: OutsideState) -> None:
         self._outside = outside
-        self._loaded_kinds: set[type] = set()  # The types that have been in a state that could be loaded.
-        self._loading_starts_threads = False
+        self._schedule, self._verdict = CheckSchedule(), _Verdict()
+        self._can_fork = True
+        self.constructors_threads: list[threading.Thread] = []
 
-    def save(self, value: Any, *, only_if_small: bool) -> Saved:
+    def save(self, value: Any, *, only_if_small: bool, is_requested: bool) -> Saved:
         """Raise `actor_state.TooLarge`, or else any exception if the object cannot be saved."""
         outside = self._outside
         state = actor_state.dumps(value, outside.mutable_globals(), blobs.SMALL_BYTES if only_if_small else sys.maxsize)
-        settings = outside.settings.changes()
-        doubt, of_torch = self._check(value, state), tensors.global_state()
-        if "torch.cuda" in sys.modules and sys.modules["torch.cuda"].is_initialized():
+        settings, changed = outside.settings.changes(), outside.changed()
+        verdict = self._check(value, state, changed)
+        if verdict.refusal:
+            raise NotSaveable(verdict.refusal)
+        places = [place for place in changed if str(place) not in verdict.assigned]
+        threads = outside.threads()[verdict.thread_count :]
+        if (gaps := _gaps(places, threads, verdict.loss)) and not is_requested:
+            raise NotSaveable(self._missing_setup(value, places, threads) or f"{gaps[0]} ({REQUEST_ADVICE})")
+        if places or threads:
+            changes = {place: changed_globals.repeating(place, outside) for place in places}
+            places = [place for place in places if not changes[place]]
+            if missing := self._missing_setup(value, places, threads):
+                raise NotSaveable(missing)
+            state, gaps = changed_globals.dumps(value, changes, outside), _gaps(places, threads, verdict.loss)
+        doubt, of_torch = "; ".join(gaps) or verdict.doubt, tensors.global_state()
+        if _uses_gpus():
             doubt = doubt or "the random generators of the GPUs are not saved"
-        if not (state.has_references or outside.imported or of_torch or settings):
+        digest = state.outline.digest() + _DIGEST_MARK if verdict.rebuilds and not gaps else b""
+        if not (state.has_references or outside.imported or of_torch or settings or digest):
             return Saved(state.pickled, state.buffers, doubt)
         parts = [pickle.PickleBuffer(each) for each in state.buffers]
-        pickled, buffers = blobs.dumps_simple(_Whole((state.pickled, parts, outside.imported, of_torch, settings)))
+        whole = changed_globals.Call(load, state.pickled + digest, parts, outside.imported, of_torch, settings)
+        pickled, buffers = blobs.dumps_simple(whole)
         if only_if_small and not blobs.is_small(pickled, buffers):
             raise actor_state.TooLarge
         return Saved(pickled, buffers, doubt)
 
-    def _check(self, value: Any, state: State) -> str:
-        """Raise an exception if the state is incomplete. Return what could not be checked."""
-        outside = self._outside
-        changed, threads = outside.changed(), outside.threads()
+    def _missing_setup(self, value: Any, places: list[Place], threads: list[threading.Thread]) -> str:
+        """Name an assigned global of the script or a thread of the constructor, unless the class pickles itself."""
+        main, original = sys.modules["__main__"], self._outside.original
+        assigned = [place for place in places if place.owner is main and place.get() is not original(place)]
+        gaps = _gaps(assigned, [each for each in threads if each in self.constructors_threads], "")
+        return gaps[0] if gaps and has_default_pickling(type(value)) else ""
+
+    def _check(self, value: Any, state: State, changed: dict[Place, Content]) -> _Verdict:
+        """Load a copy if that is due, and otherwise return what the last one has shown."""
         size = len(state.pickled) + sum(buffer.nbytes for buffer in state.buffers)
-        is_loadable = size <= (PLAIN_CHECKED_BYTES if state.is_plain else CHECKED_BYTES)
-        is_loadable &= not self._loading_starts_threads
-        for place, content in changed.items():
-            if state.is_plain or not is_loadable or content.value is outside.original(place):
-                raise NotSaveable(f"it has changed {place}")
-        if threads and (state.is_plain or not is_loadable):
-            raise NotSaveable(f"it has started the thread {threads[0].name}")
-        if state.is_plain and (state.finalized or not is_loadable or state.kinds <= self._loaded_kinds):
-            return ""
-        if not is_loadable:
-            cause = "loading it starts a thread" if self._loading_starts_threads else "it is too large"
-            return f"its state is not compared with a copy, because {cause}"
-        with tensors.generator_lent(), self._repeating(changed, len(threads)):
-            copy = _loads(state.pickled, [bytes(each) if each.readonly else bytearray(each) for each in state.buffers])
-            doubt = "" if state.is_plain else self._compare(value, copy, state)
-        self._loaded_kinds |= state.kinds
-        return doubt
+        if state.is_plain and (state.finalized or size > PLAIN_CHECKED_BYTES):
+            return _Verdict()
+        if size > CHECKED_BYTES:
+            return _Verdict(doubt="its state is not compared with a copy, because it is too large")
+        outside, thread_count = self._outside, len(self._outside.threads())
+        assigned = {place: each for place, each in changed.items() if each.value is not outside.original(place)}
+        features = state.outline.features | {*assigned, ("threads", thread_count)}
+        contents = [state.outline.digest(), [each.digest or each.value for each in assigned.values()]]
+        if self._schedule.is_due(features, None if state.is_plain else ExactTraversal().digest(contents, 0)):
+            verdict = self._verdict = self._try_copy(value, state, assigned)
+            is_whole = len(verdict.assigned) == len(assigned) and verdict.thread_count >= thread_count
+            self._schedule.checked(features, has_passed=is_whole and not (verdict.refusal or verdict.loss))
+        return self._verdict
 
-    def _compare(self, value: Any, copy: Any, state: State) -> str:
-        found = copies.check(value, copy, state.finalized)
-        if found.opaque:
-            text = f"self{found.opaque[0]} is created again when it is loaded, and its contents cannot be compared"
-            # The author of the actor's class has decided what to leave out. A library cannot know what matters.
-            if actor_state.has_default_pickling(type(value)):
-                raise NotSaveable(text)
-            return text
-        return "" if found.is_complete else "it has too many parts to be compared with a copy"
+    def _try_copy(self, value: Any, state: State, assigned: dict[Place, Content]) -> _Verdict:
+        """Load a copy in a fork. Only if that fails, as it does with CUDA, use this process from then on."""
+        attempt = partial(self._load_copy, value, state, assigned)
+        if self._can_fork and not _uses_gpus() and (found := forked.run(attempt)):
+            return _Verdict(*found)
+        if not self._can_fork and self._verdict.thread_count:  # Each copy would leave further threads behind.
+            return self._verdict._replace(
+                doubt="its state is not compared with a copy, because loading starts a thread"
+            )
+        threads = self._outside.threads()
+        with tensors.generator_lent():
+            verdict = attempt()
+        self._can_fork = False
+        self._outside.accept_threads(but=threads)
+        return verdict
 
-    @contextmanager
-    def _repeating(self, changed: dict[Place, Content], thread_count: int) -> Iterator[None]:
-        """Check that the block, which loads a copy, repeats the actor's assignments and starts as many threads."""
-        outside = self._outside
-        for place in changed:
+    def _load_copy(self, value: Any, state: State, assigned: dict[Place, Content]) -> _Verdict:
+        outside, threads = self._outside, set(self._outside.threads())
+        for place in assigned:
             place.set(outside.original(place))
         try:
-            yield
-            for place, content in changed.items():
-                again = content_of(place.get(), ExactTraversal())
-                if again.digest != content.digest or (not again.digest and again.value != content.value):
-                    raise NotSaveable(f"it has changed {place}")
+            copy = _loads(state.pickled, [bytes(each) if each.readonly else bytearray(each) for each in state.buffers])
+            again = [str(place) for place, each in assigned.items() if _has_content(place, each)]
+            verdict = _Verdict() if state.is_plain else _compare(value, copy, state)
+            rebuilds = bool(state.outline.omitted) and _omitted_digest(copy) == state.outline.digest()
         finally:
-            for place, content in changed.items():
+            for place, content in assigned.items():
                 place.set(content.value)
-            threads = outside.threads()
-            self._loading_starts_threads = len(threads) > thread_count
-        if len(threads) < 2 * thread_count:
-            raise NotSaveable(f"it has started the thread {threads[0].name}")
-        outside.accept_threads()
+        return verdict._replace(assigned=again, thread_count=len(set(outside.threads()) - threads), rebuilds=rebuilds)
 
 
-class _Whole:
-    """A state that is more than the pickle of the object."""
+def _compare(value: Any, copy: Any, state: State) -> _Verdict:
+    found, problem = copies.check(value, copy, state.finalized)
+    # The author of a class has decided what to leave out of it. A library cannot know what matters to the actor.
+    is_own_choice = not has_default_pickling(type(value))
+    is_users_choice = is_own_choice or any(
+        is_users_class(each) and not has_default_pickling(each) for each in state.kinds
+    )
+    if found.lost:
+        text = f"pickling loses {', '.join('self' + path for path in found.lost[:3])}"
+    elif problem:
+        return _Verdict(loss=problem)
+    elif found.opaque:
+        text = f"self{found.opaque[0]} is created again when it is loaded, and its contents cannot be compared"
+        if is_own_choice:
+            return _Verdict(doubt=text)
+    else:
+        return _Verdict(doubt="" if found.is_complete else "it has too many parts to be compared with a copy")
+    return _Verdict(loss=text) if is_users_choice else _Verdict(refusal=text)
 
-    def __init__(self, parts: tuple[Any, ...]) -> None:
-        self._parts = parts
 
-    def __reduce__(self) -> Any:
-        return load, self._parts
+def _gaps(places: Iterable[Place], threads: Iterable[threading.Thread], loss: str) -> list[str]:
+    """Describe what a saved state would lack."""
+    outside = [f"it has changed {each}" for each in places] + [
+        f"it has started the thread {each.name}" for each in threads
+    ]
+    return [loss, *outside] if loss else outside
+
+
+def _omitted_digest(value: Any) -> bytes:
+    with suppress(Exception):
+        return actor_state.dumps(value, {}, sys.maxsize).outline.digest()
+    return b""
+
+
+def _has_content(place: Place, content: Content) -> bool:
+    now = content_of(place.get(), ExactTraversal())
+    return now.digest == content.digest and bool(now.digest or now.value == content.value)
+
+
+def _uses_gpus() -> bool:
+    return "torch.cuda" in sys.modules and sys.modules["torch.cuda"].is_initialized()
 
 
 def load(
@@ -131,8 +203,10 @@ def load(
     """Return an actor's object, after restoring its imports and settings. Restore the generator of torch too."""
     for name in modules:
         import_module(name)
-    with changed_settings.restoring(settings):
+    with changed_settings.restoring(settings, unrestored):
         value = _loads(pickled, buffers)
+    if pickled.endswith(_DIGEST_MARK) and not pickled.endswith(_omitted_digest(value) + _DIGEST_MARK):
+        unrestored.append("loading has not rebuilt what its pickle leaves out. Let __getstate__ return all its state")
     if of_torch is not None:
         tensors.set_global_state(of_torch)
     return value

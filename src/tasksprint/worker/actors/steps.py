@@ -45,6 +45,7 @@ class Step(TypedDict, total=False):
     may_differ: bool  # Whether an argument is a result that may have been recomputed when the step is replayed.
     overlap_s: float  # For READ, if its calls are `async` and overlap: how long to wait for one of them.
     if_small: bool  # For SAVE, whether to give up unless the state fits into the log.
+    requested: bool  # For SAVE, whether the user has called `Executor.save`.
     files: Blob  # For MAIL, the pickled files to write,
     collects: bool  # and whether to wait for letters.
     token: str  # For RESTORE, the token of the state.

@@ -162,7 +162,14 @@ def _attributes(value: Any) -> dict[Any, Any]:
     return found if isinstance(found, dict) else {}
 
 
-def _is_blank(value: Any) -> bool:
+def stored_attributes(value: Any) -> dict[Any, Any]:
+    """Return the attributes and slots that a comparison reads, without running any code of the object's class."""
+    kind: type = type(value)
+    found = _attributes(value) | {name: _read(each, value) for name, each in _layout(kind).slots.items()}
+    return {name: each for name, each in found.items() if name not in transient.derived(kind)}
+
+
+def is_blank(value: Any) -> bool:
     kind = type(value)
     return value is _MISSING or ((kind in blobs.SIMPLE or kind in _CONTAINERS or kind is OrderedDict) and not value)
 
@@ -268,9 +275,9 @@ class _Walk:
             self._differs()
 
     def _attribute(self, old: Any, new: Any, name: Any) -> None:
-        if old is new or old is _MISSING or (_is_blank(old) and (new is _MISSING or name == "_fill_value")):
+        if old is new or old is _MISSING or (is_blank(old) and (new is _MISSING or name == "_fill_value")):
             return
-        if not (transient.is_cache(name) and (_is_blank(new) or _is_blank(old) or name.startswith("_"))):
+        if not (transient.is_cache(name) and (is_blank(new) or is_blank(old) or name.startswith("_"))):
             self._part(old, new, _ATTRIBUTE, name)
 
     def _contents(self, old: Any, new: Any, native: type) -> None:

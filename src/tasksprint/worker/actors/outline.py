@@ -1,0 +1,74 @@
+"""Decides when a saved state must be checked again, from what can be seen without loading it.
+
+A check runs the user's `__setstate__`, which may load a model, so its result serves later saves too. It is repeated
+when the state gets a new *feature*, such as a type, or an attribute that a class does not pickle as it is. Otherwise it
+is repeated at doubling intervals, which are short if the contents of such attributes change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from typing import Any
+
+from tasksprint.worker.actors.fingerprints import ExactTraversal
+from tasksprint.worker.pickling import copy_check
+
+CHANGE_SAVES = 100  # A save in which the contents have changed counts as this many others.
+
+
+class Outline:
+    """The features of one state, and the contents that its pickle does not have as they are."""
+
+    def __init__(self) -> None:
+        self.features: set[Hashable] = set()
+        self.omitted: list[Any] = []
+        self._traversal = ExactTraversal()
+
+    def add(self, value: Any, reduced: tuple[Any, ...]) -> None:
+        """Match the attributes of an object with the parts that its own pickling has returned."""
+        arguments, state = (*reduced[1:3], None)[:2]
+        parts: dict[Any, Any] = {}
+        for position, part in enumerate([*arguments, *(state if type(state) in (tuple, list) else [state])]):
+            parts |= {position: part, **part} if type(part) is dict else {position: part}
+        attributes = copy_check.stored_attributes(value)
+        for name in [name for name, each in attributes.items() if parts.get(name, parts) is each]:
+            del attributes[name], parts[name]
+        for name, each in attributes.items():
+            key = next((key for key, part in parts.items() if self._is_same(each, part)), None)
+            self.features.add((type(value), name, key, type(each), copy_check.is_blank(each)))
+            if key is None:
+                self.omitted.append(each)
+            else:
+                del parts[key]  # Two attributes may be equal by chance, and only one of them be pickled.
+
+    def _is_same(self, one: Any, other: Any) -> bool:
+        digest = self._traversal.digest
+        return one is other or (type(one) is type(other) and digest(one, 0) == digest(other, 0))
+
+    def digest(self) -> bytes:
+        """Return a digest of the omitted contents, which does not depend on the order of the objects in a set."""
+        return self._traversal.digest(sorted(self._traversal.digest(each, 0) for each in self.omitted), 0)
+
+
+class CheckSchedule:
+    """What the checks of one actor have covered."""
+
+    def __init__(self) -> None:
+        self._features: set[Hashable] = set()
+        self._has_passed = False
+        self._digest: bytes | None = None
+        self._saves, self._due_saves = 0, CHANGE_SAVES
+
+    def is_due(self, features: set[Hashable], digest: bytes | None) -> bool:
+        """Count a save, and return whether to check it. `digest` is None if the state is known to be pickled whole."""
+        if digest is not None:
+            self._saves += 1 if self._digest in (None, digest) else CHANGE_SAVES
+            self._digest = digest
+        is_covered = features <= self._features if self._has_passed else features == self._features
+        return not is_covered or self._saves >= self._due_saves
+
+    def checked(self, features: set[Hashable], *, has_passed: bool) -> None:
+        self._features = self._features | features if has_passed and self._has_passed else features
+        self._has_passed = has_passed
+        if self._saves >= self._due_saves:
+            self._due_saves = 2 * self._saves

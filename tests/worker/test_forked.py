@@ -1,0 +1,26 @@
+"""A function that runs in a fork leaves this process alone, and cannot stall it."""
+
+import os
+import sys
+import threading
+
+import pytest
+
+from tasksprint.worker.actors import forked
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="forking pytest is safe only on Linux")
+
+
+def test_the_result_arrives_and_the_effects_do_not(tmp_path):
+    items = []
+    with open(tmp_path / "log", "w") as log:
+        log.write("once")
+        assert forked.run(lambda: [items.append(1), log.flush(), "\x1b\n" * 50_000]) == [None, None, "\x1b\n" * 50_000]
+    assert (items, (tmp_path / "log").read_text()) == ([], "once")
+
+
+@pytest.mark.parametrize("function", [lambda: 1 / 0, lambda: os._exit(1), lambda: threading.Event().wait()])
+def test_a_function_that_fails_or_stalls_has_no_result(function, monkeypatch):
+    monkeypatch.setattr(forked, "LOCKED_MS", 50)
+    monkeypatch.setattr(forked, "IDLE_MS", 200)
+    assert forked.run(function) is None
