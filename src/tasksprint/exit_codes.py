@@ -3,6 +3,8 @@
 from typing import Final
 
 STOPPED: Final = 0  # The daemon was asked to stop, or a client has left the cluster.
-FAILED: Final = 1
+FAILED: Final = (
+    1  # This includes conditions that may pass, such as a network that is not up. Wrong options give 2.
+)
 DIVERGED: Final = 3  # The coordinator's state differs from the majority's, or it cannot apply the log.
 REMOVED: Final = 4  # A coordinator was removed, or a client has lost its access. The daemon must not be restarted.

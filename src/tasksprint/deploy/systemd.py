@@ -25,8 +25,8 @@ Description=TaskSprint {daemon}
 Documentation=man:tasksprint(1)
 Wants=network-online.target
 After=network-online.target
-# Before its disk is mounted, the data directory would look empty.
-RequiresMountsFor={data_dir}
+# Before their disks are mounted, these directories would look empty.
+RequiresMountsFor={folders}
 # Restart without a limit, because this machine may boot long before the network or the other machines are up.
 StartLimitIntervalSec=0
 
@@ -64,6 +64,11 @@ def cluster_of(folder: Path) -> str:
         return ""
 
 
+def is_service() -> bool:
+    """Return whether systemd has started this process. Older versions than 248 do not say so (systemd.exec(5))."""
+    return os.environ.get("SYSTEMD_EXEC_PID") == str(os.getpid()) or MEMBER_OF in os.environ
+
+
 def user_name() -> str:
     """Return the name of the effective user, or else the user id. LOGNAME is not used: it may be wrong after `su`."""
     try:
@@ -79,6 +84,7 @@ def unit_text(
     system_wide: bool,
     cluster: str = "",
     data_dir: Path | None = None,
+    scratch: Path | None = None,
     variables: Iterable[str] = (),
 ) -> str:
     """Return the text of a unit file.
@@ -89,6 +95,7 @@ def unit_text(
         system_wide: Whether the unit is a system service rather than a user service.
         cluster: The cluster of a coordinator. With it, a coordinator that loses its data refuses to create a new one.
         data_dir: The daemon's data directory, if it is not the default one.
+        scratch: The directory that a client's --scratch names.
         variables: Further environment variables whose current values the service gets.
     """
     command = [sys.executable, "-m", "tasksprint", daemon, *arguments]
@@ -101,7 +108,7 @@ def unit_text(
         command=" ".join(quoted(word, "$") for word in command),
         user=f"User={user_name()}\n" if system_wide else "",
         environment="".join(f"Environment={quoted(f'{name}={value}')}\n" for name, value in environment.items()),
-        data_dir=quoted(str((data_dir or home() / daemon).absolute())),
+        folders=" ".join(quoted(str(each.absolute())) for each in (data_dir or home() / daemon, scratch) if each),
         # The service starts in the current directory, because its options may contain relative paths.
         working_dir=str(Path.cwd()).replace("%", "%%"),
         oom_score=-500 if daemon == "coordinator" and system_wide else 0,

@@ -18,6 +18,11 @@ def own_host(towards: str = ANYWHERE) -> str:
     Only the route is looked up, and no packet is sent to that host. If there is no route, as in a network without a
     router, return the first address of an interface that is up. Without any network, return the loopback address.
     """
+    return routed_host(towards) or next(iter(interface_addresses()), LOOPBACK)
+
+
+def routed_host(towards: str) -> str:
+    """Return the local address of the route to `towards`, or "" if there is no route or the name is unknown."""
     try:
         found = socket.getaddrinfo(towards, 9, type=socket.SOCK_DGRAM)
         for family, kind, _, _, address in found:
@@ -26,7 +31,7 @@ def own_host(towards: str = ANYWHERE) -> str:
                 return str(probe.getsockname()[0])
     except OSError:
         pass
-    return next(iter(interface_addresses()), LOOPBACK)
+    return ""
 
 
 def interface_addresses() -> list[str]:

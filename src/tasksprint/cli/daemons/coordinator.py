@@ -43,6 +43,7 @@ from tasksprint.cli.shared_options import (
     load_secret,
     parse_peers,
 )
+from tasksprint.deploy.systemd import is_service
 from tasksprint.deploy.tokens import token_from_secret
 from tasksprint.limits import COORDINATOR_PORT, ID_CHARS
 from tasksprint.local.member_file import MANAGED, MemberFile
@@ -204,7 +205,10 @@ def managed_config(join: str | None, **options: Any) -> Any:
         if not any(address_args):
             address_args = None if interface else previous_listen_address(stored, ports), stored.advertise
     may_move = stored is None or moved is not None
-    listen, address = choose_addresses(*address_args, others, port, may_move=may_move, interface=interface, ports=ports)
+    previous = stored.address if stored is not None and is_service() else ""
+    listen, address = choose_addresses(
+        *address_args, others, port, may_move=may_move, interface=interface, ports=ports, previous=previous
+    )
     if stored is None:
         member = Member(1, own_name(options["name"]), address)
         if token is not None:
@@ -223,6 +227,11 @@ def managed_config(join: str | None, **options: Any) -> Any:
         _logger.warning(
             "this coordinator has moved from %(old)s to %(new)s: existing tokens may no longer work", fields
         )
+        if others and moved is None:
+            _logger.warning(
+                "if most coordinators have new addresses, they cannot find each other: restart this one with --moved "
+                "ID=HOST:PORT,... for the others, which print their id and address when they start"
+            )
     # Do not store an automatically detected loopback address. The machine has no network now, but may have one at its
     # next start.
     stored.listen = address_args[0] or (None if is_loopback(address) else join_address(*listen))

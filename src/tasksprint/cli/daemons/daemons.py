@@ -43,6 +43,7 @@ from tasksprint.cli.shared_options import (
     secret_option,
 )
 from tasksprint.cli.stalls import show_stalls
+from tasksprint.deploy.systemd import is_service
 from tasksprint.limits import CLIENT_CACHE_BYTES, GPUS_MAX, NODE_NICE
 from tasksprint.local.allocator import retain_freed_memory
 from tasksprint.submitter.login import read_login, write_private
@@ -231,9 +232,9 @@ def find_cluster(
     else:
         login = read_login()
         if login is None:
-            raise click.UsageError(
-                "no cluster was given: join one with --join TOKEN, using a token that a coordinator has printed"
-            )
+            text = "no cluster was given: join one with --join TOKEN, using a token that a coordinator has printed"
+            # For a service, the directory may be on a file system that is not mounted yet.
+            raise Failure(f"{path} does not exist, and {text}") if is_service() else click.UsageError(text)
         return login.cluster, load_secret(Path(login.secret_file)), login.coordinators
     return joined.cluster, joined.secret.encode(), joined.coordinators
 
@@ -422,7 +423,7 @@ def client(
     try:
         gpu_devices = tuple(devices(gpus))
     except TooFewGpus as error:
-        raise Failure(f"cannot offer --gpus {gpus}: {error}", 2) from None
+        raise Failure(f"cannot offer --gpus {gpus}: {error}") from None  # The driver may not be loaded yet.
     try:
         ends_s = end_time_s()
     except ValueError as error:

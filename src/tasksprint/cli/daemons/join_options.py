@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 import click
 
 from tasksprint.cli.commands import Failure
+from tasksprint.deploy.systemd import is_service
 from tasksprint.limits import COORDINATOR_PORT
 from tasksprint.names import host_of, is_loopback, is_unspecified
 
@@ -71,7 +72,7 @@ ports_option = click.option(
 
 
 def interface_host(names: str) -> str:
-    """Return the address of the first interface in the value of --interface that is up. Raises UsageError."""
+    """Return the address of the first interface in the value of --interface that is up. Raises Failure."""
     from tasksprint.transport.addresses import hosts_by_interface
 
     hosts = hosts_by_interface()
@@ -79,13 +80,13 @@ def interface_host(names: str) -> str:
         if name.strip() in hosts:
             return hosts[name.strip()]
     known = ", ".join(f"{name} ({host})" for name, host in hosts.items()) or "none"
-    raise click.UsageError(
+    raise Failure(
         f"--interface {names}: this machine has no such interface that is up and has an address; it has {known}"
     )
 
 
 def check_address_options(listen: str | None, interface: str | None, ports: str | None) -> None:
-    """Raise UsageError if these options are invalid or contradict each other."""
+    """Raise UsageError if these options are invalid or contradict each other, and Failure if the interface is down."""
     if listen is not None and interface is not None:
         raise click.UsageError("--listen and --interface both choose the address: give only one of them")
     if interface is not None:
@@ -156,8 +157,12 @@ def choose_addresses(
     may_move: bool,
     interface: str | None = None,
     ports: str | None = None,
+    previous: str = "",
 ) -> tuple[tuple[str, int], str]:
-    """Return the (host, port) to listen on, and the address to advertise. Raises UsageError.
+    """Return the (host, port) to listen on, and the address to advertise.
+
+    Raises UsageError for wrong options, and Failure if the network may just not be up yet, so that a supervisor
+    restarts the daemon.
 
     Parameters:
         listen: The value of --listen.
@@ -167,9 +172,10 @@ def choose_addresses(
         may_move: Whether another port may be used if `port` is taken.
         interface: The value of --interface.
         ports: The value of --ports.
+        previous: The address at which the cluster expects this coordinator, if it must not fall back to loopback.
     """
     from tasksprint.cli.shared_options import parse_addresses
-    from tasksprint.transport.addresses import ANYWHERE, free_port, own_host
+    from tasksprint.transport.addresses import ANYWHERE, free_port, own_host, routed_host
     from tasksprint.transport.server import join_address
 
     check_address_options(listen, interface, ports)
@@ -192,12 +198,19 @@ def choose_addresses(
                 f"--advertise: other machines cannot connect to {advertise}: give one specific address, such as "
                 f"{example}"
             )
+    is_detected = advertise is None and (not (listen or interface) or is_unspecified(join_address(host, port)))
+    remote = [host_of(each) for each in (*others, *filter(None, [previous])) if not is_loopback(each)]
+    # Without a route, the address is a guess, such as that of a container bridge. A service is better restarted.
+    if is_detected and remote and (is_loopback(advertised) or (is_service() and not any(map(routed_host, remote)))):
+        raise Failure(
+            f"this machine has no route to the cluster at {remote[0]}, or cannot look that name up: start this daemon "
+            "again when the network is up, as its systemd service does, or choose its address with --listen"
+        )
     if is_loopback(advertised) and any(not is_loopback(other) for other in others):
         raise click.UsageError(
             f"{host_of(advertised)} is reachable only from this machine, but the cluster runs on others: use "
             f"--listen with {own}, or --advertise HOST:PORT behind NAT"
         )
-    is_detected = advertise is None and (not (listen or interface) or is_unspecified(join_address(host, port)))
     if is_detected and is_loopback(advertised) and not others:
         _logger.warning(
             "no network interface is up, so other machines cannot join at %(address)s: restart this coordinator when "

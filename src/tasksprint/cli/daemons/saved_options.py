@@ -73,6 +73,14 @@ def keeps_options(*names: str, unless: str) -> Callable[[Callable[..., None]], C
     return decorate
 
 
+def kept_option(folder: Path, name: str) -> str:
+    """Return an option that is kept in a data directory, or "" if there is none or it cannot be read."""
+    try:
+        return str(msgspec.json.decode((folder / FILE).read_bytes(), type=Options).get(name, ""))
+    except (OSError, msgspec.DecodeError):
+        return ""
+
+
 def _read(path: Path, context: click.Context, names: tuple[str, ...]) -> Options:
     """Return the saved options, validated like those on the command line. Raises Failure if that fails."""
     try:

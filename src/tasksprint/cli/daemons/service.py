@@ -35,11 +35,12 @@ def install(daemon: str, arguments: tuple[str, ...], only_print: bool) -> None:
         )
     if "--new" in arguments:
         raise click.UsageError("a service cannot use --new: if its disk were lost, it would create a second cluster")
-    data_dir, variables = parse_arguments(daemon, arguments)
+    data_dir, scratch, variables = parse_arguments(daemon, arguments)
     cluster = systemd.cluster_of(data_dir) if daemon == "coordinator" else ""
     unit = systemd.unit_text(
-        daemon, arguments, system_wide=os.geteuid() == 0, cluster=cluster, data_dir=data_dir, variables=variables
-    )
+        daemon, arguments, system_wide=os.geteuid() == 0, cluster=cluster, data_dir=data_dir, scratch=scratch,
+        variables=variables,
+    )  # fmt: skip
     if only_print:
         click.echo(unit, nl=False)
         return
@@ -58,11 +59,12 @@ def remove(daemon: str) -> None:
     systemd.remove(daemon)
 
 
-def parse_arguments(daemon: str, arguments: tuple[str, ...]) -> tuple[Path, list[str]]:
-    """Return a daemon's data directory, and the environment variables that set its options. Raises UsageError."""
+def parse_arguments(daemon: str, arguments: tuple[str, ...]) -> tuple[Path, Path | None, list[str]]:
+    """Return a daemon's data directory, its --scratch, and the variables that set its options. Raises UsageError."""
     from tasksprint.cli.daemons.coordinator import coordinator
     from tasksprint.cli.daemons.daemons import client
     from tasksprint.cli.daemons.data_dirs import default_data_dir
+    from tasksprint.cli.daemons.saved_options import kept_option
 
     command = coordinator if daemon == "coordinator" else client
     with command.make_context(f"tasksprint {daemon}", list(arguments)) as context:
@@ -71,4 +73,6 @@ def parse_arguments(daemon: str, arguments: tuple[str, ...]) -> tuple[Path, list
             for option in command.params
             if context.get_parameter_source(str(option.name)) is ParameterSource.ENVIRONMENT
         ]
-        return Path(context.params["data_dir"] or default_data_dir(daemon, joins=False)).absolute(), variables
+        data_dir = Path(context.params["data_dir"] or default_data_dir(daemon, joins=False)).absolute()
+        scratch = context.params.get("scratch") or kept_option(data_dir, "scratch")
+        return data_dir, Path(os.path.expanduser(os.path.expandvars(scratch))) if scratch else None, variables
