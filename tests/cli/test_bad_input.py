@@ -348,4 +348,4 @@ def test_a_client_that_cannot_connect_logs_why_it_is_waiting(tmp_path: Path) -> 
         finally:
             client.terminate()
     assert f": no coordinator has accepted this client yet ({address}: connection refused" in message
-    assert message.endswith("); still retrying\n")
+    assert message.endswith("--join and a new token; still retrying\n")

@@ -277,7 +277,7 @@ class Agent:
                     save_coordinators(self.config.folder, self.core.session.search.learn(message.addresses))
             else:
                 self.core.message(message, self.now_ms())
-                if isinstance(message, wire.View | wire.Registered):
+                if isinstance(message, wire.View | wire.Registered | wire.Answer):
                     self.dialer.wait_warnings.leader_responded(self.now_ms())
                 if isinstance(message, wire.Registered):
                     self.logger.info("registered with the coordinator at %(address)s", {"address": self.dialer.address})
@@ -288,6 +288,8 @@ class Agent:
                     )
                 elif isinstance(message, wire.Answer) and not self.ready.done():
                     self.end(f"the coordinator at {self.dialer.address} rejected this client: {message.error}")
+                elif isinstance(message, wire.Answer) and self.dialer.wait_warnings.is_new_refusal(message.error):
+                    self.logger.warning("%(news)s", {"news": message.error})
         if not self.ready.done() and self.core.session.incarnation:
             self.ready.set_result(None)
         self.turns.now()

@@ -28,7 +28,7 @@ from tasksprint.sdk import machine_faults
 from tasksprint.storage.result_store import digest_file, summed_file
 from tasksprint.submitter.announced_results import AnnouncedResults
 from tasksprint.submitter.batches import Batches
-from tasksprint.submitter.connection import NO_ROUTE, ClusterConnection
+from tasksprint.submitter.connection import MOVED, NO_ROUTE, ClusterConnection
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable, NotHeld, NotReached
 from tasksprint.submitter.job_follower import new_job_id, put_program, with_owner
 from tasksprint.submitter.outputs import CannotWrite, Destination, fetch_from, fetch_piece
@@ -422,7 +422,7 @@ class CallerJob:
                 refusals.record(address, None)
             except LinkError as error:
                 last_error = str(error)
-                question = NO_ROUTE if is_network_down(error) else "is a majority running?"
+                question = MOVED + (NO_ROUTE if is_network_down(error) else "is a majority running?")
                 refusals.record(address, error)
                 if reason := refusals.final_reason(addresses):
                     self._end(reason)

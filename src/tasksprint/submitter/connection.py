@@ -34,6 +34,7 @@ REPLY_TIMEOUT_MS = (
 # The longest time that an attempt at one coordinator can take. Both times scale with the election timeout.
 ATTEMPT_MAX_S = (limits.HANDSHAKE_MS + REPLY_TIMEOUT_MS) / 1000
 NO_ROUTE = "this machine has no route to them, so is its network connection up?"
+MOVED = "if all have new addresses, run `tasksprint login` with a new token; otherwise, "
 
 
 class ClusterConnection:
@@ -53,6 +54,7 @@ class ClusterConnection:
         self.trouble: dict[str, str] = {}
         # For each address in `trouble`, whether it failed because this machine has no network route to it.
         self._has_no_route: dict[str, bool] = {}
+        self._has_heard_follower = False  # Whether a coordinator has redirected a request since the last reply.
         self._refusals = RefusalTally()
         self._direct_connections: dict[
             str, ClusterConnection
@@ -163,6 +165,7 @@ class ClusterConnection:
                 trouble = error
             if isinstance(reply, wire.Answer | wire.JobUpdate):
                 self.trouble.clear()
+                self._has_heard_follower = False
                 return reply
             # Cap the time counted for one attempt, so that suspending this machine does not use up the timeout.
             spent += min(loop.time() - began, ATTEMPT_MAX_S * self.identity.timeouts.to_coordinator(1000) / 1000)
@@ -252,7 +255,7 @@ class ClusterConnection:
         before, address = self._target, self.coordinators[self._target]
         if reply is not None:
             self.trouble[address] = reply.reason or "does not lead and knows no leader yet"
-            self._has_no_route[address] = False
+            self._has_no_route[address], self._has_heard_follower = False, True
         elif not (late and isinstance(error, TimeoutError) and address in self.trouble):
             self.trouble[address] = str(error).removeprefix(f"{address}: ") or "no answer in time"
             self._has_no_route[address] = is_network_down(error)
@@ -271,7 +274,8 @@ class ClusterConnection:
         reasons = "; ".join(f"{address}: {why}" for address, why in self.trouble.items())
         is_cut_off = self.trouble and all(self._has_no_route[address] for address in self.trouble)
         question = NO_ROUTE if is_cut_off else "is a majority of the cluster running?"
-        return f"no coordinator answered within {seconds:g} s ({reasons}): {question}"
+        moved = "" if self._has_heard_follower else MOVED
+        return f"no coordinator answered within {seconds:g} s ({reasons}): {moved}{question}"
 
 
 @asynccontextmanager

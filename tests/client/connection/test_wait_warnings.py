@@ -15,7 +15,8 @@ def test_warns_once_after_all_coordinators_have_failed_for_a_while() -> None:
     wait_warnings.failed("k2:1", "k2:1: no such host")
     assert not wait_warnings.new_warning(LATE - 1)
     expected = (
-        "no coordinator has accepted this client yet (k1:1: connection refused; k2:1: no such host); still retrying"
+        "no coordinator has accepted this client yet (k1:1: connection refused; k2:1: no such host); "
+        "if they all have new addresses, restart this client with --join and a new token; still retrying"
     )
     assert wait_warnings.new_warning(LATE) == expected
     assert not wait_warnings.new_warning(2 * LATE)

@@ -12,6 +12,7 @@ WARN_AFTER_MS = 5_000
 # The maximum number of distinct failure reasons to log per outage. An untrusted peer could otherwise flood the log by
 # giving a new reason each time.
 WARNINGS_MAX = 100
+MOVED = "if they all have new addresses, restart this client with --join and a new token"
 
 
 class WaitWarnings:
@@ -24,6 +25,7 @@ class WaitWarnings:
         # For each coordinator's address, the reason why the latest attempt to use that coordinator failed.
         self._reasons: dict[str, str] = {}
         self._logged: set[tuple[str, str]] = set()
+        self._refusal = ""
 
     def failed(self, address: str, reason: str) -> None:
         """Record why the latest attempt to use the coordinator at `address` failed."""
@@ -36,6 +38,11 @@ class WaitWarnings:
         if self._reasons:
             self._reasons.clear()
             self._logged.clear()
+
+    def is_new_refusal(self, reason: str) -> bool:
+        """Record why the leader has refused a request, and return whether it gave another reason the last time."""
+        previous, self._refusal = self._refusal, reason
+        return reason != previous
 
     def new_warning(self, now_ms: int) -> str:
         """Return the warning to log, or "" if it was logged already or the outage may still be brief."""
@@ -52,4 +59,4 @@ class WaitWarnings:
             else "no coordinator has accepted this client yet"
         )
         why = "; ".join(f"{address}: {self._reasons[address]}" for address in tried)
-        return f"{what} ({why}); still retrying"
+        return f"{what} ({why}); {MOVED}; still retrying"

@@ -11,10 +11,18 @@ from tasksprint.coordinator.core.ticks import Ticks
 from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.coordinator.requests.requests import HeldRequests
 from tasksprint.coordinator.schedulers.early_event import EarlyEvent
+from tasksprint.limits import CLIENT_TIMEOUT_MIN_MS
 from tasksprint.paxos import Replica
 from tasksprint.view import Machine
 from tasksprint.view.operations import Leave, Offer, Register, Reports
+from tasksprint.view.state.records import Client, has_had_session, process_of
 from tasksprint.wire import messages as wire
+
+SAME_ID = (
+    "two machines have the same client id {client}, because one has a copy of the other's data directory, as after "
+    "cloning: the client at {working} works, and the one at {waiting} gets no tasks; stop the latter, delete its data "
+    "directory, and let it join again"
+)
 
 
 class LeaderState(Protocol):
@@ -43,11 +51,39 @@ class Sessions:
         if state is not None and state.alive and state.nonce == message.nonce:
             core.waiting.send(link, wire.Registered(state.nonce, state.incarnation, state.timeout_ms))
             return
+        is_other = state is not None and state.alive and process_of(state.nonce) != process_of(message.nonce)
+        if state is not None and is_other and not self._take_over(link, message, state):
+            return
         known = core.waiting.registering.get(message.client)
         if known is None or known.nonce != message.nonce:
             # A Register operation has the same fields as the message.
             self._pending.add(Register(*astuple(message)), None, core.now_ms)
         core.waiting.hold_registration(core.machine, link, message)
+
+    def _take_over(self, link: int, message: wire.RegisterClient, current: Client) -> bool:
+        """Return whether a process may end the live session of another process with the same id.
+
+        A new process may, because it has usually replaced the other. But a process that has lost its session and asks
+        for it again proves that both are running, as on clones of one machine. It must wait until the other is gone, or
+        the two would end each other's sessions forever.
+        """
+        core, held = self._core, self._core.waiting.polls.get(current.id)
+        is_connected = held is not None and held.link != link
+        if message.nonce in current.nonces:  # Its first session was ended before it learned of that session.
+            core.waiting.refuse(link, wire.Unregistered(current.id, 0))
+            return False
+        if has_had_session(message.nonce):
+            if held is not None and is_connected:
+                text = SAME_ID.format(client=current.id, working=current.address, waiting=message.address)
+                core.waiting.send(link, wire.Answer(0, text, b""))
+                if not held.has_rival:
+                    held.has_rival = True
+                    core.waiting.warnings.append(text)
+            return False
+        if is_connected and core.machine.time_ms - current.heard_ms < CLIENT_TIMEOUT_MIN_MS:
+            # No machine reboots this quickly, so the other process has not died, and its tasks must not be blamed.
+            self._pending.add(Leave(current.id, current.incarnation), None, core.now_ms)
+        return True
 
     def lives(self, link: int, client: str, incarnation: int) -> bool:
         """Return whether the client's session is alive. If it is not, tell the client to register again."""

@@ -68,6 +68,7 @@ class HeldPoll:
     incarnation: int
     known: int
     deadline_ms: int
+    has_rival: bool = False  # Whether a warning has named another process with this client's id.
 
 
 @dataclass(slots=True)
@@ -177,6 +178,7 @@ class HeldRequests:
     # The last NotLeader or Unregistered reply sent on each connection, so that it is not repeated.
     refused: dict[int, NotLeader | Unregistered] = field(default_factory=dict)
 
+    warnings: list[str] = field(default_factory=list)  # Lines for the coordinator's own log.
     heard_ms: dict[str, int] = field(default_factory=dict)  # The send time of each client's last logged heartbeat.
     # For each connection, the factor last announced on it (in a `Pace` message) by which a large cluster lengthens
     # heartbeat intervals and timeouts. Clients that do not understand `Pace` have no entry.
@@ -279,7 +281,7 @@ class HeldRequests:
         held = self.polls.get(client)
         if held is None:
             return
-        if state is None or not state.alive:
+        if state is None or not state.alive or state.incarnation != held.incarnation:
             del self.polls[client]
             self.heard_ms.pop(client, None)
             self.refuse(held.link, Unregistered(client, held.incarnation))

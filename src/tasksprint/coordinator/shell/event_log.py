@@ -46,6 +46,8 @@ class EventLog:
         if warning := replica.rejoining.warning:
             replica.rejoining.warning = ""
             yield WARNING, "%(warning)s", {"warning": warning}
+        while core.waiting.warnings:
+            yield WARNING, "%(warning)s", {"warning": core.waiting.warnings.pop(0)}
         if core.divergence.is_unsettled != self._differs:
             self._differs = core.divergence.is_unsettled
             if self._differs:

@@ -1,16 +1,19 @@
 """Checks that each client operation takes effect once and in order, however often it is sent.
 
 The checker recomputes each session's last applied sequence number, which never decreases within an incarnation. It also
-checks that a repeated submission creates only one job.
+checks that a repeated submission creates only one job, and that two processes with one id do not keep ending each
+other's sessions.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 
 from tasksprint.sim.checkers.base import Checker
 from tasksprint.view import Machine
 from tasksprint.view.operations import AnyOperation, Leave, Register, Reports, Submit
+from tasksprint.view.state.records import process_of
 from tasksprint.wire.messages import FromCoordinator, View
 
 
@@ -23,6 +26,8 @@ class SessionChecker(Checker):
         self._jobs: dict[str, int] = {}
         # The live sessions, as (client, incarnation), that have a `Reports` operation in the current log entry.
         self._living: set[tuple[str, int]] = set()
+        self._nonces: dict[str, int] = {}  # The nonce of the live session of each client that registers in the entry.
+        self._takeovers: Counter[tuple[str, int]] = Counter()  # By client and process.
 
     def before_entry(self, machine: Machine, operations: Sequence[AnyOperation]) -> None:
         """Record which client sessions are live before the log entry is applied. One entry may hold both a client's
@@ -30,6 +35,8 @@ class SessionChecker(Checker):
         """
         sessions = {(one.client, one.incarnation) for one in operations if isinstance(one, Reports)}
         self._living = {session for session in sessions if self._lives(machine, *session)}
+        known = (machine.client(one.client) for one in operations if isinstance(one, Register))
+        self._nonces = {client.id: client.nonce for client in known if client is not None and client.alive}
 
     def after_entry(self, machine: Machine, operations: Sequence[AnyOperation]) -> None:
         touched = []
@@ -46,6 +53,7 @@ class SessionChecker(Checker):
                 self._one_job(machine, operation.job_id)
             elif isinstance(operation, Register):
                 touched.append((operation.client, machine.index))
+                self._count_takeover(machine, operation)
         for client, incarnation in touched:
             state = machine.client(client)
             if state is not None and state.incarnation == incarnation and state.alive:
@@ -60,6 +68,17 @@ class SessionChecker(Checker):
     def _lives(machine: Machine, client: str, incarnation: int) -> bool:
         state = machine.client(client)
         return state is not None and state.alive and state.incarnation == incarnation
+
+    def _count_takeover(self, machine: Machine, operation: Register) -> None:
+        """A process may take a session over when it starts, and once more in a race for a session that has ended."""
+        before, state = self._nonces.pop(operation.client, operation.nonce), machine.client(operation.client)
+        process = process_of(operation.nonce)
+        if state is not None and state.nonce == operation.nonce and process_of(before) != process:
+            self._takeovers[operation.client, process] += 1
+            if self._takeovers[operation.client, process] > 2:
+                self.fail(
+                    f"entry {machine.index}: two processes keep taking the session of {operation.client}"
+                )
 
     def _one_job(self, machine: Machine, job_id: str) -> None:
         number = machine.job_number(job_id)

@@ -126,6 +126,7 @@ class SimulatedClient(Host):
     def __init__(self, cluster: ClientContext, name: str, folder: Path, proof: bytes = SECRET) -> None:
         super().__init__(cluster.world, cluster.network, name, folder)
         self.cluster = cluster
+        self.id = name  # A cloned machine has the id of its original.
         self.slots = cluster.world.between(1, 3)
         # The mean duration of a test task on this client, in microseconds.
         self.mean_us = cluster.world.between(5, 400) * MS_US
@@ -147,7 +148,7 @@ class SimulatedClient(Host):
             else:
                 world.counters.hit("results survived a restart")
         self.folder.mkdir(exist_ok=True)
-        (self.folder / "id").write_text(self.name)
+        (self.folder / "id").write_text(self.id)
         make_private(self.folder)
         coordinators = list(self.cluster.addresses.values())
         world.random.shuffle(coordinators)

@@ -19,7 +19,7 @@ from tasksprint.view.placement.task_queues import ONE_SLOT, need_of, tasks_wait
 from tasksprint.view.results import checkpoints, result_copies
 from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
-from tasksprint.view.state.records import AGAIN, ASIDE, DONE, READY, Attempt, Client, JobState
+from tasksprint.view.state.records import AGAIN, ASIDE, DONE, READY, Attempt, Client, JobState, process_of
 from tasksprint.view.tasks import attempts, dependencies, tasks, time_limits
 from tasksprint.view.tasks.reports import session, smallest_window
 
@@ -56,7 +56,7 @@ def register(state: ClusterState, operation: Register) -> None:
     )  # fmt: skip
     client.window = smallest_window(state, client)
     if state.rules.knows_time_limits:
-        is_same_process = old is not None and old.nonce >> 8 == client.nonce >> 8
+        is_same_process = old is not None and process_of(old.nonce) == process_of(client.nonce)
         client.joined_ms = old.joined_ms if old is not None and is_same_process else state.time_ms
         time_limits.set_limit(state, client, operation.left_ms)
     state.clients.pop(client.id, None)

@@ -19,7 +19,7 @@ from tasksprint.view.operations import Drain
 from tasksprint.view.placement import backoff, capacity
 from tasksprint.view.results import result_copies, result_locations
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
-from tasksprint.view.state.records import DONE, PARKED, Client, Draining, JobState
+from tasksprint.view.state.records import DONE, PARKED, Client, Draining, JobState, process_of
 from tasksprint.view.tasks import time_limits
 
 # The maximum number of results being copied from one draining client at a time. This also limits the number of copy
@@ -99,7 +99,7 @@ def session_ended(state: ClusterState, client: Client) -> None:
 
 def resume(state: ClusterState, client: Client, old: Client | None) -> None:
     """Continue to drain a client that has registered again, if it is still the same process."""
-    if old is not None and old.draining is not None and old.nonce >> 8 == client.nonce >> 8:
+    if old is not None and old.draining is not None and process_of(old.nonce) == process_of(client.nonce):
         begin(state, client)
         state.current_job = NO_JOB
 

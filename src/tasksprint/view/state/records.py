@@ -383,6 +383,16 @@ class Client(Struct, array_like=True):
     reached_by: tuple[str, ...] = ()  # The clients in `unreached` that did connect, but did not get the result.
 
 
+def process_of(nonce: int) -> int:
+    """Return the part of a client's nonce that identifies its process. The low byte counts its earlier sessions."""
+    return nonce >> 8
+
+
+def has_had_session(nonce: int) -> bool:
+    """Return whether the process that registers with this nonce is known to have had a session before."""
+    return nonce & 0xFF != 0
+
+
 class Pacing(NamedTuple):
     """The factors by which a large cluster lengthens heartbeat intervals and timeouts (see view/clients/pacing.py)."""
 
