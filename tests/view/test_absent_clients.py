@@ -6,6 +6,8 @@ from tests.view.actors.caller import LARGE, ActorCaller, copy, leave
 from tests.view.jobs.caller import NAMED, Caller
 from tests.view.stage import ViewHarness, digest_of, task
 
+from tasksprint.coordinator.requests.explain import why_job
+from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.limits import CLIENT_TIMEOUT_MS, FINISHING_MS, RETURN_MS, TICK_STEP_MAX_MS
 from tasksprint.view import RULES, Machine
 from tasksprint.view.actors.saved_states import ABSENT, LOST
@@ -47,7 +49,7 @@ def without_holders(rules=RULES.newest):
 def test_an_actor_waits_for_holders_that_reboot_and_why_names_them():
     stage, actor, saved = without_holders()
     wait(stage, GRACE_MS - 1_000, "c")
-    assert "to come back (a, b), for up to 60 s (grace_s)" in stage.machine.why(1, saved)
+    assert "to come back (a, b), for up to 60 s (grace_s)" in why_job(stage.machine, actor.job, Progress())
     assert Machine.restore(stage.machine.snapshot()).job(1).actors == actor.job.actors
     stage.join("a")  # It has lost its disk, which says nothing about b.
     stage.tick("a", "c")
@@ -80,6 +82,15 @@ def test_a_state_is_lost_when_its_holders_are_back_without_it_and_have_had_time_
     assert not actor.failures()
     wait(stage, 2_000, *"abc")
     assert actor.failures() == {saved + 1: f"actor_failed: {LOST}"}
+
+
+def test_why_names_the_client_for_which_a_second_copy_waits():
+    stage, actor, _ = saved_on_two()
+    leave(stage.actors["b"])
+    actor.save(LARGE)
+    assert why_job(stage.machine, actor.job, Progress()).endswith("needs a second copy, and client b may come back")
+    wait(stage, RETURN_MS, "a")
+    assert not actor.row["reason"]
 
 
 def test_a_drained_holder_is_not_awaited():

@@ -500,7 +500,9 @@ def obstacle(state: ClusterState, job: JobState, task: Task) -> tuple[Obstacle, 
     if task.spec.limit and not task.has_permit:
         return Obstacle.LIMIT, limit_text(state, task)
     if state.pauses and has_only_paused_clients(state, job, task):
-        return Obstacle.PAUSED, "every client that can still run it is paused"
+        name = backoff.expected_back(state) if job.done else ""
+        awaited = name and f", and client {name} may come back"
+        return Obstacle.PAUSED, f"every client that can still run it is paused{awaited}"
     return Obstacle.BUSY, "every client that could run it has a full queue"
 
 

@@ -93,9 +93,14 @@ def _obstacle(machine: Machine, job: JobState, progress: Progress) -> Explanatio
     if report["unplaceable"]:
         return explain_task(machine, job, report["unplaceable_tasks"][0]["task"], progress)
     for actor in job.actors.values():
-        if not actor.is_stopped and condition(machine.world, job, actor)[0] in NOT_PLACED:
+        if actor.is_stopped:
+            continue
+        code, reason = condition(machine.world, job, actor)
+        what = f"a stream of {actor.kind}" if actor.is_stream else f"an actor of class {actor.kind}"
+        if reason and code in (ActorState.RECOVERING, ActorState.IDLE):
+            return Explanation(f"{what} is waiting: {reason}")
+        if code in NOT_PLACED:
             step = next(number for number in actor.pending if job.tasks[number].active)
-            what = f"a stream of {actor.kind}" if actor.is_stream else f"an actor of class {actor.kind}"
             return _prefixed(f"{what} cannot be placed: ", explain_task(machine, job, step, progress))
     if report["idle"]:
         return Explanation(report["idle"])

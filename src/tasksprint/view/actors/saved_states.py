@@ -89,10 +89,20 @@ def _copy(state: ClusterState, job: JobState, task: Task, save: SavedActor) -> N
 
 def _is_alone(state: ClusterState, holders: list[str]) -> bool:
     """Return whether no client besides the holders could take a copy, or is expected to return."""
+    return not _has_copier(state, holders) and not backoff.expected_back(state)
+
+
+def _has_copier(state: ClusterState, holders: list[str]) -> bool:
     others = (state.clients[name] for name in state.live_clients if name not in holders)
-    if any(capacity.eligible(client, result_copies.ANY_CLIENT.need) for client in others):
-        return False
-    return not state.dead or state.time_ms >= backoff.returns_until(state.clients[next(reversed(state.dead))])
+    return any(capacity.eligible(client, result_copies.ANY_CLIENT.need) for client in others)
+
+
+def awaited_copier(state: ClusterState, job: JobState, actor: Actor) -> str:
+    """Return the dead client for which a state of the actor waits in order to get its second copy, or ""."""
+    unsafe = (job.tasks[number] for number, save in actor.saves.items() if not save.is_safe)
+    held = (names for task in unsafe if len(names := result_locations.holders(state, job, task)) == 1)
+    name = backoff.expected_back(state)
+    return name if name and any(not _has_copier(state, names) for names in held) else ""
 
 
 def _cut(state: ClusterState, job: JobState, task: Task, save: SavedActor) -> None:

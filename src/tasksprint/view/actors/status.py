@@ -58,7 +58,8 @@ def condition(state: ClusterState, job: JobState, actor: Actor) -> tuple[ActorSt
         return ActorState.FAILED, actor.error
     first = next((task for number in actor.pending if (task := job.tasks[number]).active), None)
     if first is None:
-        return ActorState.IDLE, ""
+        copier = saved_states.awaited_copier(state, job, actor)
+        return ActorState.IDLE, copier and f"its saved state needs a second copy, and client {copier} may come back"
     save = actor.saves.get(first.number)
     if save is not None and save.lost_ms:
         return ActorState.RECOVERING, _without_state(state, job, save)

@@ -86,9 +86,13 @@ def may_return(state: ClusterState, job: JobState) -> bool:
     """
     if state.time_ms < job.recovery_ms or (job.companion and companions.is_preparing(state, job)):
         return True
-    if not job.done or not state.dead:
-        return False
-    return state.time_ms < returns_until(state.clients[next(reversed(state.dead))])
+    return bool(job.done and expected_back(state))
+
+
+def expected_back(state: ClusterState) -> str:
+    """Return the id of the client that has died last if it is still expected to return, and otherwise ""."""
+    name = next(reversed(state.dead), "")
+    return name if name and state.time_ms < returns_until(state.clients[name]) else ""
 
 
 def returns_until(client: Client) -> int:
