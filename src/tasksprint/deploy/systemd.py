@@ -65,8 +65,15 @@ def cluster_of(folder: Path) -> str:
 
 
 def is_service() -> bool:
-    """Return whether systemd has started this process. Older versions than 248 do not say so (systemd.exec(5))."""
-    return os.environ.get("SYSTEMD_EXEC_PID") == str(os.getpid()) or MEMBER_OF in os.environ
+    """Return whether systemd has started this process itself. Its children inherit the variable (systemd.exec(5))."""
+    try:
+        return "INVOCATION_ID" in os.environ and _parent_name() == "systemd"
+    except OSError:  # The option hidepid of /proc hides the system's manager.
+        return os.getppid() == 1
+
+
+def _parent_name() -> str:
+    return Path(f"/proc/{os.getppid()}/comm").read_text(errors="replace").strip()
 
 
 def user_name() -> str:

@@ -24,7 +24,7 @@ def test_an_invalid_range_is_refused(text):
 
 def test_the_first_interface_that_exists_is_used():
     assert choose_addresses(None, None, [], 0, may_move=False, interface=f"absent0,{LOOPBACK}")[0] == ("127.0.0.1", 0)
-    with pytest.raises(Failure, match=rf"no such interface.*{LOOPBACK} \(127.0.0.1\)"):
+    with pytest.raises(click.UsageError, match=rf"no such interface.*{LOOPBACK} \(127.0.0.1\)"):
         choose_addresses(None, None, [], 0, may_move=False, interface="absent0")
 
 

@@ -1,7 +1,5 @@
 """Daemons that start before their machine is ready must exit with a code after which systemd restarts them."""
 
-import os
-
 import click
 import pytest
 
@@ -11,6 +9,7 @@ from tasksprint.cli.daemons.coordinator import managed_config
 from tasksprint.cli.daemons.daemons import client, find_cluster
 from tasksprint.cli.daemons.join_options import choose_addresses
 from tasksprint.cli.daemons.service import install
+from tasksprint.deploy import systemd
 from tasksprint.transport import addresses
 
 CLUSTER = ["head.example:7101"]
@@ -24,7 +23,8 @@ def no_network(monkeypatch, tmp_path):
 
 
 def become_service(monkeypatch):
-    monkeypatch.setenv("SYSTEMD_EXEC_PID", str(os.getpid()))
+    monkeypatch.setenv("INVOCATION_ID", "1")
+    monkeypatch.setattr(systemd, "_parent_name", lambda: "systemd")
 
 
 def exit_code(function, *arguments, **options):
@@ -42,7 +42,8 @@ def exit_code(function, *arguments, **options):
         ("127.0.0.1:7101", None, 2),
     ],
 )
-def test_only_a_wrong_address_is_a_usage_error(listen, interface, code):
+def test_only_a_wrong_address_is_a_usage_error(monkeypatch, listen, interface, code):
+    become_service(monkeypatch)
     assert exit_code(choose_addresses, listen, None, CLUSTER, 0, may_move=False, interface=interface) == code
 
 
@@ -71,6 +72,8 @@ def test_a_service_is_restarted_until_its_data_directory_is_mounted(monkeypatch,
 def test_a_client_is_restarted_until_its_gpus_appear(monkeypatch, tmp_path):
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     arguments = ["--gpus", "1", "--data-dir", str(tmp_path / "client")]
+    assert exit_code(client.main, arguments, standalone_mode=False) == 2
+    become_service(monkeypatch)
     assert exit_code(client.main, arguments, standalone_mode=False) == exit_codes.FAILED
 
 

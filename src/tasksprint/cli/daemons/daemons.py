@@ -28,6 +28,7 @@ from tasksprint.cli.daemons.join_options import (
     check_address_options,
     choose_addresses,
     join_option,
+    not_ready,
     read_token,
 )
 from tasksprint.cli.daemons.sandbox_options import confine, default_user, log_if_root, run_as_option, sandbox_option
@@ -232,9 +233,9 @@ def find_cluster(
     else:
         login = read_login()
         if login is None:
-            text = "no cluster was given: join one with --join TOKEN, using a token that a coordinator has printed"
-            # For a service, the directory may be on a file system that is not mounted yet.
-            raise Failure(f"{path} does not exist, and {text}") if is_service() else click.UsageError(text)
+            raise not_ready(  # The data directory may not be mounted yet.
+                "no cluster was given: join one with --join TOKEN, using a token that a coordinator has printed"
+            )
         return login.cluster, load_secret(Path(login.secret_file)), login.coordinators
     return joined.cluster, joined.secret.encode(), joined.coordinators
 
@@ -423,7 +424,7 @@ def client(
     try:
         gpu_devices = tuple(devices(gpus))
     except TooFewGpus as error:
-        raise Failure(f"cannot offer --gpus {gpus}: {error}") from None  # The driver may not be loaded yet.
+        raise Failure(f"cannot offer --gpus {gpus}: {error}", 1 if is_service() else 2) from None  # As `not_ready`.
     try:
         ends_s = end_time_s()
     except ValueError as error:

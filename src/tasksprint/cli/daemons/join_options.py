@@ -71,8 +71,16 @@ ports_option = click.option(
 )
 
 
+def not_ready(message: str) -> Exception:
+    """Return the error for something that is missing: a mistake on a command line, but perhaps only late at boot.
+
+    systemd restarts a service after a Failure, and not after a UsageError.
+    """
+    return Failure(message) if is_service() else click.UsageError(message)
+
+
 def interface_host(names: str) -> str:
-    """Return the address of the first interface in the value of --interface that is up. Raises Failure."""
+    """Return the address of the first interface in the value of --interface that is up. Raises `not_ready`."""
     from tasksprint.transport.addresses import hosts_by_interface
 
     hosts = hosts_by_interface()
@@ -80,13 +88,13 @@ def interface_host(names: str) -> str:
         if name.strip() in hosts:
             return hosts[name.strip()]
     known = ", ".join(f"{name} ({host})" for name, host in hosts.items()) or "none"
-    raise Failure(
+    raise not_ready(
         f"--interface {names}: this machine has no such interface that is up and has an address; it has {known}"
     )
 
 
 def check_address_options(listen: str | None, interface: str | None, ports: str | None) -> None:
-    """Raise UsageError if these options are invalid or contradict each other, and Failure if the interface is down."""
+    """Raise UsageError if these options are invalid or contradict each other."""
     if listen is not None and interface is not None:
         raise click.UsageError("--listen and --interface both choose the address: give only one of them")
     if interface is not None:
