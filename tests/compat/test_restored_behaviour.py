@@ -1,4 +1,4 @@
-"""Behaviours of an Executor that release 0.2 had, and that release 0.3 lacked."""
+"""Behaviours of an Executor that one release had, and that the next one lacked."""
 
 from __future__ import annotations
 
@@ -79,6 +79,16 @@ with Executor(1, initializer=call, initargs=[0]) as ex:
     list(quiet.stream(noisy))
     ex.submit(print, "shown").result()
 """
+REPEATED = """
+import random, sys
+from tasksprint import Executor
+
+drawn = set()
+for _ in range(2):
+    with Executor(sys.argv[1]) as ex:
+        drawn.add(ex.submit(lambda: random.random()).result())
+print(len(drawn))
+"""
 
 
 @pytest.fixture(scope="module")
@@ -104,3 +114,9 @@ def test_a_call_that_cannot_share_a_writable_memmap_gets_a_copy_and_a_warning(re
 def test_prints_false_keeps_the_output_of_every_kind_of_call_from_the_script(tmp_path):
     done = Installation(tmp_path, TASKSPRINT_NO_FALLBACK_WARNING="1").python("-c", PRINTS)
     assert (done.stdout, done.stderr) == ("shown\n", "")
+
+
+def test_repeated_random_numbers_fail_no_call_where_warnings_are_errors(remote):
+    address = remote.environment["TASKSPRINT_COORDINATORS"]
+    done = remote.python("-W", "error::RuntimeWarning", "-c", REPEATED, address)
+    assert (done.stdout, "same random numbers" in done.stderr) == ("1\n", True)

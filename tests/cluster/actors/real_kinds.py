@@ -126,7 +126,7 @@ class HeldClosure(Kind):
 
 
 class ByAddress(Kind):
-    cause = "the attribute ByAddress.positions"
+    cause, requested = "the attribute ByAddress.positions", "warns"
 
     def __init__(self):
         self.rows = [[], []]

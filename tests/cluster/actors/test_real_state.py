@@ -142,6 +142,17 @@ def test_what_cannot_be_compared_causes_one_warning(local, caplog):
     assert caplog.text.count("may differ after a failure: self.stream is created again") == 1
     foreign.append(1).result()
     assert "cannot be saved: self.part.stream is created again" in caplog.text
+    local.save(foreign).result()
+    assert "may differ after a failure: self.part.stream" in caplog.text
+
+
+def test_a_save_is_refused_if_a_library_loses_state(local):
+    class Visitor(list):
+        def __init__(self):
+            self.cookie = __import__("http.cookies").cookies.Morsel()
+            self.cookie.visits = 3  # The pickle of a Morsel has only the attributes that it knows.
+
+    assert "pickling loses self.cookie.visits" in str(local.save(local.actor(Visitor)).exception())
 
 
 def test_the_finalizer_of_a_checked_copy_does_not_run(local, tmp_path):

@@ -60,6 +60,7 @@ class State(NamedTuple):
     kinds: set[type]
     finalized: set[int]  # The `id` of each part that has a `__del__`.
     outline: Outline
+    loss: str  # Why a copy may behave differently although it equals the object, or "".
 
 
 def dumps(value: Any, mutable_globals: Mapping[int, Route], limit_bytes: int) -> State:
@@ -123,9 +124,8 @@ class _StatePickler(ResultPickler):
         if self._lenders and not self._lenders.isdisjoint(self.memo.copy()):
             raise NotSaveable("it holds a buffer, and an array that uses the memory of that buffer")
         addresses = self.memo.copy().keys() if self._indexes else set()
-        for name, index in self._indexes:
-            if not addresses.isdisjoint(index):
-                raise NotSaveable(f"the attribute {name} finds objects by their id(), which changes in a copy")
+        name = next((name for name, index in self._indexes if not addresses.isdisjoint(index)), "")
+        loss = name and f"the attribute {name} finds objects by their id(), which changes in a copy"
         is_plain = not self._has_foreign_memory and all(map(_is_pickled_whole, self._kinds))
         pickled, buffers = self._output.getvalue(), self._output.collector.buffers
         self._outline.features.update(self._kinds, [("foreign memory", self._has_foreign_memory)])
@@ -133,10 +133,10 @@ class _StatePickler(ResultPickler):
             self._outline.features.update(
                 (name, type(each)) for name, each in copy_check.stored_attributes(value).items()
             )
-        return State(pickled, buffers, False, is_plain, self._kinds, self._finalized, self._outline)
+        return State(pickled, buffers, False, is_plain, self._kinds, self._finalized, self._outline, loss)
 
     def reducer_override(self, value: Any) -> Any:
-        kind = type(value)
+        kind: Any = type(value)
         self._kinds.add(kind)
         if type(getattr(kind, "__del__", None)) is FunctionType:
             if kind.__module__.startswith("asyncio."):

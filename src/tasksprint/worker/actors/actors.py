@@ -304,10 +304,9 @@ class ActorNode:
         began_s, began_cpu_s = monotonic(), process_time()
         result: dict[str, Any] = {"token": self._token, "check": SAVE_CHECK}
         try:
-            if self._is_async and (work := _event_loop().background_work()):
-                raise actor_state.NotSaveable(f"it has started {work}")
+            work = _event_loop().background_work() if self._is_async else ""
             pickled, buffers, doubt = self._saver.save(
-                self._object, only_if_small=only_if_small, is_requested=is_requested
+                self._object, only_if_small=only_if_small, is_requested=is_requested, running=work
             )
         except Exception as error:
             is_ours = isinstance(error, actor_state.NotSaveable | actor_state.TooLarge)

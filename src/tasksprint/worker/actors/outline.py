@@ -7,7 +7,6 @@ is repeated at doubling intervals, which are short if the contents of such attri
 
 from __future__ import annotations
 
-from collections.abc import Hashable
 from typing import Any
 
 from tasksprint.worker.actors.fingerprints import ExactTraversal
@@ -20,13 +19,13 @@ class Outline:
     """The features of one state, and the contents that its pickle does not have as they are."""
 
     def __init__(self) -> None:
-        self.features: set[Hashable] = set()
+        self.features: set[object] = set()
         self.omitted: list[Any] = []
         self._traversal = ExactTraversal()
 
     def add(self, value: Any, reduced: tuple[Any, ...]) -> None:
         """Match the attributes of an object with the parts that its own pickling has returned."""
-        arguments, state = (*reduced[1:3], None)[:2]
+        arguments, state = reduced[1], reduced[2] if len(reduced) > 2 else None
         parts: dict[Any, Any] = {}
         for position, part in enumerate([*arguments, *(state if type(state) in (tuple, list) else [state])]):
             parts |= {position: part, **part} if type(part) is dict else {position: part}
@@ -54,12 +53,12 @@ class CheckSchedule:
     """What the checks of one actor have covered."""
 
     def __init__(self) -> None:
-        self._features: set[Hashable] = set()
+        self._features: set[object] = set()
         self._has_passed = False
         self._digest: bytes | None = None
         self._saves, self._due_saves = 0, CHANGE_SAVES
 
-    def is_due(self, features: set[Hashable], digest: bytes | None) -> bool:
+    def is_due(self, features: set[object], digest: bytes | None) -> bool:
         """Count a save, and return whether to check it. `digest` is None if the state is known to be pickled whole."""
         if digest is not None:
             self._saves += 1 if self._digest in (None, digest) else CHANGE_SAVES
@@ -67,7 +66,7 @@ class CheckSchedule:
         is_covered = features <= self._features if self._has_passed else features == self._features
         return not is_covered or self._saves >= self._due_saves
 
-    def checked(self, features: set[Hashable], *, has_passed: bool) -> None:
+    def checked(self, features: set[object], *, has_passed: bool) -> None:
         self._features = self._features | features if has_passed and self._has_passed else features
         self._has_passed = has_passed
         if self._saves >= self._due_saves:

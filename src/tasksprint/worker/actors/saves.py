@@ -64,8 +64,8 @@ class Saver:
         self._can_fork = True
         self.constructors_threads: list[threading.Thread] = []
 
-    def save(self, value: Any, *, only_if_small: bool, is_requested: bool) -> Saved:
-        """Raise `actor_state.TooLarge`, or else any exception if the object cannot be saved."""
+    def save(self, value: Any, *, only_if_small: bool, is_requested: bool, running: str) -> Saved:
+        """Raise `actor_state.TooLarge`, or else any exception, if no save is made. `running` names an async task."""
         outside = self._outside
         state = actor_state.dumps(value, outside.mutable_globals(), blobs.SMALL_BYTES if only_if_small else sys.maxsize)
         settings, changed = outside.settings.changes(), outside.changed()
@@ -74,14 +74,15 @@ class Saver:
             raise NotSaveable(verdict.refusal)
         places = [place for place in changed if str(place) not in verdict.assigned]
         threads = outside.threads()[verdict.thread_count :]
-        if (gaps := _gaps(places, threads, verdict.loss)) and not is_requested:
+        loss = verdict.loss or state.loss or (running and f"it has started {running}")
+        if (gaps := _gaps(places, threads, loss)) and not is_requested:
             raise NotSaveable(self._missing_setup(value, places, threads) or f"{gaps[0]} ({REQUEST_ADVICE})")
         if places or threads:
             changes = {place: changed_globals.repeating(place, outside) for place in places}
             places = [place for place in places if not changes[place]]
             if missing := self._missing_setup(value, places, threads):
                 raise NotSaveable(missing)
-            state, gaps = changed_globals.dumps(value, changes, outside), _gaps(places, threads, verdict.loss)
+            state, gaps = changed_globals.dumps(value, changes, outside), _gaps(places, threads, loss)
         doubt, of_torch = "; ".join(gaps) or verdict.doubt, tensors.global_state()
         if _uses_gpus():
             doubt = doubt or "the random generators of the GPUs are not saved"
@@ -152,22 +153,17 @@ class Saver:
 
 def _compare(value: Any, copy: Any, state: State) -> _Verdict:
     found, problem = copies.check(value, copy, state.finalized)
-    # The author of a class has decided what to leave out of it. A library cannot know what matters to the actor.
-    is_own_choice = not has_default_pickling(type(value))
-    is_users_choice = is_own_choice or any(
-        is_users_class(each) and not has_default_pickling(each) for each in state.kinds
-    )
     if found.lost:
         text = f"pickling loses {', '.join('self' + path for path in found.lost[:3])}"
-    elif problem:
+        # The author of a class has decided what to leave out of it. A library cannot know what matters to the actor.
+        authored = [type(value), *filter(is_users_class, state.kinds)]
+        return _Verdict(refusal=text) if all(map(has_default_pickling, authored)) else _Verdict(loss=text)
+    if problem:
         return _Verdict(loss=problem)
-    elif found.opaque:
+    if found.opaque:
         text = f"self{found.opaque[0]} is created again when it is loaded, and its contents cannot be compared"
-        if is_own_choice:
-            return _Verdict(doubt=text)
-    else:
-        return _Verdict(doubt="" if found.is_complete else "it has too many parts to be compared with a copy")
-    return _Verdict(loss=text) if is_users_choice else _Verdict(refusal=text)
+        return _Verdict(loss=text) if has_default_pickling(type(value)) else _Verdict(doubt=text)
+    return _Verdict(doubt="" if found.is_complete else "it has too many parts to be compared with a copy")
 
 
 def _gaps(places: Iterable[Place], threads: Iterable[threading.Thread], loss: str) -> list[str]:

@@ -109,9 +109,18 @@ def received(value: Any, sender: str, texts: list[str], drawn_seed: int | None) 
             continue
         _known.add(key)
         if text == FILES_ARE_DELETED:
-            import logging
-
-            logging.getLogger("tasksprint").warning("%s", text)
-        else:
+            _log(text)
+            continue
+        try:
             warnings.warn_explicit(text, RuntimeWarning, "tasksprint", 0, "tasksprint")
+        except RuntimeWarning:
+            if text != REPEATED_NUMBERS:  # Repeating them is often intended, as in a suite of tests.
+                raise
+            _log(text)
     return value
+
+
+def _log(text: str) -> None:
+    import logging
+
+    logging.getLogger("tasksprint").warning("%s", text)
