@@ -6,6 +6,7 @@ import pytest
 from click.testing import CliRunner
 from tests.apps.reading import saved
 
+from tasksprint import Cluster
 from tasksprint.api.jobs.input_report import input_totals
 from tasksprint.apps.inputs import plan
 from tasksprint.apps.inputs.selection import Selection
@@ -85,3 +86,12 @@ def test_each_command_leaves_out_its_output_and_its_default_output(tmp_path, mon
 def test_an_executors_job_leaves_out_its_output(data):
     publish(data / "clean", {"part-00000.txt": b"a\n"})
     assert input_totals(MapReduceJob(["data"], {"key_column": 1}, data / "clean")._job).startswith("input: 1 file,")
+
+
+@pytest.mark.cluster
+def test_a_fetch_warns_if_the_job_could_not_know_that_it_read_its_output(data):
+    publish(data / "clean", {"part-00000.txt": b"a\n"})
+    with Cluster.local(slots=1) as cluster:
+        cluster.submit_mapreduce("sort", ["data/cleaner", "data/clean"]).fetch("data/clean")
+        with pytest.warns(UserWarning, match="includes its earlier output in data/clean"):
+            cluster.submit_mapreduce("sort", "data").fetch("data/clean")

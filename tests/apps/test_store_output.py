@@ -136,15 +136,16 @@ def test_after_a_kill_at_any_request_neither_readers_nor_later_jobs_see_or_leave
 
 
 @pytest.mark.slow
-def test_a_whole_result_exists_after_every_request_for_more_than_a_thousand_parts(store, monkeypatch):
+def test_a_whole_result_exists_after_every_request_for_more_than_a_thousand_parts(store):
     old, new = ([b"%s %d" % (name, n) for n in range(count)] for name, count in ((b"old", 1_020), (b"new", 1_010)))
     assert not publish(URL, "old", old)
 
     def watcher(name, path):
         assert path or result(contents(store)) in (old, new)
 
-    watch_requests(monkeypatch, store, watcher)
-    assert not publish(URL, "new", new) and parts(contents(store)) == new
+    with pytest.MonkeyPatch.context() as patch:
+        watch_requests(patch, store, watcher)
+        assert not publish(URL, "new", new) and parts(contents(store)) == new
 
 
 def test_a_store_that_refuses_copies_fails_the_job_before_anything_is_replaced(store, monkeypatch):

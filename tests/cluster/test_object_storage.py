@@ -4,6 +4,7 @@ import itertools
 import json
 import os
 import re
+import signal
 import subprocess
 import sys
 import textwrap
@@ -218,3 +219,26 @@ def test_a_whole_result_is_left_with_more_parts_than_one_page_of_a_listing(calle
     old, new = "[b'old %d' % n for n in range(1_020)]", "[b'new %d' % n for n in range(1_010)]"
     is_due = lambda *request: request[0] == method and request[1].endswith(name)  # noqa: E731
     assert interrupted(caller, server, f"many-{name}", old, new, is_due, kills=kills) == bool(method)
+
+
+def test_ctrl_c_while_a_job_rewrites_its_input_leaves_the_new_result_and_says_how_to_find_it(caller, server):
+    url = f"s3://{PUBLIC}/rewritten"
+    caller.run("mapreduce", "sort", saved(caller.folder / "x", "b\na\nb\n"), "--output", url)
+    words = [sys.executable, "-m", "tasksprint", "run", "mapreduce", "distinct", url, "--output", url]
+    words += ["--env", "PYTHONPATH", "--env", "AWS_EC2_METADATA_DISABLED", "--slots", "1"]
+
+    def fault(method, path):
+        if method != "PUT" or "part-" not in path:
+            return None
+        process.send_signal(signal.SIGINT)
+        process.wait()
+        return "denied"
+
+    caller.proxy.fault = fault
+    with subprocess.Popen(words, cwd=caller.folder, env=caller.environment, stderr=subprocess.PIPE) as process:
+        assert b"tasksprint-unfinished says where the whole result is" in process.communicate()[1]
+    caller.proxy.fault = lambda method, path: None
+    pattern = re.search(r"is in '(.*)'", caller.run("mapreduce", "sort", url, code=2).stderr)[1]
+    caller.run("mapreduce", "sort", pattern, "--output", url)
+    objects = public_objects(server, "rewritten")
+    assert parts(objects) == [b"a\nb\n"] and len(objects) == 2

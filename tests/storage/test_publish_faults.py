@@ -91,6 +91,7 @@ def test_an_error_at_any_operation_leaves_a_whole_result_and_says_where(tmp_path
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)
 def test_a_kill_at_any_operation_leaves_a_whole_result(tmp_path):
     target = tmp_path / "out"
     publish(target, OLD)

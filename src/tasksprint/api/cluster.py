@@ -19,6 +19,7 @@ from tasksprint.api.errors import InvalidJob
 from tasksprint.api.job import Job, as_json_value
 from tasksprint.api.jobs import definition, lookup
 from tasksprint.api.jobs.definition import JobDefinition
+from tasksprint.api.jobs.input_report import unnamed_folders
 from tasksprint.api.jobs.output_state import add_output_states
 from tasksprint.api.jobs.submission import submitted
 from tasksprint.api.on_dask import ClusterOnDask
@@ -288,7 +289,7 @@ class Cluster:
             job = definition.from_commands(scheduler, node, None if files is None else Path(files), arguments, seed)
         else:
             raise InvalidJob("give either a source, or both scheduler and node (and optionally files)")
-        return self._submit(job, env, name, priority)
+        return self._submit(job, env, name, priority, arguments)
 
     def submit_mapreduce(
         self,
@@ -327,15 +328,18 @@ class Cluster:
 
         paths = [os.fspath(path) for path in ([inputs] if isinstance(inputs, str | os.PathLike) else inputs)]
         job = mapreduce_job(os.fspath(source), paths, settings=as_json_value(dict(settings or {})), **options)
-        return self._submit(job, env, name, priority)
+        return self._submit(job, env, name, priority, paths)
 
-    def _submit(self, job: JobDefinition, env: Mapping[str, str] | None, name: str | None, priority: int) -> Job:
+    def _submit(
+        self, job: JobDefinition, env: Mapping[str, str] | None, name: str | None, priority: int, paths: Any
+    ) -> Job:
         _check_range("priority", priority, -100, 100)
         if name is not None and not isinstance(name, str):
             raise TypeError(f"name must be a string, not {name!r}")
         for variable in env or ():
             if not variable or "=" in variable or variable.startswith("-"):
                 raise InvalidJob(f"{variable!r} is not a valid name for an environment variable")
+        unnamed = unnamed_folders(job, paths)
         assignments = [f"{variable}={value}" for variable, value in (env or {}).items()]
         job = job.with_environment(assignments).with_command_files().retained(name, priority)
 
@@ -343,7 +347,7 @@ class Cluster:
             async with submitted(connection, job, send_files=not self._is_local, detach=True) as job_id:
                 return job_id
 
-        return Job(self._call, self._call(submit))
+        return Job(self._call, self._call(submit), unnamed)
 
     def jobs(self, *, mine: bool = False, internal: bool = False) -> list[JobSummary]:
         """Return the status of all running and ended jobs, oldest first.

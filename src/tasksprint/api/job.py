@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import os
 import tempfile
-from collections.abc import Awaitable, Callable
+import warnings
+from collections.abc import Awaitable, Callable, Collection
 from numbers import Real
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
@@ -50,8 +51,9 @@ class Job:
         id: The job's id, with which `Cluster.job` and the commands find it again.
     """
 
-    def __init__(self, call: BlockingCall, job_id: str) -> None:
+    def __init__(self, call: BlockingCall, job_id: str, unnamed_folders: Collection[str] = ()) -> None:
         self._call_cluster = call
+        self._unnamed_folders = unnamed_folders  # The directories that the job has found below its inputs.
         self.id = job_id
 
     def __repr__(self) -> str:
@@ -143,6 +145,9 @@ class Job:
         target = results.default_output_folder(status["name"]) if folder is None else Path(folder)
         try:
             check_target(target)
+            if os.path.realpath(target) in self._unnamed_folders:
+                advice = "fetch into a directory outside the inputs, or name this one as an input"
+                warnings.warn(f"the job's input includes its earlier output in {target}: {advice}", stacklevel=2)
             with tempfile.TemporaryDirectory(prefix="tasksprint-", ignore_cleanup_errors=True) as temporary:
                 outcome = self._wait(
                     lambda connection: results.download(connection, self.id, Path(temporary)), timeout, keep_waiting
