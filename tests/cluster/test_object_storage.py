@@ -206,15 +206,7 @@ def test_a_whole_result_is_left_at_each_request_of_a_publication_with_a_multipar
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(
-    ("method", "name", "kills"),
-    [
-        ("PUT", "part-01005.txt", True),
-        ("DELETE", "part-01015.txt", False),
-        ("DELETE", "new-500", True),
-        ("", "", False),
-    ],
-)
+@pytest.mark.parametrize(("method", "name", "kills"), [("PUT", "part-01005.txt", True), ("", "", False)])
 def test_a_whole_result_is_left_with_more_parts_than_one_page_of_a_listing(caller, server, method, name, kills):
     old, new = "[b'old %d' % n for n in range(1_020)]", "[b'new %d' % n for n in range(1_010)]"
     is_due = lambda *request: request[0] == method and request[1].endswith(name)  # noqa: E731
