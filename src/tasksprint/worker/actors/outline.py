@@ -25,9 +25,9 @@ class Outline:
 
     def add(self, value: Any, reduced: tuple[Any, ...]) -> None:
         """Match the attributes of an object with the parts that its own pickling has returned."""
-        arguments, state = reduced[1], reduced[2] if len(reduced) > 2 else None
+        state: Any = reduced[2] if len(reduced) > 2 else None
         parts: dict[Any, Any] = {}
-        for position, part in enumerate([*arguments, *(state if type(state) in (tuple, list) else [state])]):
+        for position, part in enumerate([*reduced[1], *(state if type(state) in (tuple, list) else [state])]):
             parts |= {position: part, **part} if type(part) is dict else {position: part}
         attributes = copy_check.stored_attributes(value)
         for name in [name for name, each in attributes.items() if parts.get(name, parts) is each]:
