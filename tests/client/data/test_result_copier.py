@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
@@ -36,3 +37,11 @@ def test_copied_checkpoint_gets_no_directory_of_its_own(attempt: int, place: str
     whole = contents(Result(result_digest(pieces), pieces, 1 << 30))
     fetcher.wanted[0].on_piece(result_digest(pieces), whole)
     assert fetcher.wanted[1].file == Path("job") / place
+
+
+def test_a_failed_copy_keeps_the_kind_of_its_failure() -> None:
+    fetcher, listener = RecordingFetcher(), Mock()
+    fetcher.stop = Mock()  # type: ignore[attr-defined]
+    ResultCopier(cast(Fetcher, fetcher), Path, listener).copy(CopyResult(1, 1, 2, "job", "a:1"))
+    fetcher.wanted[0].on_failed("disk", "no space")
+    listener.copied.assert_called_once_with((1, 1, 2), "disk: no space", "disk")

@@ -128,8 +128,8 @@ def test_an_actor_that_has_lost_every_copy_waits_for_one_and_then_fails(ex, clus
         assert future.result() == 8
     else:
         for name in ("client-1", "client-2"):
-            (results,) = (cluster.folder / name).glob("**/results")
-            shutil.rmtree(results)
+            for results in list((cluster.folder / name / "data").glob("**/results")):
+                shutil.rmtree(results)
             cluster.restart(name)
         with pytest.raises(ActorFailed, match="every copy of its saved state was lost"):
             future.result()
