@@ -96,7 +96,9 @@ def sparse_matrices():
     return [kind(dense) for kind in kinds for dense in (eye, 2 * eye, eye[::-1], numpy.eye(3, 4))]
 
 
-@pytest.mark.parametrize("make", [plain_values, tables, sparse_matrices])
+@pytest.mark.parametrize(
+    "make", [plain_values, *(pytest.param(each, marks=pytest.mark.integration) for each in (tables, sparse_matrices))]
+)
 def test_different_values_differ_and_their_copies_agree(make):
     seen = {}
     for value, twin in zip(make(), make(), strict=True):
@@ -105,6 +107,7 @@ def test_different_values_differ_and_their_copies_agree(make):
         assert {of(each) for each in copies} == {of(value)}, type(value)
 
 
+@pytest.mark.integration
 def test_fingerprints_do_not_depend_on_the_hash_seed():
     code = "from tests.worker.test_fingerprints import of, plain_values; print(*map(of, plain_values()))"
     environment = os.environ | {"PYTHONHASHSEED": "1", "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
@@ -119,12 +122,15 @@ def test_equal_values_with_different_pickles_agree():
         deep = [deep]
     padded = numpy.full(32, 255, "u1").view(numpy.dtype("i1,f8", align=True))
     padded["f0"] = padded["f1"] = 0
+    inspected = KeyError(1)
+    vars(inspected)
     for one, other in [
         ([word, word], [word, "".join(["ab"] * 9)]),
         ([row, row], [row, [1.5]]),
         ([deep, nested], [deep, [[1]]]),
         ({"a": 1, "b": 2}, {"b": 2, "a": 1}),
         ({0, 8}, {8, 0}),
+        (inspected, KeyError(1)),
         (grid, numpy.asfortranarray(grid)),
         (padded, numpy.zeros(2, padded.dtype)),
         (numpy.ma.masked_equal([1, 2], 2).copy(), numpy.ma.array([1, 3], mask=[0, 1], fill_value=2)),
@@ -132,6 +138,7 @@ def test_equal_values_with_different_pickles_agree():
         assert of(one) == of(other), one
 
 
+@pytest.mark.integration
 def test_a_sparse_matrix_agrees_with_itself_after_it_has_sorted_its_indices():
     sparse = pytest.importorskip("scipy.sparse")
     matrix = sparse.csr_array(([1.0, 2.0], [1, 0], [0, 2]), shape=(1, 2))

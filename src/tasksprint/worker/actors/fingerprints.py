@@ -95,6 +95,8 @@ class _Traversal:
         if isinstance(reduced, str):
             return [reduced.encode()]
         arguments, state, items, pairs = (*reduced[1:5], None, None, None)[:4]
+        if isinstance(value, BaseException):
+            state = state or None  # Merely reading an exception's `__dict__`, as tblib does, gives it an empty one.
         state = self._relevant(state, type(value))
         return [self.digest([arguments, state, list(items or ()), list(pairs or ())], depth)]
 
