@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 import uvloop
+from tests.waiting import TIMEOUT_S
 
 Play = Callable[[Coroutine[Any, Any, None]], None]
 
@@ -19,7 +20,7 @@ def play(request: pytest.FixtureRequest) -> Iterator[Play]:
     def play(coroutine: Coroutine[Any, Any, None]) -> None:
         async def guarded() -> None:
             asyncio.get_running_loop().set_exception_handler(lambda _, context: failures.append(context))
-            async with asyncio.timeout(20):
+            async with asyncio.timeout(TIMEOUT_S):
                 await coroutine
 
         with asyncio.Runner(loop_factory=factory) as runner:

@@ -74,7 +74,6 @@ def test_the_warning_names_the_missing_modules_and_can_be_turned_off(monkeypatch
 
 
 @pytest.mark.slow
-@pytest.mark.cluster
 @pytest.mark.timeout(900)
 def test_without_a_compiler_an_installation_works_and_a_wheel_build_fails(tmp_path):
     if not all(map(find_spec, ("build", "Cython", "pip", "setuptools"))):

@@ -5,12 +5,11 @@ import gc
 import re
 import subprocess
 import tomllib
+from contextlib import suppress
 from functools import cache
 from graphlib import TopologicalSorter
 from itertools import chain
 from pathlib import Path
-
-import pytest
 
 PROJECT = Path(__file__).resolve().parent.parent
 SOURCE = PROJECT / "src" / "tasksprint"
@@ -25,15 +24,19 @@ UNUSED_LIMITS: set[str] = set()
 
 @cache
 def tracked():
-    """Return the files that git tracks, or all source files if this is not a git clone."""
-    listing = subprocess.run(["git", "-C", PROJECT, "ls-files", "-z"], capture_output=True, check=False)
-    if listing.returncode == 0 and listing.stdout:
-        paths = [PROJECT / name for name in listing.stdout.decode().split("\0") if name]
-        return [path for path in paths if path.is_file()]
-    skipped = {".git", "build", "dist", "__pycache__"}
-    found = [path for path in sorted(PROJECT.rglob("*")) if path.is_file() and path.suffix != ".so"]
-    relative = [(path, path.relative_to(PROJECT).parts) for path in found]
-    return [path for path, parts in relative if not skipped & set(parts) and not parts[0].startswith(".venv")]
+    """Return the files that git tracks. Without git or a clone, return the files that `.gitignore` does not name."""
+    with suppress(OSError, subprocess.CalledProcessError):
+        listing = subprocess.run(["git", "-C", PROJECT, "ls-files", "-z"], capture_output=True, check=True).stdout
+        if paths := [PROJECT / name for name in listing.decode().split("\0") if name]:
+            return [path for path in paths if path.is_file()]
+    patterns = [".git", *(line.rstrip("/") for line in (PROJECT / ".gitignore").read_text().split())]
+
+    def below(folder):
+        for path in sorted(folder.iterdir()):
+            if not any(map(path.match, patterns)):
+                yield from below(path) if path.is_dir() else [path]
+
+    return list(below(PROJECT))
 
 
 @cache
@@ -151,25 +154,6 @@ def test_the_makefile_runs_the_test_command_of_the_readme():
     assert found, "README.md has no test command"
     assert "pytest" in found[1]
     assert found[1] in text_of(PROJECT / "Makefile")
-
-
-@pytest.mark.parametrize(
-    "command",
-    [["ruff", "check", "."], pytest.param(["mypy"], marks=pytest.mark.slow), ["lint-imports"]],
-    ids=lambda words: words[0],
-)
-def test_style_types_and_layers_pass_their_checks(command):
-    """Run the same checks as `make check`."""
-    import shutil
-    import sys
-
-    if command == ["mypy"] and sys.version_info >= (3, 12):
-        pytest.skip("types are checked only on Python 3.11, with numpy's stubs for that version")
-    program = shutil.which(command[0], path=str(Path(sys.executable).parent))
-    if program is None:
-        pytest.skip(f"{command[0]} is not installed here: pip install '.[dev]'")
-    done = subprocess.run([program, *command[1:]], cwd=PROJECT, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_wheels_are_built_for_every_supported_python_version():

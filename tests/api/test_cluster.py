@@ -28,7 +28,7 @@ from tasksprint import (
 from tasksprint.local.cluster import RESTART_MS, free_ports
 from tasksprint.submitter.login import write_login
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.integration
 
 LIMIT_S = 60
 PROGRAM = """

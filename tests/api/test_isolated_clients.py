@@ -10,7 +10,7 @@ from tests.cluster.isolated import isolated_cluster
 
 from tasksprint import Cluster
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.integration
 
 LIMIT_S = 60
 COUNT = """

@@ -47,6 +47,7 @@ def tarred(data):
 COMPRESSORS = pytest.mark.parametrize("compress", [gzip.compress, bz2.compress, lzma.compress, zstd], ids="gbxz")
 
 
+@pytest.mark.integration
 @COMPRESSORS
 @pytest.mark.parametrize("name", ["no suffix", "wrong.gz"])
 def test_compression_is_recognised_by_content_and_every_stream_is_read(tmp_path, compress, name):
@@ -55,6 +56,7 @@ def test_compression_is_recognised_by_content_and_every_stream_is_read(tmp_path,
     assert read(path, split=900) == (LINES, [], path.stat().st_size)
 
 
+@pytest.mark.integration
 @COMPRESSORS
 def test_damage_in_any_stream_is_an_error(tmp_path, compress):
     good = compress(TEXT.encode())
@@ -74,6 +76,7 @@ def test_a_zip_archive_of_one_file_is_read_in_the_format_of_that_file(tmp_path):
     assert read(saved(tmp_path / "export.zip", data), split=50).items == [{"a": "1"}]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"], ids=["LF", "CRLF", "CR"])
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
 def test_encodings_and_line_ends_give_the_same_items(tmp_path, encoding, end):

@@ -42,6 +42,7 @@ def check_splits(tmp_path, text, wanted, source, **options):
         assert found.progress == path.stat().st_size
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("small_steps")
 def test_output_of_the_csv_module_is_read_correctly_with_any_split(tmp_path):
     source = random.Random(1)
@@ -57,6 +58,7 @@ def test_output_of_the_csv_module_is_read_correctly_with_any_split(tmp_path):
         check_splits(tmp_path, source.choice(["", "\ufeff"]) + text.getvalue(), wanted, source)
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("small_steps")
 def test_stray_quotes_are_read_like_the_csv_module_with_any_split(tmp_path):
     source = random.Random(2)

@@ -75,6 +75,7 @@ def test_partition_values_are_integers_only_if_that_keeps_their_text(tmp_path, v
     assert read(tmp_path).items == [{"k": value} for value in values]
 
 
+@pytest.mark.integration
 def test_a_very_long_file_listing_is_sent_as_one_of_the_jobs_files(tmp_path, monkeypatch):
     source = random.Random(1)
     entries = [[f"part-{source.getrandbits(128):x}.csv", source.getrandbits(20), "1"] for _ in range(30_000)]

@@ -55,6 +55,7 @@ def test_a_directory_that_cannot_be_listed_is_not_left_out(tmp_path, monkeypatch
         read(f"file://{tmp_path}{pattern}")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["x.txt", "x.csv", "x.csv.gz"])
 def test_a_file_is_downloaded_about_once_in_few_requests(tmp_path, monkeypatch, name):
     source, sizes = random.Random(1), []

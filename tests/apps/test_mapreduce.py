@@ -19,6 +19,7 @@ from tasksprint.apps.mapreduce import collecting, command, functions, scheduler
 COMBINED = WORDS + "\ncombine = reduce\n"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("memory", [collecting.VALUE_BYTES * 100, 1 << 26], ids=["spilling", "in memory"])
 @pytest.mark.parametrize("job", [WORDS, COMBINED], ids=["plain", "combined"])
 def test_the_result_does_not_depend_on_splits_parts_or_spilling(run, texts, job, memory, monkeypatch):
@@ -33,6 +34,7 @@ def test_the_result_does_not_depend_on_splits_parts_or_spilling(run, texts, job,
         assert sorted(lines_of(outputs)) == sorted(f"{word}\t{count}" for word, count in wanted.items())
 
 
+@pytest.mark.integration
 def test_values_arrive_in_input_order_unless_sort_values_is_set(run, texts):
     folder, lines = texts
     job = """
@@ -50,6 +52,7 @@ def reduce(key, values):
         assert sorted(lines_of(outputs)) == [f"{odd}\t{'|'.join(each)}" for odd, each in enumerate(found)]
 
 
+@pytest.mark.integration
 def test_injected_faults_do_not_change_the_result(run, texts):
     run(COMBINED, texts[0], split_bytes=900, parts=2, seeds=3)
 

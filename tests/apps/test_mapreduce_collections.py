@@ -34,6 +34,7 @@ def length(text):
     return len(text)
 
 
+@pytest.mark.integration
 def test_per_item_operations_keep_the_input_order(read, texts):
     folder, lines = texts
     found = read(folder).filter(lambda line: "the" in line).flat_map(words).map(lambda word: (word, {len(word)}))
@@ -41,6 +42,7 @@ def test_per_item_operations_keep_the_input_order(read, texts):
     assert list(read(folder)) == lines
 
 
+@pytest.mark.slow
 def test_reduce_by_key_and_count_by_combine_in_input_order(read, texts):
     folder, lines = texts
     found, wanted = read(folder).flat_map(words), defaultdict(tuple)
@@ -55,6 +57,7 @@ def test_reduce_by_key_and_count_by_combine_in_input_order(read, texts):
         list(found.filter(lambda word: word == "of").reduce_by_key(operator.add))
 
 
+@pytest.mark.integration
 def test_group_collects_items_by_key(read, texts):
     folder, lines = texts
     wanted = defaultdict(list)
@@ -67,6 +70,7 @@ def test_group_collects_items_by_key(read, texts):
     assert dict(again) == Counter(len(line) % 5 for line in lines)
 
 
+@pytest.mark.slow
 def test_sort_and_top(read, texts):
     folder, lines = texts
     assert list(read(folder).sort(length)) == sorted(lines, key=len), "the sort is stable"
@@ -76,6 +80,7 @@ def test_sort_and_top(read, texts):
     assert list(counts) == heapq.nlargest(3, ((n, word) for word, n in Counter(" ".join(lines).split()).items()))
 
 
+@pytest.mark.integration
 def test_join_pairs_values_with_equal_keys(read, tmp_path):
     sides = [[(number * step % 7, f"{name}{number}") for number in range(40)] for name, step in (("a", 3), ("b", 2))]
     for name, side in zip("ab", sides, strict=True):
@@ -88,6 +93,7 @@ def test_join_pairs_values_with_equal_keys(read, tmp_path):
         joined.join(first)
 
 
+@pytest.mark.slow
 def test_each_side_of_a_join_is_read_with_its_own_options(read, tmp_path):
     (tmp_path / "names").write_text("1 Zoë\n", "cp1252")
     (tmp_path / "orders").write_text("id:item\n1:pen\n")
@@ -97,6 +103,7 @@ def test_each_side_of_a_join_is_read_with_its_own_options(read, tmp_path):
     assert list(orders.join(orders)) == [("1", ("pen", "pen"))]
 
 
+@pytest.mark.integration
 def test_write_produces_lines_and_tab_separated_pairs(read, texts):
     folder, lines = texts
     assert lines_of(read(folder).write("out")) == lines

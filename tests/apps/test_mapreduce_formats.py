@@ -29,6 +29,7 @@ def encoded_rows(form):
     return b"".join(map(msgpack.packb, ROWS))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("compression", PACKED)
 @pytest.mark.parametrize("form", ["csv", "jsonl", "msgpack"])
 def test_format_and_compression_are_inferred_from_the_file_name(run, tmp_path, form, compression):
@@ -186,6 +187,7 @@ def test_a_large_list_of_joined_values_is_spread_over_csv_columns_like_a_small_o
     assert set(line.split(",")) == {"k", "v" * 999}
 
 
+@pytest.mark.integration
 def test_zstd_works_as_input_and_output(run, tmp_path):
     zstandard = pytest.importorskip("zstandard")
     packed = zstandard.ZstdCompressor().compress("\n".join(map(json.dumps, ROWS)).encode())

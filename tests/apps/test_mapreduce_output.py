@@ -76,6 +76,7 @@ def parquet_rows(files):
     return [row for part in parts for row in part.to_pylist()]
 
 
+@pytest.mark.integration
 @given(st.lists(st.tuples(texts.map("k".__add__), texts.map("{}v".format)), max_size=4))
 @quick
 def test_text_reads_back_or_gets_a_warning(pairs):
@@ -88,6 +89,7 @@ def test_text_reads_back_or_gets_a_warning(pairs):
         assert [tuple(line.split("\t", 1)) for line in lines] == pairs
 
 
+@pytest.mark.integration
 @given(in_parts(st.tuples(json_values, json_values)))
 @quick
 def test_json_lines_and_messagepack_read_back(parts):
@@ -100,6 +102,7 @@ def test_json_lines_and_messagepack_read_back(parts):
     assert repr(ours) == repr(list(msgpack.Unpacker(io.BytesIO(b"".join(files)), ext_hook=large))) == repr(pairs)
 
 
+@pytest.mark.integration
 @given(
     st.lists(
         texts.filter(lambda name: name.strip() and "\0" not in name and "sep=" not in name),

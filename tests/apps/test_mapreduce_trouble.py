@@ -15,6 +15,7 @@ from tasksprint.storage.publish import publish
 ITEMS = "def map(item):\n    yield str(item), None\n"
 
 
+@pytest.mark.integration
 def test_zstd_is_read_to_the_end_of_its_last_frame(run, tmp_path):
     compress = pytest.importorskip("zstandard").compress
     whole = compress(b"n\n") + compress(b"".join(b"%d\n" % number for number in range(9_999)))
@@ -84,6 +85,7 @@ def test_a_mapper_gets_a_newline_after_the_last_line_of_each_file(run, tmp_path)
     assert run("", tmp_path / "in", mapper="cat")[1] == [b"a\nb\n"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("reducer", ["", "cat"])
 def test_the_output_of_a_program_is_compressed_as_requested_and_cannot_be_parquet(run, tmp_path, reducer):
     (tmp_path / "x").write_text("a\tb\n")

@@ -108,6 +108,7 @@ def test_the_node_finishes_its_tasks_at_the_end_of_its_input() -> None:
     assert messages[-1]["result"]["found"]["hashes"] == 9
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("line", "expected_error"),
     [

@@ -238,12 +238,10 @@ def test_a_server_that_never_responds_hits_the_timeout(node: FakeServer, secret:
         call_with_response(node, secret, None, limit_s=0.1)
 
 
-def test_a_cancelled_request_returns_promptly(node: FakeServer, secret: Path) -> None:
+def test_a_cancelled_request_does_not_wait_for_its_timeout(node: FakeServer, secret: Path) -> None:
     node.response = None
-    began = time.monotonic()
     with pytest.raises(RequestCancelled):
-        Rpc(Credentials(node.url, "", str(secret)), lambda: False).call("getblocktemplate", limit_s=30)
-    assert time.monotonic() - began < 5
+        Rpc(Credentials(node.url, "", str(secret)), lambda: False).call("getblocktemplate", limit_s=3_600)
 
 
 def test_a_refused_connection_is_reported(secret: Path) -> None:

@@ -210,6 +210,7 @@ class MiningModel:
             self.harness.send("client_dead", client=self.clients.pop(self.random.randrange(len(self.clients))))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(6, 16))])
 def test_every_hit_gets_an_outcome_and_mining_continues(seed: int) -> None:
     model = MiningModel(seed)

@@ -88,7 +88,7 @@ def test_an_executors_job_leaves_out_its_output(data):
     assert input_totals(MapReduceJob(["data"], {"key_column": 1}, data / "clean")._job).startswith("input: 1 file,")
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_a_fetch_warns_if_the_job_could_not_know_that_it_read_its_output(data):
     publish(data / "clean", {"part-00000.txt": b"a\n"})
     with Cluster.local(slots=1) as cluster:

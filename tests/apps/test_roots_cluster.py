@@ -116,6 +116,7 @@ def test_all_roots_of_the_demo_function_are_found(demo, expected):
     assert "39 roots" in "\n".join(report.table(values))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_the_order_in_which_tasks_end_does_not_matter(demo, expected, seed):
     assert report.as_json(FakeCluster(demo, seed).play()) == expected
@@ -137,6 +138,7 @@ def test_populations_are_released_when_no_longer_needed(demo):
     assert len(cluster.released) > 0.3 * cluster.next_end
 
 
+@pytest.mark.integration
 def test_overlapping_rounds_give_a_deterministic_result():
     args = command.described(["x1 - sin(5*pi*x2)", "x1 - x2"], (-1, 1), budget=6000, seed=1, rounds=10)
     one, two = (report.as_json(FakeCluster(args, seed).play()) for seed in (1, 2))

@@ -33,6 +33,7 @@ def test_the_references_are_roots():
             assert np.abs(problem.compiled()(expected)).max() < 1e-4, row["id"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("row", sampled(SEARCHED, 4), ids=lambda row: row["id"])
 def test_all_roots(row):
     problem, expected = load_problem(row)

@@ -64,6 +64,7 @@ def make_files(folder, seed, count=12):
     return sorted(folder.rglob("*.txt"), key=os.fsencode)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("split", [1, 5, 97, 4_096, 1 << 20])
 def test_counts_match_the_shell_tools_for_any_split(tmp_path, split):
     texts, work = tmp_path / "texts", tmp_path / "work"

@@ -3,10 +3,13 @@
 import subprocess
 import sys
 
+import pytest
+
 from tasksprint.client.host.processor import processor_kind
 from tasksprint.native import nonce
 
 
+@pytest.mark.integration
 def test_the_benchmark_names_the_processor_and_the_rate_of_every_kernel(tmp_path):
     command = [sys.executable, "-m", "tasksprint", "bench", "miner", "--bare", "--rounds", "1", "--seconds", "0.1"]
     lines = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout.splitlines()

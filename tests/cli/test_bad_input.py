@@ -222,7 +222,7 @@ def test_a_bad_tasksprint_toml_is_reported(
 TWO = PROGRAM + "class T(Scheduler):\n    def init(self, args): self.finish('the second')\n"
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_a_scheduler_class_can_be_selected_by_name(tmp_path: Path) -> None:
     """The errors for a file with no scheduler, or with two and no name, are tested in tests/sdk."""
     (tmp_path / "program.py").write_text(TWO)
@@ -317,7 +317,7 @@ def test_a_protocol_version_mismatch_is_reported(refused: Refused, secret: Path)
     assert f"versions {WIRE_VERSION + 1} and {WIRE_VERSION} are incompatible: install the same release" in message
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_a_server_that_is_not_tasksprint_is_reported(refused: Refused, secret: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
 
@@ -335,7 +335,7 @@ def test_a_server_that_is_not_tasksprint_is_reported(refused: Refused, secret: P
     assert "the connection is not encrypted: are both sides TaskSprint, of the same release?" in message
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_a_client_that_cannot_connect_logs_why_it_is_waiting(tmp_path: Path) -> None:
     (tmp_path / "secret").touch(mode=0o600)
     (tmp_path / "secret").write_bytes(SECRET)

@@ -85,7 +85,7 @@ def test_the_limit_of_open_files_is_raised(hard: int, expected: int, monkeypatch
     assert len(limits_set) == 1
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 @pytest.mark.parametrize("daemon", ["client", "coordinator"])
 def test_a_daemon_logs_the_traceback_and_exits_when_an_effect_fails(daemon: str, tmp_path: Path) -> None:
     (tmp_path / "secret").touch(0o600)
@@ -187,6 +187,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.integration
 def test_dumping_the_stacks_of_running_threads_does_not_crash() -> None:
     done = subprocess.run([sys.executable, "-c", BUSY_DAEMON], capture_output=True, timeout=LIMIT_S, check=False)
     assert done.returncode == 0
@@ -224,6 +225,7 @@ commands.run_program(ends_process=True)
 """
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("first", "second", "last", "code", "message"),
     [

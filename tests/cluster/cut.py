@@ -19,6 +19,8 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
+from tests.waiting import TIMEOUT_S
+
 TO, FROM = "to", "from"
 BOTH = (TO, FROM)
 READ_BYTES = 256 * 1024
@@ -44,7 +46,7 @@ class Cut:
 
     def __enter__(self) -> Cut:
         self._thread.start()
-        assert self._ready.wait(10)
+        assert self._ready.wait(TIMEOUT_S)
         if not self.address:
             raise OSError(f"port {self._port} is in use")
         return self
@@ -55,7 +57,7 @@ class Cut:
     def close(self) -> None:
         if self._thread.is_alive():
             self._loop.call_soon_threadsafe(self._stop.set)
-            self._thread.join(10)
+            self._thread.join(TIMEOUT_S)
 
     def cut(self, *directions: str) -> None:
         """Block the given directions (`TO` the target, `FROM` the target), or both if none is given."""
@@ -85,7 +87,7 @@ class Cut:
             done.set()
 
         self._loop.call_soon_threadsafe(do)
-        assert done.wait(10)
+        assert done.wait(TIMEOUT_S)
 
     def _run(self) -> None:
         with contextlib.closing(self._loop):

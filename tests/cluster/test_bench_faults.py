@@ -9,7 +9,7 @@ import pytest
 from tasksprint.bench import faults, network_namespace
 from tasksprint.bench.errors import BenchmarkError
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.faults
 
 
 def test_killing_the_leader_and_a_client_causes_measured_stalls(tmp_path: Path) -> None:

@@ -2,11 +2,7 @@
 
 import shutil
 
-import pytest
-
 from tasksprint import Executor
-
-pytestmark = pytest.mark.cluster
 
 SIZES = (30_000, 2_000_000, 100_000, 100_001, 100_002, 100_003)
 

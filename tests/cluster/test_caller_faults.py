@@ -18,7 +18,7 @@ from tasksprint.submitter.caller_job import CallerJob
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.view.operations import StartTask
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.faults
 
 
 @pytest.fixture(scope="module")
@@ -29,7 +29,6 @@ def on_cluster(tmp_path_factory):
         yield on_cluster
 
 
-@pytest.mark.slow
 def test_a_stalled_caller_keeps_its_job_for_the_grace_period_after_a_coordinator_stall(on_cluster, monkeypatch):
     monkeypatch.setattr("tasksprint.submitter.caller_job.GRACE_MIN_S", 1)
 

@@ -16,8 +16,6 @@ from tests.waiting import wait_until_async
 from tasksprint.submitter.caller_job import CallerJob
 from tasksprint.view.operations import StartTask
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(scope="module")
 def on_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OnCluster]:
@@ -27,6 +25,7 @@ def on_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OnCluster]:
         yield on_cluster
 
 
+@pytest.mark.faults
 def test_a_named_job_survives_a_leader_failure_and_a_later_caller_gets_all_results(on_cluster: OnCluster) -> None:
     async def scenario(harness: ClusterHarness) -> None:
         calls = await CallerJob.open(harness.connection, NODE, "scan")
@@ -51,6 +50,7 @@ def test_a_named_job_survives_a_leader_failure_and_a_later_caller_gets_all_resul
     on_cluster(scenario)
 
 
+@pytest.mark.faults
 def test_a_job_without_a_name_ends_with_its_caller(on_cluster: OnCluster) -> None:
     async def scenario(harness: ClusterHarness) -> None:
         identity = harness.cluster.identity

@@ -11,12 +11,12 @@ from tests.cluster import jobs
 from tests.cluster.harness import running_cluster
 from tests.waiting import wait_until_async
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.faults
 STEPS = 60
 
 
 # test_running_calls.py also resumes from the copy on a surviving client.
-@pytest.mark.parametrize("all_die", [pytest.param(False, marks=pytest.mark.slow), True])
+@pytest.mark.parametrize("all_die", [False, True])
 def test_the_next_attempt_resumes_from_the_checkpoint(tmp_path: Path, all_die: bool) -> None:
     """The checkpoint is a 100 KB file that the other client has copied. If both clients are killed, both restart."""
 

@@ -10,7 +10,6 @@ import pytest
 from tests.cluster.isolated import isolated_cluster
 from tests.waiting import TIMEOUT_S
 
-pytestmark = pytest.mark.cluster
 SIZE = 2_000_000  # A file of this size is mapped into memory.
 
 

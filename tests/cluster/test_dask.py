@@ -30,7 +30,7 @@ dd = pytest.importorskip("dask.dataframe")
 
 Delayed = pytest.importorskip("dask.delayed").Delayed
 
-pytestmark = pytest.mark.cluster
+
 NUMBERS = numpy.arange(400.0).reshape(20, 20)
 
 
@@ -131,6 +131,7 @@ def test_random_numbers_depend_on_the_seed_and_the_key(cluster):
     assert drawn(seed=1) == [first, second]
 
 
+@pytest.mark.slow
 def test_calls_after_a_graph_have_the_numbers_and_so_the_seeds_of_release_0_3(executor):
     chain = dask.delayed(int)()
     for _ in range(120):
@@ -357,6 +358,7 @@ def test_copies_keep_the_global_generators_sentinels_and_memory_maps(tmp_path):
     assert copied[4] is not countdown and copied[4](3) == 0
 
 
+@pytest.mark.faults
 def test_bundles_that_stopped_early_are_recomputed_when_their_client_dies(tmp_path, bundles, monkeypatch):
     stop_early(monkeypatch, 0)
     graph, keys = generate(3, "tangle", 40)
@@ -532,6 +534,7 @@ def test_xarray_writes_netcdf(tmp_path, is_delayed):
     xarray.testing.assert_equal(xarray.load_dataset(tmp_path / "a.nc", engine="h5netcdf"), dataset + 1)
 
 
+@pytest.mark.slow
 def test_files_are_written_where_the_caller_sees_them(tmp_path):
     frame = dd.from_pandas(table(30)[["value"]], npartitions=3)
     frame.to_csv(tmp_path / "csv", index=False)

@@ -5,13 +5,10 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-import pytest
 import uvloop
 from tests.cluster.harness import running_cluster
 
 from tasksprint.view.operations import JobSpec
-
-pytestmark = pytest.mark.cluster
 
 SDK = ["@python", "-m", "tasksprint.sdk"]
 SHUFFLE = JobSpec(

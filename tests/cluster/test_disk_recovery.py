@@ -16,7 +16,7 @@ from tests.cluster.harness import ClusterHarness, running_cluster
 from tests.cluster.token_cluster import TokenCluster
 from tests.waiting import TIMEOUT_S, wait_until, wait_until_async
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.faults
 
 
 async def wait_for_status(harness: ClusterHarness, number: int, name: str, value: Any) -> None:
@@ -73,7 +73,6 @@ def test_an_acknowledged_job_survives_a_lost_and_a_corrupt_data_directory(tmp_pa
     uvloop.run(asyncio.wait_for(scenario(), 3 * TIMEOUT_S))
 
 
-@pytest.mark.slow
 def test_an_old_copy_of_the_first_coordinator_yields_and_names_its_jobs(tmp_path: Path) -> None:
     cluster = TokenCluster(tmp_path)
     (tmp_path / "words.txt").write_text("one two two\n")

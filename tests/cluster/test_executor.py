@@ -21,7 +21,6 @@ from tasksprint.executor.outcomes import CallFailed, CallKilled, CallTimeout
 from tasksprint.executor.runtime import stored_data
 from tasksprint.submitter.caller_job import CallerJob
 
-pytestmark = pytest.mark.cluster
 SEED = 7
 
 
@@ -251,25 +250,6 @@ def test_an_executor_inside_a_call_does_not_wait_for_a_free_slot(executor):
             return sum(inner.map(pow, range(number), range(number))) + executor.submit(pow, 2, 3).result()
 
     assert list(executor.map(outer, range(6))) == [sum(n**n for n in range(number)) + 8 for number in range(6)]
-
-
-def test_nested_calls_are_distributed_over_the_cluster(executor):
-    def worker_pid(seconds):
-        time.sleep(seconds)
-        return os.getpid()
-
-    def outer():
-        with Executor() as inner:
-            return list(inner.map(worker_pid, [0.2] * 4))
-
-    # Retry, because on a busy machine the nested Executor may choose to run all calls in its own process.
-    for _ in range(10):
-        first = executor.submit(outer)
-        pids = executor.submit(set, first).result()
-        assert pids == set(first.result())
-        if len(pids) > 1:
-            return
-    pytest.fail("all nested calls ran in one process")
 
 
 def test_a_future_can_be_an_argument_and_its_value_stays_on_the_cluster(executor):

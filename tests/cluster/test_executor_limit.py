@@ -9,8 +9,6 @@ from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Executor
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(scope="module")
 def with_executors(tmp_path_factory):
@@ -32,6 +30,7 @@ def with_executors(tmp_path_factory):
         yield run
 
 
+@pytest.mark.slow
 def test_two_executors_share_a_limit_and_other_calls_use_the_free_slots(with_executors, tmp_path, caplog):
     def query(number):
         began = time.monotonic()

@@ -8,8 +8,6 @@ from tests.cluster.remote_functions import Point
 from tasksprint import Executor
 from tasksprint.executor.mapreduce import MapReduceFailed
 
-pytestmark = pytest.mark.cluster
-
 
 def test_mapreduce_runs_the_callers_functions_over_files(tmp_path):
     words = ["to", "be", "or", "not", "to", "be", "that", "is", "the", "question"]

@@ -10,8 +10,6 @@ from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Executor
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(scope="module")
 def with_executor(tmp_path_factory):
@@ -32,6 +30,7 @@ def with_executor(tmp_path_factory):
         yield run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 1_000_000], ids=["in the log", "in a file"])
 def test_a_quorum_outvotes_the_client_that_answers_first(with_executor, size):
     def wrong_on_one_client(delay_s):

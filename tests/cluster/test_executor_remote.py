@@ -15,8 +15,6 @@ from tests.waiting import TIMEOUT_S
 from tasksprint import Executor
 from tasksprint.replay import task_history
 
-pytestmark = pytest.mark.cluster
-
 SCRIPT = """
 import os, signal, sys, time
 from tasksprint import Executor
@@ -80,6 +78,7 @@ def run_in_thread(on_cluster, scenario):
     return new_jobs
 
 
+@pytest.mark.faults
 def test_a_named_executors_calls_continue_without_their_caller(on_cluster):
     def scenario(address, options, start):
         assert start("scan", "os.kill(os.getpid(), signal.SIGKILL)").wait(TIMEOUT_S) == -9

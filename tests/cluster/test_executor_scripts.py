@@ -14,8 +14,6 @@ from pathlib import Path
 import pytest
 from tests.cluster.isolated import isolated_cluster
 
-pytestmark = pytest.mark.cluster
-
 SCRIPTS = Path(__file__).with_name("scripts")
 CHECKS = [
     (path.name, check)
@@ -145,6 +143,7 @@ def test_another_script_can_read_results_with_or_without_defining_their_class(cl
     assert run(text.format("", "print(ex.futures()[0].result()); ex.end()"), cluster.address).stdout == "Point(x=3)\n"
 
 
+@pytest.mark.slow
 def test_the_cache_skips_exceptions_and_depends_on_the_environment_and_initializer(cluster):
     def read(path):
         return path.read_text() + os.environ.get("SUFFIX", "")
@@ -181,6 +180,7 @@ def test_requirements_are_installed_once_and_read_only(cluster, tmp_path):
     assert [writable for _, _, writable in found] == [0]
 
 
+@pytest.mark.slow
 def test_pools_draw_new_numbers_and_executors_warn_when_they_repeat_them(tmp_path):
     text = """
         import random, sys

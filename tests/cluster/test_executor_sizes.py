@@ -17,7 +17,6 @@ from tasksprint import Executor
 from tasksprint.submitter import caller_job
 from tasksprint.wire import messages as wire
 
-pytestmark = pytest.mark.cluster
 SIZES = [100, 10_000, 100_000, 700_000, 3_000_000]
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 

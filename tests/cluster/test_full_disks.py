@@ -18,7 +18,7 @@ from tests.waiting import TIMEOUT_S, wait_until
 import tasksprint
 from tasksprint import CallFailed
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.faults
 LARGE = 17_000_000
 slow = pytest.mark.slow
 

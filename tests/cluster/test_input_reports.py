@@ -6,8 +6,6 @@ import sys
 import pytest
 from tests.apps.reading import saved
 
-pytestmark = pytest.mark.cluster
-
 
 def run(folder, *words):
     command = [sys.executable, "-m", "tasksprint", "run", "mapreduce", *words, "--slots", "1", "--output", "out"]
@@ -24,6 +22,7 @@ def test_a_failed_job_shows_the_totals_and_the_warnings_of_its_listing_and_of_it
     assert "skipped 1 hidden file" in hidden and "a.csv: short rows get None" in short
 
 
+@pytest.mark.slow
 def test_an_empty_input_replaces_the_earlier_output(tmp_path):
     for text, parts in (("error\n", 1), ("", 0)):
         assert run(tmp_path, "grep", saved(tmp_path / "log", text), "--set", "pattern=error").returncode == 0

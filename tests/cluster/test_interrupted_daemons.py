@@ -13,7 +13,7 @@ from tasksprint.api.admin.members import set_election_timeout
 from tasksprint.view import RULES
 from tasksprint.view.operations import JobSpec
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.faults
 
 JOB = """
 from tasksprint import Node, Scheduler, task

@@ -4,10 +4,7 @@ import os
 import tempfile
 from pathlib import Path
 
-import pytest
 from tests.cluster.isolated import isolated_cluster
-
-pytestmark = pytest.mark.cluster
 
 
 def test_clients_share_only_one_directory(tmp_path, monkeypatch):

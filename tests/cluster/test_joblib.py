@@ -1,4 +1,4 @@
-"""Tests of joblib loops on a local cluster. They cover what joblib's own tests (see test_suites.py) do not."""
+"""Tests of joblib loops on a local cluster. They cover what joblib's own tests (see tests/peers) do not."""
 
 import os
 import random
@@ -18,8 +18,6 @@ from tasksprint.executor.integrations import shared_executors
 joblib = pytest.importorskip("joblib")
 Parallel, delayed, parallel_config = joblib.Parallel, joblib.delayed, joblib.parallel_config
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(scope="module", autouse=True)
 def _registered():
@@ -36,6 +34,7 @@ def drawn(n_jobs=2, batch_size="auto"):
     return Parallel(n_jobs=n_jobs, batch_size=batch_size)(delayed(draw)() for _ in range(60))
 
 
+@pytest.mark.slow
 def test_random_numbers_depend_only_on_the_seed_and_the_position():
     runs = []
     for n_jobs, batch_size in [(2, 1), (2, 7), (3, "auto")]:

@@ -14,8 +14,6 @@ from tasksprint import exit_codes
 from tasksprint.deploy.tokens import token_from_secret
 from tasksprint.wire.token import read
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TokenCluster]:

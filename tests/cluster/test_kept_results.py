@@ -19,7 +19,6 @@ from tests.waiting import TIMEOUT_S, wait_until
 from tasksprint import CallFailed, Executor
 from tasksprint.submitter.caller_job import CallerJob
 
-pytestmark = pytest.mark.cluster
 NUMBERS = numpy.arange(40_000.0).reshape(200, 200)
 LARGE_BYTES = 20 << 20
 
@@ -182,6 +181,7 @@ def test_a_persisted_collection_outlives_its_executor(dask, executor, fetched):
     assert persisted.sum().compute(scheduler="sync") == persisted.sum().compute(scheduler=executor) == 870
 
 
+@pytest.mark.faults
 def test_kept_results_and_chunks_are_recomputed_when_their_client_dies(dask, tmp_path):
     with isolated_cluster(tmp_path) as cluster, cluster.executor() as executor:
         originals = collections(dask)

@@ -21,7 +21,7 @@ from tasksprint.api.jobs.definition import program_hash
 from tasksprint.storage.programs import pack_program
 from tasksprint.view.operations import JobSpec
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.faults
 Job = tuple[JobSpec, bytes]
 Verification = Callable[[], Awaitable[None]]
 NODES = Path(__file__).resolve().parents[2] / "nodes"
@@ -133,9 +133,7 @@ FAULTS = {
 }
 
 
-@pytest.mark.parametrize(
-    "make", [_word_count, pytest.param(_chain, marks=pytest.mark.slow)], ids=["word count", "chain"]
-)
+@pytest.mark.parametrize("make", [_word_count, _chain], ids=["word count", "chain"])
 def test_a_job_survives_the_kill_of_each_kind_of_process(
     make: Callable[[Path], Job], on_cluster: OnCluster, tmp_path: Path
 ) -> None:
@@ -170,7 +168,6 @@ def test_all_coordinators_restart_from_their_data_directories(on_cluster: OnClus
     on_cluster(scenario)
 
 
-@pytest.mark.slow  # The word count survives the same kills, and the simulator runs this example under faults.
 def test_the_estimate_of_pi_does_not_depend_on_failures(on_cluster: OnCluster) -> None:
     """With the same seed, examples/montecarlo gives the same digits with and without faults."""
 
@@ -202,7 +199,6 @@ def _c(folder: Path) -> tuple[Path, str, dict[str, int], dict[str, int]]:
     return folder, "./squares", {"count": 5_000}, {"sum": sum(number * number for number in range(5_001))}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("language", [_javascript, _c])
 def test_a_job_in_another_language_survives_a_killed_leader(
     language: Callable[[Path], tuple], on_cluster: OnCluster, tmp_path: Path

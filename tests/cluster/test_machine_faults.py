@@ -16,7 +16,7 @@ from tests.waiting import TIMEOUT_S, wait_until
 from tasksprint.local.cluster import free_ports
 from tasksprint.submitter.input_files import SubmittedFiles
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.faults
 
 
 @pytest.fixture

@@ -11,8 +11,6 @@ from tasksprint import Executor
 from tasksprint.limits import MIB
 from tasksprint.programs.cgroup import Cgroup
 
-pytestmark = pytest.mark.cluster
-
 OUT_OF_MEMORY = """
 import os, sys, time
 from pathlib import Path

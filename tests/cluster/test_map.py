@@ -5,8 +5,6 @@ import os
 import pytest
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture
 def cluster(listed_cluster, tmp_path):

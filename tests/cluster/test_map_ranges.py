@@ -27,7 +27,6 @@ from tasksprint.executor import executor as executor_module
 from tasksprint.executor.map import range_calls, range_sizes
 from tasksprint.executor.outcomes import CallFailed
 
-pytestmark = pytest.mark.cluster
 COUNT = 60
 
 
@@ -388,7 +387,7 @@ def test_progress_counts_items(local, ranges, monkeypatch, chunksize):
     assert (bar.done, totals) == (500, [500])
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 def test_a_map_is_complete_when_a_machine_dies_during_a_slow_item(tmp_path, ranges):
     with isolated_cluster(tmp_path) as cluster, cluster.executor(max_workers=2) as executor:
         folder, wait = cluster.shared, until(cluster.shared / "go")

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from tests.cluster import jobs
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.faults
 # test_killed_processes.py kills these during a word count, and the simulator does so during a MapReduce job.
-KILLS = [pytest.param(fault, marks=pytest.mark.slow) for fault in ("kill_client", "kill_node")]
+KILLS = ["kill_client", "kill_node"]
 
 # A sitecustomize module that kills one client during the shuffle. No user function runs in that phase, so the fault is
 # injected into the client itself. Clients on one machine fetch by hard link, so the hook watches os.link.
@@ -68,7 +68,7 @@ def undisturbed(tmp_path_factory: pytest.TempPathFactory) -> list[bytes]:
     return outputs
 
 
-@pytest.mark.parametrize("phase", ["map", pytest.param("reduce", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("phase", ["map", "reduce"])
 @pytest.mark.parametrize("fault", [*KILLS, "exhaust_memory", "exhaust_disk", "hang"])
 def test_a_fault_does_not_change_the_output(fault: str, phase: str, undisturbed: list[bytes], tmp_path: Path) -> None:
     assert output_of(tmp_path, fault, phase) == undisturbed
@@ -80,7 +80,6 @@ def test_corrupt_pieces_do_not_change_the_output(undisturbed: list[bytes], tmp_p
     assert (tmp_path / "damaged").exists()
 
 
-@pytest.mark.slow
 def test_a_client_killed_in_the_shuffle_does_not_change_the_output(
     undisturbed: list[bytes], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -97,7 +96,6 @@ def test_a_skipped_poisoned_record_does_not_change_the_output(undisturbed: list[
     assert (tmp_path / "poisoned").exists()
 
 
-@pytest.mark.slow
 def test_the_error_for_a_poisoned_record_names_its_file_and_offset(tmp_path: Path) -> None:
     done = run(tmp_path, "poison", "never", skip=0)
     offset = (tmp_path / "text").read_text().index("poison")

@@ -16,8 +16,7 @@ from tests.cluster import jobs
 from tests.cluster.token_cluster import TokenCluster
 from tests.waiting import TIMEOUT_S, wait_until
 
-# When slow tests are skipped, only the simulator covers membership changes.
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.faults
 
 
 @pytest.fixture

@@ -26,7 +26,7 @@ from tasksprint.apps.miner.rpc import Credentials, Rpc, Unreachable
 from tasksprint.local.cluster import free_ports
 from tasksprint.submitter.job_follower import Outcome, follow
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.timeout(180)
 
 BLOCKS = 20
 NEVER = 150  # With this many extra bits of difficulty, the miner never finds a block.
@@ -71,6 +71,7 @@ def transactions_of(peer: Peer, blocks: list[str]) -> int:
     return sum(len(peer.ask("getblock", name, True)["tx"]) - 1 for name in blocks)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [CppNode, Bcoin], ids=["C++ node", "bcoin"])
 def test_twenty_blocks_with_transactions_are_valid(kind: Any, tmp_path: Path) -> None:
     with kind(tmp_path / "peer") as peer:
@@ -106,6 +107,7 @@ def test_twenty_blocks_with_transactions_are_valid(kind: Any, tmp_path: Path) ->
         assert peer.tip == blocks[-1] and all_valid(peer, tmp_path)
 
 
+@pytest.mark.faults
 def test_the_miner_follows_changes_of_the_chain(tmp_path: Path) -> None:
     """The miner follows the tip through a competing block, a reorg, killed clients and a Bitcoin node restart."""
     port = free_ports(1)[0]
@@ -162,6 +164,7 @@ def wait_for_sync(first: Peer, second: Peer) -> None:
     wait_until(lambda: first.tip == second.tip, "the two Bitcoin nodes did not synchronize")
 
 
+@pytest.mark.faults
 def test_a_found_block_survives_a_leader_failure_and_a_late_block_is_stale(tmp_path: Path) -> None:
     with CppNode(tmp_path / "peer") as peer:
         peer.mine(2, PAY_TO_TRUE)
@@ -209,6 +212,7 @@ def clients_that_ran(trace: Path, name: str) -> set[str]:
     return {row["client"] for row in rows if row["event"] == "done" and row["task"] in tasks}
 
 
+@pytest.mark.faults
 def test_a_found_block_survives_the_loss_of_the_client_that_fetched_its_transactions(tmp_path: Path) -> None:
     trace = tmp_path / "trace"
     with CppNode(tmp_path / "peer") as peer:
@@ -244,6 +248,7 @@ def test_a_found_block_survives_the_loss_of_the_client_that_fetched_its_transact
         assert transactions_of(peer, [block]) == 3 and all_valid(peer, tmp_path)
 
 
+@pytest.mark.slow
 def test_expired_work_is_cancelled_on_every_client(tmp_path: Path) -> None:
     with CppNode(tmp_path / "peer") as peer:
 
@@ -261,6 +266,7 @@ def test_expired_work_is_cancelled_on_every_client(tmp_path: Path) -> None:
         uvloop.run(scenario())
 
 
+@pytest.mark.slow
 def test_unanswered_long_polls_do_not_exhaust_the_nodes_threads(tmp_path: Path) -> None:
     """Each long poll occupies a thread of the Bitcoin node until the tip changes, and this node has only two."""
     trace = tmp_path / "trace"
@@ -297,6 +303,7 @@ INVALID_RESPONSES: list[tuple[Any, str]] = [
 ]
 
 
+@pytest.mark.slow
 def test_invalid_responses_are_reported_and_the_miner_keeps_running(tmp_path: Path) -> None:
     async def scenario() -> None:
         with FaultyBitcoinNode() as node:
@@ -340,6 +347,7 @@ def test_a_node_on_another_network_fails_the_job(tmp_path: Path) -> None:
     assert done.stderr.splitlines()[-1].endswith("is for regtest, but the node is on main")
 
 
+@pytest.mark.slow
 def test_a_node_that_is_warming_up_is_reported_as_unreachable(tmp_path: Path) -> None:
     peer, errors = CppNode(tmp_path / "peer"), set()
     peer.begin()
@@ -356,6 +364,7 @@ def test_a_node_that_is_warming_up_is_reported_as_unreachable(tmp_path: Path) ->
     assert errors == {"no Bitcoin node answers at http", "the Bitcoin node is warming up"}
 
 
+@pytest.mark.slow
 def test_the_command_waits_for_a_node_that_has_not_started_yet(tmp_path: Path) -> None:
     peer = CppNode(tmp_path / "peer", has_cookie=True)
     command = [sys.executable, "-m", "tasksprint", "run", "--replicas", "1", "miner", "--rpc-url", peer.url]
@@ -372,6 +381,7 @@ def test_the_command_waits_for_a_node_that_has_not_started_yet(tmp_path: Path) -
             miner.kill()
 
 
+@pytest.mark.slow
 def test_the_command_mines_and_does_not_leak_the_password(tmp_path: Path) -> None:
     with CppNode(tmp_path / "peer") as peer:
         command = [sys.executable, "-m", "tasksprint", "run", "miner", "--rpc-url", peer.url, "--address", ADDRESS]

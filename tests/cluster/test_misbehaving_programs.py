@@ -12,8 +12,6 @@ from tests.cluster.harness import ClusterHarness, OnCluster, output_contents, ru
 from tasksprint.coordinator.shell.job_files import printed
 from tasksprint.view.operations import JobSpec
 
-pytestmark = pytest.mark.cluster
-
 # The texts that the job's error must contain, for each mode of the misbehaving program.
 EXPECTED_ERRORS = {
     "crashes": ("SIGSEGV", "about to misbehave"),

@@ -10,8 +10,6 @@ from tests.waiting import TIMEOUT_S
 from tasksprint import CallFailed, Executor
 from tasksprint.executor.runtime import task_builder
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(scope="module")
 def executor():
@@ -30,18 +28,24 @@ def crash():
 
 
 def twice(executor, function):
-    time.sleep(0.1)  # The dependent calls must reach the cluster before this call hands its nested calls over.
     return sum(future.result() for future in [executor.submit(function), executor.submit(function)])
 
 
+def chain(executor, function, length):
+    """Return the futures of a call with nested calls, and of `length` calls that each depend on the one before."""
+    with executor._session.thread.lock:  # All reach the cluster together, before the first hands its nested calls over.
+        futures = [executor.submit(twice, executor, function)]
+        for _ in range(length):
+            futures.append(executor.submit(abs, futures[-1]))
+    return futures
+
+
 def test_a_chain_of_calls_waits_for_the_restarted_call(executor):
-    outer = executor.submit(twice, executor, slow_one)
-    assert executor.submit(abs, executor.submit(abs, outer)).result(TIMEOUT_S) == 2
+    assert chain(executor, slow_one, 2)[-1].result(TIMEOUT_S) == 2
 
 
 def test_a_chain_of_calls_fails_when_a_nested_call_crashes(executor):
-    outer = executor.submit(twice, executor, crash)
-    last = executor.submit(abs, executor.submit(abs, outer))
+    outer, _, last = chain(executor, crash, 2)
     assert isinstance(last.exception(TIMEOUT_S), CallFailed)
     assert last.task < outer.task + 20, "the calls should not be sent again and again"
 
@@ -61,7 +65,7 @@ def test_a_call_is_sent_again_if_it_fails_before_the_end_of_its_argument_is_know
             on_task_end(held.pop())
 
     monkeypatch.setattr(job, "_on_task_end", dependent_first)
-    assert executor.submit(abs, executor.submit(twice, executor, slow_one)).result(TIMEOUT_S) == 2
+    assert chain(executor, slow_one, 1)[-1].result(TIMEOUT_S) == 2
     assert reordered
 
 

@@ -25,7 +25,7 @@ from tests.waiting import wait_until_async
 
 from tasksprint.view.operations import JobSpec
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.faults
 Job = tuple[JobSpec, bytes]
 Verification = Callable[[], Awaitable[None]]
 REDUCES = 3

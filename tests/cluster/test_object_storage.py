@@ -19,7 +19,7 @@ from tests.peers.fetching import needed
 from tests.peers.store_proxy import store_proxy
 from tests.peers.stores import KEY, PUBLIC, s3_server
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 
 class Caller:

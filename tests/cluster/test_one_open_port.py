@@ -20,8 +20,6 @@ from tasksprint.transport import LinkError, dialer
 from tasksprint.wire import queries
 from tasksprint.wire.relay_messages import RelayRequest
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):

@@ -25,8 +25,6 @@ from tasksprint.dashboard.task_list import attempt_rows
 from tasksprint.dashboard.watch import ClusterWatcher
 from tasksprint.wire import queries, task_log
 
-pytestmark = pytest.mark.cluster
-
 HOST = os.uname().nodename
 PROGRAM = """
 import os, time
@@ -160,6 +158,7 @@ def test_a_refused_command_fails(cluster: TokenCluster) -> None:
             assert (done.returncode, done.stdout) == (1, ""), words
 
 
+@pytest.mark.faults
 def test_revoking_a_token_ends_the_job_of_its_executor(cluster: TokenCluster) -> None:
     dora = log_in(cluster, "submitter", "dora")
     (cluster.folder / "train.py").write_text(SCRIPT)
@@ -190,6 +189,7 @@ def test_revoking_a_user_stops_their_executor_and_commands(cluster: TokenCluster
     assert [token["state"] for token in tokens] == ["revoked", "valid"]
 
 
+@pytest.mark.faults
 def test_submit_waits_until_the_coordinator_is_back(cluster: TokenCluster) -> None:
     gate = cluster.folder / "outage"
     quick = "from tasksprint.cli.jobs.submit import submit; from tasksprint.cli.commands import run_program\n"
@@ -212,6 +212,7 @@ def test_submit_waits_until_the_coordinator_is_back(cluster: TokenCluster) -> No
     assert (cluster.folder / "gap-out" / "out.txt").read_text() == "the output"
 
 
+@pytest.mark.faults
 def test_jobs_says_when_outputs_are_damaged_or_offline(cluster: TokenCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TASKSPRINT_HOME", cluster.environment["TASKSPRINT_HOME"])
     with Cluster() as api:

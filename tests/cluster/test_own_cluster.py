@@ -12,8 +12,6 @@ from tasksprint.dashboard import timeline
 from tasksprint.worker import working_directory
 from tasksprint.worker.pickling import notices
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(scope="module")
 def cluster():

@@ -27,8 +27,6 @@ from tasksprint.executor.pool.pool import Pool
 from tasksprint.worker import running
 from tasksprint.worker.integrations.pool_functions import Chunk, StarChunk
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(scope="module")
 def pool():
@@ -243,6 +241,7 @@ def test_a_script_without_a_guard_runs_once_and_exits_quietly_with_unfinished_ca
     assert (done.returncode, done.stdout, done.stderr) == (0, "[2, 4]\n", "")
 
 
+@pytest.mark.faults
 def test_work_survives_a_killed_client_and_terminate_ends_the_job(tmp_path):
     async def scenario():
         async with running_cluster(tmp_path / "cluster", replicas=1, clients=2, slots=1, supervise=False) as harness:

@@ -22,7 +22,6 @@ from tasksprint.apps.roots import command, local, report
 from tasksprint.apps.roots.problem import Problem
 from tasksprint.view.operations import JobSpec
 
-pytestmark = pytest.mark.cluster
 DEMO = "sin(3*x)*cos(x/2)"
 TASKSPRINT = [sys.executable, "-m", "tasksprint", "run", "roots"]
 
@@ -44,6 +43,7 @@ async def answer(harness: ClusterHarness, job_id: str) -> bytes:
     return report.as_json(json.loads(outcome.values))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clients", [pytest.param(1, marks=pytest.mark.slow), 5])
 def test_the_output_does_not_depend_on_the_number_of_clients(clients: int, tmp_path: Path) -> None:
     """Populations migrate between cells in this problem. Five clients have more slots than there are cells."""
@@ -56,7 +56,7 @@ def test_the_output_does_not_depend_on_the_number_of_clients(clients: int, tmp_p
     uvloop.run(asyncio.wait_for(scenario(), TIMEOUT_S))
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 def test_the_output_is_unchanged_when_a_client_a_node_and_the_leader_are_killed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

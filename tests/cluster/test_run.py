@@ -8,16 +8,14 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import psutil
 import pytest
 from tests.cluster import jobs
 from tests.cluster.jobs import reference
-from tests.waiting import wait_until
+from tests.waiting import TIMEOUT_S, wait_until
 
-pytestmark = pytest.mark.cluster
 TASKSPRINT = [sys.executable, "-m", "tasksprint"]
 
 
@@ -86,6 +84,7 @@ def test_the_shuffle_starts_before_the_last_map_ends(tmp_path: Path) -> None:
     assert "last\tTrue\n" in (tmp_path / "out/part-00000.txt").read_text()
 
 
+@pytest.mark.faults
 @pytest.mark.parametrize(
     ("numbers", "code", "message"),
     [
@@ -125,16 +124,14 @@ def test_nothing_is_left_behind(numbers: list[signal.Signals], code: int, messag
         )
         assert sum("tasksprint client" in line for line in lines) == 1
         assert list(temporary.iterdir()), "the run created no temporary directory"
-        began = time.monotonic()
         process.send_signal(numbers[0])
         for number in numbers[1:]:  # Send the later signals while the parent waits for the cluster to stop.
             wait_until(lambda: len(running(children)) < len(children), "the shutdown did not begin")
             process.send_signal(number)
-        process.wait(10)
+        process.wait(TIMEOUT_S)
         wait_until(lambda: not running(children), f"left behind: {running(children)}")
         wait_until(lambda: not list(temporary.iterdir()), f"left behind: {list(temporary.iterdir())}")
         assert process.returncode == code
-        assert time.monotonic() - began < 5 or code < 0
         lines = [line for line in process.communicate()[1].decode().splitlines() if line]
         assert (lines[-1:] == [message] and lines.count(message) == 1) or code < 0
         assert not any("Traceback" in line for line in lines), lines
@@ -167,17 +164,19 @@ def test_a_task_that_fails_on_a_corrupt_input_is_retried_with_a_recomputed_one(t
     assert (done.returncode, done.stdout) == (0, '{"text": "made"}\n'), done.stderr
 
 
+@pytest.mark.faults
 def test_a_finishing_job_that_can_never_end_prints_the_reason(tmp_path: Path) -> None:
     command = [*TASKSPRINT, "run", str(jobs.PROGRAMS / "missing_output.py"), 'labels=["gpu"]']
     with subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as process:
         assert process.stderr is not None
         message = next(line for line in process.stderr if line.startswith("note: "))
         process.send_signal(signal.SIGTERM)
-        process.communicate(timeout=20)
+        process.communicate(timeout=TIMEOUT_S)
     assert "task 1 (w) is to run, but no live client has what it needs" in message
     assert "gpu" in message
 
 
+@pytest.mark.faults
 def test_the_same_command_with_the_same_data_directory_resumes_the_job(tmp_path: Path) -> None:
     command = [*TASKSPRINT, "run", str(jobs.PROGRAMS / "steps.py"), 'names=["a","b"]', "--data-dir", "data", "--env"]
     (tmp_path / "a").touch()

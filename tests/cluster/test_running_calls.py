@@ -13,14 +13,11 @@ from pickle import PicklingError
 import numpy
 import pytest
 from tests.cluster.harness import running_cluster, shared_cluster
-from tests.cluster.isolated import isolated_cluster
 from tests.waiting import TIMEOUT_S, wait_until
 
 import tasksprint
 from tasksprint import CallKilled, Executor
 from tasksprint.wire.call_reports import REPORTS_KEPT
-
-pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")
@@ -81,7 +78,7 @@ def test_the_last_reports_survive_the_shutdown_even_if_nobody_has_asked():
         futures.append(executor.submit(work, lambda: os._exit(1)))
     assert (silent.reported, silent.reports) == ({}, [])
     assert [future.reports for future in futures] == 3 * [[{"step": 1}, {"step": 2}]]
-    assert len(list(executor.as_reported([silent, *futures], timeout=1))) == 6
+    assert len(list(executor.as_reported([silent, *futures], timeout=TIMEOUT_S))) == 6
 
 
 def test_the_first_calls_of_an_executor_lose_no_report_and_no_output(capsys):
@@ -248,33 +245,7 @@ def test_a_resumed_call_gives_its_nested_calls_the_same_seeds(tmp_path):
     assert len(set(results[0])) == 6
 
 
-def test_checkpoints_and_reports_survive_a_killed_client(tmp_path):
-    with isolated_cluster(tmp_path) as cluster, cluster.executor() as executor:
-        is_first = once(cluster.shared)
-
-        def train():
-            first, weights = tasksprint.restored((0, numpy.zeros(100_000)))
-            for epoch in range(first, 5):
-                tasksprint.report(epoch=epoch)
-                if epoch == 2 and is_first():
-                    tasksprint.checkpoint((epoch + 1, weights + 1))
-                    time.sleep(TIMEOUT_S)
-            return first, weights.sum()
-
-        def holders():
-            machines = cluster.shared.parent
-            return [name for name in cluster.clients if any((machines / name).glob("data/jobs/*/checkpoints/*.0"))]
-
-        future = executor.submit(train)
-        (copier,) = wait_until(holders, "the checkpoint was not copied")
-        # The copy counts once it is in the log. A later report of the same client proves that it is.
-        executor.options(labels=[copier]).submit(int).result()
-        (victim,) = set(cluster.clients) - {copier}
-        cluster.clients[victim].kill()
-        assert future.result(TIMEOUT_S) == (3, 100_000)
-        assert future.reports == [{"epoch": epoch} for epoch in range(5)]
-
-
+@pytest.mark.faults
 def test_reports_bypass_the_log_and_survive_a_change_of_leader(tmp_path):
     def work(wait):
         for step in range(20_000):

@@ -11,7 +11,6 @@ from tests.waiting import TIMEOUT_S
 
 from tasksprint import Cluster, Executor
 
-pytestmark = pytest.mark.cluster
 JOB = """
 import os
 

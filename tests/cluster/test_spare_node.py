@@ -12,7 +12,7 @@ from tests.waiting import wait_until
 from tasksprint import Executor
 from tasksprint.sdk import inheritance
 
-pytestmark = [pytest.mark.cluster, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 
 
 def test_the_first_call_runs_in_the_spare_node_which_is_like_any_other():

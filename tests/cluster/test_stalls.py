@@ -14,7 +14,7 @@ from tests.cluster.harness import running_cluster
 from tasksprint.limits import CLIENT_TIMEOUT_MS
 from tasksprint.view.operations import JobSpec
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.faults
 
 SDK = ["@python", "-m", "tasksprint.sdk"]
 TASKS = 1_000  # The trace of this many tasks exceeds a pipe's capacity.

@@ -13,7 +13,7 @@ from tests.cluster import jobs
 from tests.cluster.harness import running_cluster
 from tests.waiting import TIMEOUT_S, wait_until_async
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.faults
 
 
 def test_a_client_that_was_declared_dead_comes_back_with_its_running_task(tmp_path: Path) -> None:

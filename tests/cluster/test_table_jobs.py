@@ -12,7 +12,7 @@ from tasksprint.executor.mapreduce import InputWarning
 
 pyarrow = pytest.importorskip("pyarrow")
 parquet = pytest.importorskip("pyarrow.parquet")
-pytestmark = pytest.mark.cluster
+
 
 source = random.Random(1)
 SALES = [(f"p{source.randrange(400)}", source.randrange(5), source.randrange(1_000)) for _ in range(3_000)]

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-import pytest
 import uvloop
 from tests.cluster import jobs
 from tests.cluster.harness import ClusterHarness, output_contents, running_cluster
@@ -21,8 +20,6 @@ from tasksprint.transport import Handlers, Identity, Link, connect_once
 from tasksprint.wire import messages as wire
 from tasksprint.wire.credentials import CLIENT, Holder, client_id
 from tasksprint.wire.token import Claims, Token, make_token, write
-
-pytestmark = pytest.mark.cluster
 
 
 def token(harness: ClusterHarness, name: str) -> Token:

@@ -22,8 +22,7 @@ from tests.waiting import TIMEOUT_S, wait_until_async
 
 from tasksprint.view import RULES
 
-# When slow tests are skipped, only the simulator covers upgrades.
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.faults
 CURRENT, NEXT = RULES.newest, RULES.newest + 1
 
 

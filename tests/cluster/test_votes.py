@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-import pytest
 import uvloop
 from tests.cluster import jobs
 from tests.cluster.harness import running_cluster
@@ -13,7 +12,6 @@ from tests.cluster.harness import running_cluster
 from tasksprint.limits import DISAGREEMENTS
 from tasksprint.native.nonce import GENESIS, GENESIS_NONCE, GENESIS_TARGET, search
 
-pytestmark = pytest.mark.cluster
 RANGES, SIZE = 12, 100_000
 
 

@@ -3,7 +3,7 @@
 import pytest
 from tests.compat.releases import Installation, checkout
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 SCRIPT = """
 import os, sys, tasksprint

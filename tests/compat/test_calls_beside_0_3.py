@@ -3,7 +3,7 @@
 import pytest
 from tests.compat.releases import mixed_cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 SCRIPT = """
 import sys, tasksprint

@@ -13,8 +13,6 @@ from tests.compat.releases import GOLDEN, RELEASES, Installation, unpack
 from tasksprint.local.cluster import free_ports
 from tasksprint.transport import parse_address
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(params=RELEASES)
 def version(request):

@@ -60,7 +60,6 @@ def test_a_node_leaves_the_saved_state_of_a_later_release_to_other_clients():
     assert "format version 2" in work.unfit
 
 
-@pytest.mark.cluster
 def test_a_named_actor_of_a_later_release_is_refused_and_stays(tmp_path, monkeypatch):
     with monkeypatch.context() as later, Executor(1, folder=tmp_path, name="work") as executor:
         later.setattr(steps, "VERSION", 2)

@@ -8,8 +8,6 @@ from random import Random
 import pytest
 from tests.compat.releases import Installation, checkout
 
-pytestmark = pytest.mark.cluster
-
 PROGRAM = """
 from tasksprint.apps.mapreduce import general
 from tasksprint.apps.mapreduce.general import Job, MapReduce

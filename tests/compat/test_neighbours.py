@@ -3,8 +3,6 @@
 import pytest
 from tests.compat.releases import PREVIOUS, Installation, checkout
 
-pytestmark = pytest.mark.cluster
-
 MODULE = """
 FACTOR = 1
 

@@ -7,8 +7,6 @@ import json
 import pytest
 from tests.compat.releases import Installation
 
-pytestmark = pytest.mark.cluster
-
 CANCEL = """
 import json, os, sys, time
 from tasksprint import Executor

@@ -16,10 +16,8 @@ from tasksprint.local.cluster import free_ports
 from tasksprint.view import RULES
 from tasksprint.wire.messages import StatusRequest
 
-pytestmark = pytest.mark.cluster
 
-
-@pytest.mark.slow
+@pytest.mark.faults
 def test_a_cluster_of_the_previous_release_is_upgraded_while_its_jobs_run(tmp_path):
     addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
     peers = ",".join(f"{number}={address}" for number, address in enumerate(addresses, 1))

@@ -84,7 +84,6 @@ def run_cached(folder: Path, release: Path | None, run: str) -> tuple[dict[str, 
     return tuple(json.loads(Installation(folder, release).python("cached.py").stdout).values())
 
 
-@pytest.mark.cluster
 @pytest.mark.slow
 @pytest.mark.parametrize("version", list(RELEASES)[1:])
 def test_the_cache_and_exceptions_of_a_release_are_found_wherever_the_code_lives(version, moved, tmp_path):
@@ -94,7 +93,6 @@ def test_the_cache_and_exceptions_of_a_release_are_found_wherever_the_code_lives
     assert run_cached(tmp_path, moved, "again") == (computed, ["LacksModule", "not_installed"])
 
 
-@pytest.mark.cluster
 @pytest.mark.slow
 def test_moved_code_writes_only_stored_names(moved, tmp_path):
     (moved / "src" / "sitecustomize.py").write_text(RECORD_NAMES)

@@ -24,7 +24,6 @@ def test_commands_options_and_python_names_of_every_release_remain():
     assert [(version, each) for version in RELEASES for each in surface.breaks(recorded(version, "surface"), now)] == []
 
 
-@pytest.mark.cluster
 @pytest.mark.slow  # The tests of each command check its JSON and exit codes.
 def test_json_fields_and_exit_codes_of_every_release_remain(tmp_path):
     with Installation(tmp_path, TASKSPRINT_TEST_WAITING=str(tmp_path / "waiting")) as installation:

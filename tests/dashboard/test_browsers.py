@@ -20,7 +20,7 @@ from tasksprint.storage.programs import pack_program
 from tasksprint.view.operations import JobSpec
 
 pytest.importorskip("uvicorn")
-pytestmark = [pytest.mark.cluster, pytest.mark.skipif(not browser.PATH, reason="Chromium is not installed")]
+pytestmark = [pytest.mark.integration, pytest.mark.skipif(not browser.PATH, reason="Chromium is not installed")]
 JAVASCRIPT = Path(__file__).resolve().parents[2] / "nodes" / "javascript"
 ARGUMENTS = {"begin": GENESIS_NONCE - 5_000, "end": GENESIS_NONCE + 5_000, "parts": 4}
 
@@ -33,6 +33,7 @@ def pages() -> Iterator[list[Browser]]:
         page.close()
 
 
+@pytest.mark.faults
 def test_two_pages_run_the_nonce_search(pages: list[Browser], tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_cluster(tmp_path / "cluster", clients=1) as harness:

@@ -18,7 +18,7 @@ from tests.waiting import wait_until_async
 from tasksprint.deploy.host import host_folder, stop_host
 from tasksprint.local.owned_host import OwnedHost
 
-pytestmark = [pytest.mark.slow, pytest.mark.cluster]
+pytestmark = pytest.mark.faults
 # The address differs for each pytest worker, so that parallel tests do not compete for the default port.
 OPTIONS = ["--listen", f"127.0.1.{1 + os.getpid() % 250}", "--client=--slots=0"]
 

@@ -18,7 +18,7 @@ from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Cluster, ClusterError, Executor
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.faults
 
 # There is at most one job. Its file is empty while it is pending, and then has its process id.
 COMMANDS = {

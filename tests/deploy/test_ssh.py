@@ -68,6 +68,7 @@ def machines(tmp_path: Path) -> FakeMachines:
     return FakeMachines(tmp_path)
 
 
+@pytest.mark.integration
 @shells
 def test_quoted_words_arrive_unchanged(shell: str) -> None:
     words = ["", "a, b", "it's", "a!b", "!!", "a\\\\b", "\\", "\\'", "%self", "=ls", "~", "é", "--x=$HOME"]
@@ -76,6 +77,7 @@ def test_quoted_words_arrive_unchanged(shell: str) -> None:
     assert subprocess.check_output([shell, "-c", command], text=True).splitlines() == words
 
 
+@pytest.mark.integration
 @shells
 @pytest.mark.parametrize(
     ("program", "remedy"),

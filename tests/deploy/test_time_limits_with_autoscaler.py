@@ -91,6 +91,7 @@ class Site:
 SEEDS = range(12)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_task_that_fits_into_a_new_allocation_succeeds(seed):
     site = Site(seed, [30, 60, 86, 99])
@@ -99,12 +100,14 @@ def test_a_task_that_fits_into_a_new_allocation_succeeds(seed):
     assert site.submitted <= 2 * (len(site.lengths_s) + site.interrupted.total()) + 2 * site.rules.minimum
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_task_that_is_too_long_fails_after_a_few_tries(seed):
     site = Site(seed, [LIMIT_S + 1])
     assert site.states == {FAILED} and max(site.interrupted.values()) < COUNTED_FROM + TIME_LIMIT_CHANCES
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_task_with_a_timeout_that_fits_is_never_interrupted(seed):
     site = Site(seed, [30, 70], timeout_ms=80_000)

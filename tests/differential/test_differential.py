@@ -5,8 +5,6 @@ import pytest
 from tests.cluster.isolated import PROJECT, isolated_cluster
 from tests.differential.comparison import differences, generate
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):

@@ -10,7 +10,6 @@ from tests.cluster.isolated import isolated_cluster
 from tests.differential.comparison import TIMEOUT_S
 from tests.differential.pool_programs import generate
 
-pytestmark = pytest.mark.cluster
 CASES = 80
 
 

@@ -23,7 +23,7 @@ FIRST_PAGES = (PROJECT / "README.md", PROJECT / "docs" / "start" / "script.md")
 INSTALLATION = re.compile(r"python3 -m venv \S+ && \S+ install \. &&\s+\.venv/bin/")
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 @pytest.mark.timeout(TIMEOUT_S)
 @pytest.mark.parametrize(
     "page",

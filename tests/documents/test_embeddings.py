@@ -15,7 +15,7 @@ from tests.documents.user import TIMEOUT_S, run
 
 import tasksprint
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 FOLDER = Path(__file__).resolve().parents[2] / "examples" / "embeddings"
 SENTENCES = (FOLDER / "sentences.txt").read_text().splitlines()
 TOLERANCE = 1e-5  # Padding changes the order in which the model adds numbers.

@@ -13,7 +13,7 @@ from tests.documents.user import run
 PROJECT = Path(__file__).resolve().parents[2]
 EXAMPLES = sorted(path.parent.name for path in PROJECT.glob("examples/*/expected.txt"))
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.integration
 
 
 def first_command(document):

@@ -11,7 +11,7 @@ from tests.documents.user import run
 import tasksprint
 
 pytest.importorskip("sklearn")
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 SCRIPT = Path(__file__).resolve().parents[2] / "examples" / "halving" / "halving.py"
 
 

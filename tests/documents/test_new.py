@@ -13,7 +13,7 @@ from tests.documents.user import run
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.setup.new import PROJECTS, new
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.integration
 NEEDED = {"python": "sh", "javascript": "node", "c": "cc", "shell": "awk"}
 
 

@@ -7,7 +7,10 @@ from pathlib import Path
 import pytest
 from tests.documents.user import run
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.skipif(not find_spec("torch"), reason="needs torch")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not find_spec("torch"), reason="needs torch"),
+]
 SCRIPT = Path(__file__).resolve().parents[2] / "examples" / "parameter_server" / "train.py"
 
 

@@ -62,7 +62,7 @@ def test_every_json_field_in_the_status_modules_is_documented():
     assert (names | codes) - documented("json-output.md") == set()
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_every_json_field_that_the_commands_print_is_documented(tmp_path, home):
     (tmp_path / "words.txt").write_text("one two two\n")
     run(["tasksprint", "submit", "wordcount", "words.txt", "--name", "reference"], tmp_path, home)

@@ -4,6 +4,8 @@ import ast
 from functools import cache
 from pathlib import Path
 
+import pytest
+
 import tasksprint.executor
 
 PACKAGE = Path(tasksprint.executor.__file__).parent
@@ -41,6 +43,7 @@ def attributes(cls):
     return {node.attr for node in stored if is_own(node)} | set(fields)
 
 
+@pytest.mark.integration
 def test_no_class_has_many_attributes():
     every = [cls for tree in trees().values() for cls in classes(tree)]
 
@@ -53,6 +56,7 @@ def test_no_class_has_many_attributes():
     assert [(name, count) for name, count in counts if count > ATTRIBUTES_MAX] == []
 
 
+@pytest.mark.integration
 def test_private_members_are_used_only_in_the_module_of_their_class():
     """A class may use those of its other instances, and a function those of a class beside it."""
     found = []

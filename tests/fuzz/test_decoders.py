@@ -24,6 +24,7 @@ def target(name: str) -> Target:
     return TARGETS[name]()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", TARGETS)
 @settings(max_examples=20, deadline=None)
 @given(seed=st.integers(0, 1 << 32), noise=st.binary(max_size=100))

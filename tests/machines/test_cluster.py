@@ -22,7 +22,6 @@ from tests.waiting import wait_until
 
 from tasksprint.api.status import client_names
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 TASKS = 6
 CLOCK = """
 #define _GNU_SOURCE

@@ -17,8 +17,6 @@ from tests.machines.hosts import Host, Network
 from tests.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.cluster,
     pytest.mark.timeout(600),
     pytest.mark.skipif(not importlib.util.find_spec("dask_jobqueue"), reason="needs dask-jobqueue"),
 ]

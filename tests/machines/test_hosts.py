@@ -7,11 +7,9 @@ import sys
 from pathlib import Path
 
 import psutil
-import pytest
 from tests.machines.hosts import Host, Network
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 DIAL = """
 import socket, sys
 try:

@@ -13,8 +13,6 @@ from tests.waiting import wait_until
 
 MISSING = [name for name in (*PROGRAMS, "openssl", "setpriv") if shutil.which(name) is None]
 pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.cluster,
     pytest.mark.timeout(600),
     pytest.mark.skipif(bool(MISSING), reason=f"needs {', '.join(MISSING)}"),
 ]

@@ -11,8 +11,6 @@ from tests.machines.multi_host_cluster import MultiHostCluster
 from tests.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.cluster,
     pytest.mark.skipif(shutil.which("nft") is None, reason="needs nft (nftables)"),
 ]
 

@@ -13,8 +13,6 @@ from tests.waiting import wait_until
 
 SYSTEMD, GROUPS = Path("/lib/systemd/systemd"), Path("/sys/fs/cgroup/systemd")
 pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.cluster,
     pytest.mark.skipif(not SYSTEMD.exists(), reason="needs systemd"),
     pytest.mark.skipif(not GROUPS.is_dir(), reason="needs a separate cgroup hierarchy for systemd"),
 ]

@@ -21,8 +21,6 @@ from tests.machines.ssh_server import ANY_SERVER, SSHD, create_keys, start_sshd
 from tests.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.cluster,
     pytest.mark.timeout(900),
     pytest.mark.skipif(not all([*map(shutil.which, ("slurmctld", "nft")), SSHD]), reason="needs Slurm, nft, sshd"),
 ]

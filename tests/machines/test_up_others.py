@@ -9,7 +9,7 @@ import sys
 import pytest
 from tests.machines.hosts import Host, Network
 
-pytestmark = [pytest.mark.slow, pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 TIMEOUT_S = 300
 
 

@@ -16,8 +16,6 @@ from tests.machines.slurm_site import TIMEOUT_S, start_slurm
 from tests.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.cluster,
     pytest.mark.timeout(600),
     pytest.mark.skipif(shutil.which("slurmctld") is None, reason="needs Slurm"),
 ]

@@ -10,8 +10,6 @@ from tests.machines.hosts import Network
 from tests.machines.ssh_server import ANY_SERVER, SSHD, create_keys, start_sshd
 
 pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.cluster,
     pytest.mark.skipif(SSHD is None, reason="needs sshd (openssh-server)"),
 ]
 TIMEOUT_S = 200

@@ -27,6 +27,7 @@ def ends_of_rows(text):
     return ends or [0]
 
 
+@pytest.mark.integration
 @implementations
 @settings(max_examples=500)
 @given(st.lists(st.sampled_from(["a", "]", '"', '""', "\n", "\r", '"a\n"', '"]'])).map("".join))

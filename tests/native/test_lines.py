@@ -15,6 +15,7 @@ def test_the_interface_uses_the_compiled_module():
     assert lines.COMPILED and lines.Lines is _lines.Lines
 
 
+@pytest.mark.integration
 @given(st.lists(st.tuples(shown | st.just("\udcff"), shown | st.lists(shown))))
 def test_lines_are_what_python_prints(pairs):
     wanted = "".join(f"{key}\n" if value is None else f"{key}\t{value}\n" for key, value in pairs)

@@ -71,6 +71,7 @@ def test_a_hit_is_found_at_every_position_in_a_batch(kernel, exact):
     assert nonce.search(header, solved + 1, exact, target, kernel=kernel) == ([], exact)
 
 
+@pytest.mark.integration
 def test_every_alignment_and_length(kernel):
     reference = reference_search(HEADER, 1000, 120, EASY).hits
     assert len(reference) > 3
@@ -113,6 +114,7 @@ def test_targets_of_every_size(kernel, power):
         assert nonce.search(HEADER, 12345, 300, target, kernel=kernel) == reference_search(HEADER, 12345, 300, target)
 
 
+@pytest.mark.integration
 def test_a_long_range_crosses_chunks(kernel):
     start, count, target = 3_000_000_007, 30_001, (1 << 256) >> 9
     wanted = reference_search(HEADER, start, count, target)
@@ -133,6 +135,7 @@ def test_a_search_that_reached_max_hits_can_be_resumed(kernel):
     assert hits == reference_search(HEADER, 9, 2_000, EASY, max_hits=2_000).hits
 
 
+@pytest.mark.integration
 def test_more_hits_than_fit_in_one_buffer_are_returned(kernel):
     count = 9000
     found = nonce.search(HEADER, 50, count, 1 << 256, kernel=kernel, max_hits=count + 1)
@@ -187,6 +190,7 @@ def test_a_set_stop_byte_prevents_the_search(kernel):
     assert nonce.search(HEADER, 0, 1 << 32, 0, kernel=kernel, stop=bytearray(b"\x01")) == ([], 0)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("target", [0, 1 << 256], ids=["no hits", "all hits"])
 def test_another_thread_can_stop_a_search(kernel, target):
     """The search releases the GIL, so this thread can set the flag, and it ends soon afterwards."""

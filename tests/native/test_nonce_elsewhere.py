@@ -60,6 +60,7 @@ def test_an_old_x86_cpu_uses_only_the_portable_kernel(tmp_path):
         assert outcome == {"portable": True}
 
 
+@pytest.mark.slow
 def test_under_sanitizers(tmp_path):
     compiler = shutil.which("gcc")
     if not compiler:
@@ -69,6 +70,7 @@ def test_under_sanitizers(tmp_path):
         assert outcome == {name: True for name in nonce.kernels() if name != "python"}
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(platform.machine() != "x86_64" or not shutil.which("gcc"), reason="needs gcc on x86-64")
 def test_the_128_bit_kernel_has_no_avx_instruction(tmp_path):
     """Some CPUs run the SHA instructions a hundred times slower beside 256-bit AVX instructions."""

@@ -79,6 +79,7 @@ def test_counts_do_not_depend_on_block_boundaries(text, cuts):
         assert counter.parts(3) == counted(implementation, text, 3)
 
 
+@pytest.mark.integration
 @settings(max_examples=200, deadline=None)
 @given(st.lists(st.one_of(texts, st.text(max_size=200))), st.one_of(st.none(), st.text("ab ,\n\0", min_size=1)))
 def test_words_are_counted_in_texts_and_bytes(given_texts, separators):
@@ -106,6 +107,7 @@ def test_count_words_accepts_a_single_string_and_only_ascii_separators():
             list(pieces.count_words("a", separators))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("length", [1, 7, 8, 9, 14, 15, 16, 17, 31, 32, 63, 64, 65, 255, 256, 65_535, 65_536, 3 << 20])
 def test_words_of_every_length_are_counted_at_every_offset(implementation, length):
     word = bytes(1 + i % 8 for i in range(length))

@@ -146,6 +146,7 @@ def test_range_and_custom_partitioning(implementation):
         implementation.Records(2, partition=lambda key, parts: 7).add([(1, 1)])
 
 
+@pytest.mark.integration
 @given(st.lists(st.lists(st.tuples(simple, simple), max_size=12), max_size=6), st.booleans())
 @settings(max_examples=150)
 def test_merging_sorted_runs_equals_sorting_all_records(runs, by_value):
@@ -208,6 +209,7 @@ def test_a_column_of_lines_is_the_key(implementation, separator):
         assert unpacked(read(collected)) == wanted
 
 
+@pytest.mark.integration
 @given(st.lists(st.lists(st.tuples(texts, st.sampled_from("ab")), max_size=12), max_size=4))
 @settings(max_examples=100)
 def test_unique_removes_duplicate_pairs(runs):
@@ -223,6 +225,7 @@ def test_unique_removes_duplicate_pairs(runs):
         assert sorted(found) == wanted
 
 
+@pytest.mark.integration
 @given(st.lists(st.lists(st.tuples(st.sampled_from("abc"), whole), max_size=6), max_size=6), st.data())
 @settings(max_examples=100)
 def test_joined_keys_are_those_that_every_input_has(runs, data):
@@ -294,6 +297,7 @@ def test_groups_distinguish_equal_keys_of_different_types(implementation):
     assert (len(groups), groups.values, list(groups)) == (0, 0, [])
 
 
+@pytest.mark.integration
 @given(st.lists(st.tuples(st.text("ab", max_size=17) | texts | whole, simple), max_size=60))
 @settings(max_examples=200)
 def test_groups_have_all_values_in_order(pairs):

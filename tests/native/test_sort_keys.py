@@ -57,6 +57,7 @@ def as_python_groups(keys):
     return [(first, [number for number, key in enumerate(keys) if key == first]) for first in firsts]
 
 
+@pytest.mark.integration
 @given(st.one_of(*(st.lists(each, max_size=12) for each in [*ordered, numbers, numbers])))
 @settings(max_examples=300, derandomize=True)
 def test_keys_are_grouped_and_ordered_as_in_python(keys):

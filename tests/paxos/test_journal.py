@@ -90,6 +90,7 @@ def run_until_power_cut(folder: Path, power: Power, steps: int) -> tuple[SingleV
     return voter, gone
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", SYNCERS)
 def test_no_chosen_entry_is_lost_if_power_fails_during_a_rotation_with_concurrent_writes(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -18,6 +18,7 @@ from tasksprint.paxos.rejoin import BALLOTS_BEYOND
 # --- The first start ---
 
 
+@pytest.mark.integration
 def test_a_new_cluster_starts_once_all_voters_are_running() -> None:
     cluster = Cluster()
     cluster.start(1, 2)
@@ -47,6 +48,7 @@ def test_a_cluster_of_one_starts_immediately() -> None:
 # --- A lost disk ---
 
 
+@pytest.mark.integration
 def test_an_entry_chosen_by_two_voters_survives_the_loss_of_one_of_their_disks() -> None:
     cluster = Cluster()
     cluster.start(1, 2, 3)
@@ -132,6 +134,7 @@ def test_the_debt_survives_a_restart_and_a_snapshot() -> None:
     assert not any(isinstance(record, Owes) for record in paid.acceptor.compact(0))
 
 
+@pytest.mark.integration
 def test_two_lost_disks_of_three_are_not_mistaken_for_a_first_start() -> None:
     cluster = Cluster()
     cluster.start(1, 2, 3)
@@ -292,6 +295,7 @@ def two_voters_and_a_new_member() -> tuple[Cluster, int, int]:
     return cluster, first, other
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_copy", [False, True])
 def test_one_of_two_voters_waits_for_a_member_that_it_may_have_promoted(is_copy: bool) -> None:
     cluster, lost, behind = two_voters_and_a_new_member()
@@ -414,6 +418,7 @@ def test_a_leader_ignores_late_messages_from_before_the_disk_was_lost() -> None:
     assert leader.decided < index
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("count", [3, 5])
 @pytest.mark.parametrize("is_copy", [False, True])
 def test_an_entry_that_is_committed_after_an_answer_survives(count: int, is_copy: bool) -> None:
@@ -493,6 +498,7 @@ def test_a_disk_that_rejoined_before_the_first_election_is_not_empty_at_its_next
     assert not restarted.rejoining.is_new
 
 
+@pytest.mark.integration
 def test_a_voter_that_may_have_removed_the_only_other_one_cannot_refill_its_disk_from_it() -> None:
     cluster = Cluster(2)
     kept, removed = cluster.begin()

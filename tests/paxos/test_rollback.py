@@ -74,6 +74,7 @@ def test_a_follower_that_lacks_the_entry_can_prove_an_older_rollback():
     finish(cluster, leader)
 
 
+@pytest.mark.integration
 def test_a_follower_keeps_its_evidence_across_a_restart_and_can_prove_it_against_the_leader():
     cluster = Cluster()
     leader, other, behind = cluster.begin()
@@ -172,6 +173,7 @@ def grown_from_one(learners_in_copy=0, count=3):
     return cluster
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("trusted", [True, False])
 @pytest.mark.parametrize("learners_in_copy", [0, 1, 2])
 @pytest.mark.parametrize("others", ["start later", "run", "start together"])
@@ -203,6 +205,7 @@ def test_an_old_only_voter_yields_and_nothing_of_its_history_spreads(trusted, le
     assert cluster.committed[1][-3:] == [b"acknowledged", b"recorded", b"more"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("learners_in_copy", [0, 1])
 def test_an_only_voter_waits_while_a_member_without_a_vote_has_a_later_state(learners_in_copy):
     cluster = grown_from_one(learners_in_copy, count=2)

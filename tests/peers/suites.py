@@ -22,7 +22,7 @@ from pathlib import Path
 from types import ModuleType
 
 from tests.cluster.isolated import PROJECT, isolated_cluster
-from tests.peers.fetching import SWITCH, download_once
+from tests.peers.fetching import download_once
 
 JOBLIB_EXCLUDED = (
     "back_compat_backend",  # It uses a backend that the test module registers only in its own process.
@@ -62,8 +62,6 @@ def python_tests() -> ModuleType | str:
     if importlib.util.find_spec(name) is None:
         places = [Path(sysconfig.get_path("stdlib")) / "test", Path("/usr/lib/python3.11/test")]
         if not any((place / "test_concurrent_futures.py").exists() for place in places):
-            if os.environ.get(SWITCH) != "1":
-                return f"CPython's executor tests would be downloaded: run pytest with {SWITCH}=1"
             folder = download_once("python-tests")
             if isinstance(folder, str):
                 return folder
@@ -87,8 +85,6 @@ def python_pool_tests() -> ModuleType | str:
     """Return CPython's module `test._test_multiprocessing`, or the reason why it is unavailable."""
     if sys.version_info[:2] != (3, 11):
         return "CPython's pool tests are only run on Python 3.11"
-    if os.environ.get(SWITCH) != "1":
-        return f"CPython's pool tests are slow: run pytest with {SWITCH}=1"
     # A downloaded copy would not do, because the workers must import the module too.
     if not Path(sysconfig.get_path("stdlib"), "test", "_test_multiprocessing.py").exists():
         return "this Python is installed without its own tests"
@@ -133,10 +129,10 @@ def _selection(chosen: str, excluded: Sequence[str]) -> list[str]:
 
 
 def run_cpython(chosen: str, words: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
-    """Run those tests of tests/cluster/test_suites.py that match the expression `chosen`."""
+    """Run those tests of tests/peers/test_suites.py that match the expression `chosen`."""
     with tempfile.TemporaryDirectory() as name:
-        tests = [f"{PROJECT}/tests/cluster/test_suites.py", "-k", chosen]
-        return run(Path(name), [*tests, *words], {SWITCH: "1"})
+        tests = [f"{PROJECT}/tests/peers/test_suites.py", "--tier", "slow", "-k", chosen]
+        return run(Path(name), [*tests, *words], {})
 
 
 def run_joblib(words: Sequence[str] = (), chosen: str = "tasksprint") -> subprocess.CompletedProcess[str]:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from tests.loops import Play
 from tests.programs.witness import Watched, gone
+from tests.waiting import TIMEOUT_S
 
 from tasksprint.apps.commands.spawn import Spawner
 from tasksprint.limits import CHILD_BUFFER_BYTES, MIB
@@ -78,7 +79,8 @@ def test_nice_is_relative_to_the_parent_and_also_applies_to_the_autogroup(
     async def scenario() -> None:
         cat = Watched(["cat"], tmp_path, processes, nice=nice)
         assert os.getpriority(os.PRIO_PROCESS, cat.child.pid) == wanted
-        async with asyncio.timeout(20):  # The kernel allows ten autogroup changes per second for the whole machine.
+        # The kernel allows ten autogroup changes per second for the whole machine.
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 autogroup = autogroup_of(cat.child.pid)
                 if not autogroup or autogroup.endswith(f"nice {wanted}\n"):
@@ -209,6 +211,7 @@ GREEDY = "import sys\nfor line in sys.stdin:\n    try:\n        bytearray(int(li
 GREEDY += "    except MemoryError:\n        print('no', flush=True)\n"
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux can limit a running process")
 def test_a_memory_limit_applies_until_it_is_lifted(play: Play, processes: Processes, tmp_path: Path) -> None:
     async def scenario() -> None:
@@ -355,7 +358,7 @@ def test_a_killed_reaper_is_restarted(tmp_path: Path) -> None:
     reaper.add(sleepers[2].pid)
     reaper.remove(sleepers[1].pid)
     reaper.close()
-    assert sleepers[0].wait(10) == sleepers[2].wait(10) == -9
+    assert sleepers[0].wait(TIMEOUT_S) == sleepers[2].wait(TIMEOUT_S) == -9
     assert sleepers[1].poll() is None
     sleepers[1].kill()
     sleepers[1].wait()

@@ -19,6 +19,8 @@ from tasksprint.programs.private import remember, remembered
 from tasksprint.programs.processes import SystemProcesses
 from tasksprint.programs.sandbox import BWRAP, KEYS, NoSandbox, Sandbox
 
+pytestmark = pytest.mark.integration
+
 NO_PROCESS = 1 << 30
 
 

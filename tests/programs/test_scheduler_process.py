@@ -89,6 +89,7 @@ def test_a_large_line_is_read_in_steps(
     play(scenario())
 
 
+@pytest.mark.integration
 def test_a_large_answer_arrives_in_parts_and_can_be_paused(play: Play, processes: Processes, tmp_path: Path) -> None:
     """Twenty thousand `start_task` actions are enough to fill the pipe."""
 

@@ -57,6 +57,7 @@ class N(Node):
     talk_to(source, "node", story)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("body", "error"),
     [

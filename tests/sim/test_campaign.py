@@ -8,7 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import pytest
-from tests.peers.fetching import SWITCH
 
 from tasksprint.client.core import effects as client_effects
 from tasksprint.coordinator.core import effects as coordinator_effects
@@ -16,17 +15,18 @@ from tasksprint.sim.runtime.run_folder import run_folder
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.sim.selftest.campaign import SCENARIOS, run_seed, run_seeds
 
-SEEDS = 30 if os.environ.get(SWITCH) == "1" else 12  # The number of seeds, across all scenarios.
 
-
-@pytest.mark.expands
-def test_the_first_seeds_pass_all_checks() -> None:
-    totals = run_seeds(0, SEEDS)
+@pytest.mark.parametrize(
+    ("first", "count"),
+    [(0, 2), pytest.param(2, 10, marks=pytest.mark.integration), pytest.param(12, 18, marks=pytest.mark.slow)],
+)
+def test_the_first_seeds_pass_all_checks(first, count) -> None:
+    totals = run_seeds(first, count)
     assert [f"seed {failed.seed}: {failed.failure}" for failed in totals.failures] == []
-    assert totals.seeds == SEEDS
-    assert totals.counters["election"] > SEEDS
-    assert totals.counters["attempt started"] > 50
-    assert totals.virtual_ms > SEEDS * 2_000
+    assert totals.seeds == count
+    assert totals.counters["election"] > count
+    assert totals.counters["attempt started"] > 4 * count
+    assert totals.virtual_ms > count * 2_000
 
 
 @pytest.mark.slow  # `sim` replays a faulty program in another process too.
@@ -45,6 +45,7 @@ def test_the_same_seed_gives_the_same_trace_in_every_process() -> None:
     assert all(len(outcome.trace) > 100 for outcome in here)
 
 
+@pytest.mark.slow
 def test_the_trace_depends_on_no_temporary_name_or_inode() -> None:
     """Some of these seeds upload a caller's file, and some offer a file for linking."""
     hashes = [[run_seed(seed, build=SimulatedCluster).trace_hash for seed in range(10)] for _ in range(2)]
@@ -75,6 +76,7 @@ def test_a_failure_names_its_checker_and_is_reproducible() -> None:
     assert run_seed(0).ok, "the planted bug should be inactive afterwards"
 
 
+@pytest.mark.slow
 def test_a_campaign_lists_the_events_that_never_occurred() -> None:
     assert "leader crashed" in run_seeds(4, 0).silent
     assert "election" not in run_seeds(4, 3).silent

@@ -81,6 +81,7 @@ def test_an_exemption_names_a_test(exemption):
     assert f"def {name}" in (Path(__file__).parents[1] / file).read_text()
 
 
+@pytest.mark.integration
 def test_a_run_that_loses_most_disks_is_safe_and_counted():
     for seed in range(100):
         outcome = run_seed(seed, about=("agreement", "majority of disks lost"))

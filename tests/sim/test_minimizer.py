@@ -48,6 +48,7 @@ def test_a_fault_draws_the_same_numbers_whichever_others_are_left_out():
     assert draws({"fault#7"}) == [draws(None)[6]]
 
 
+@pytest.mark.integration
 def test_aimed_faults_hit_rare_moments_more_often_than_frequent_ones():
     hits = []
     for seed in range(100):

@@ -23,6 +23,7 @@ def failures(about, seeds):
     return (outcome for seed in range(seeds) if not (outcome := run_seed(seed, build=PaxosSimulation, about=about)).ok)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("bug", BUGS)
 def test_the_simulator_finds_the_bug(bug, monkeypatch):
     kind, name, replacement, about = BUGS[bug]

@@ -65,6 +65,7 @@ def test_a_bundled_program_gives_the_same_answer_in_every_seed(words: list[str],
     assert re.search(r"^ +(leader crashed|leader paused|connection reset) ", done.stdout, re.MULTILINE), "faults"
 
 
+@pytest.mark.slow
 def test_a_faulty_program_is_detected_and_replays_in_another_process(tmp_path: Path) -> None:
     (tmp_path / "longest.py").write_text(WRONG)
     done = simulated("longest.py", "--args", '{"tasks": 20}', "--seeds", "2", folder=tmp_path, hashes="1")
@@ -80,6 +81,7 @@ def test_a_faulty_program_is_detected_and_replays_in_another_process(tmp_path: P
     assert f"trace hash {seen[2]}" in traced.stdout
 
 
+@pytest.mark.slow
 def test_clients_have_the_slots_and_labels_that_the_job_needs(tmp_path: Path) -> None:
     wide = WRONG.replace('keys=["length"]', 'keys=["length"], cores=4, labels=["gpu"]')
     wide = wide.replace("(Scheduler)", "(Scheduler, ordered=True)").replace("list(self.names)", "sorted(self.names)")
@@ -92,6 +94,7 @@ def test_clients_have_the_slots_and_labels_that_the_job_needs(tmp_path: Path) ->
     assert "no live client has what it needs: 4 slots and the labels gpu" in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "code", "expected"),
     [

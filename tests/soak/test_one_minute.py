@@ -1,4 +1,4 @@
-"""One minute of the soak test, for CI."""
+"""One minute of the soak test."""
 
 import subprocess
 import sys
@@ -10,11 +10,11 @@ from tests.soak.faults import FAULTS
 from tests.soak.hosts import unsupported_reason
 from tests.soak.run import PROJECT
 
+pytestmark = pytest.mark.faults
+
 LONG_FAULTS = {"outage", "upgrade"}  # Either would take up most of the minute.
 
 
-@pytest.mark.slow
-@pytest.mark.cluster
 @pytest.mark.timeout(1_500)  # The run has its own deadlines, after which it explains what has stalled.
 def test_a_minute_of_faults_changes_no_answer(tmp_path):
     if why := unsupported_reason():

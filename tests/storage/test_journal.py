@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 import uvloop
 from tests.storage.harness import JournalHarness, Power, recovered
+from tests.waiting import TIMEOUT_S
 
 from tasksprint.storage import (
     Corrupt,
@@ -97,7 +98,7 @@ def test_callbacks_run_on_the_event_loop_with_a_real_disk(
         log.start(loop, on_durable, done.set_exception)
         log.append(1, [b"a"])
         log.append(2, [b"b"])
-        await asyncio.wait_for(done, 10)
+        await asyncio.wait_for(done, TIMEOUT_S)
         assert set(thread) == {threading.main_thread()}
         log.append(3, [b"c"])
         log.close()

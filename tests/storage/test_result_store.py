@@ -7,6 +7,7 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
+from tests.waiting import TIMEOUT_S
 
 from tasksprint import limits
 from tasksprint.codec import DIGEST_BYTES
@@ -191,8 +192,8 @@ def test_dropping_does_not_wait_for_the_file_system(tmp_path: Path) -> None:
     store = ResultStore(tmp_path / "results", 1_000)
     busy, release = threading.Event(), threading.Event()
     # Simulate a slow file system by blocking the remover's thread.
-    store.remover._thread.submit(lambda: (busy.set(), release.wait(20)))
-    assert busy.wait(20)
+    store.remover._thread.submit(lambda: (busy.set(), release.wait(TIMEOUT_S)))
+    assert busy.wait(TIMEOUT_S)
     made = made_file(tmp_path, 7, 1, b"f")
     store.put("job", 7, 1, result(f=made))
     run_steps(store.drop_job("job"))
@@ -229,7 +230,7 @@ def test_a_slow_disk_blocks_only_above_twice_the_memory_limit(tmp_path: Path, mo
 
     def slow(path: Path, data: bytes) -> int:
         if threading.current_thread() is not threading.main_thread():
-            assert release.wait(20)
+            assert release.wait(TIMEOUT_S)
         written.append(path)
         return write(path, data)
 

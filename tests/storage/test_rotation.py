@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from tests.storage.harness import JournalHarness, Power, recovered
+from tests.waiting import TIMEOUT_S
 
 from tasksprint.snapshot_chunks import SnapshotChunks, as_chunks
 from tasksprint.storage import Corrupt, Journal, snapshots
@@ -164,7 +165,7 @@ def test_a_snapshot_installed_during_a_rotation_wins(tmp_path: Path, monkeypatch
     gate, real = threading.Event(), snapshots.write
 
     def slow(*arguments: Any) -> snapshots.Table:
-        assert arguments[4] != 5 or gate.wait(10)
+        assert arguments[4] != 5 or gate.wait(TIMEOUT_S)
         return real(*arguments)
 
     monkeypatch.setattr(snapshots, "write", slow)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.waiting import TIMEOUT_S
 
 from tasksprint import File
 from tasksprint.apps.files.copies import MANIFEST
@@ -121,7 +122,7 @@ def run_scenario(
 ) -> None:
     async def main() -> None:
         submitted = SubmittedFiles(cluster, grouped(listed(str(cluster.folder / "texts"))), "count")  # type: ignore[arg-type]
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(TIMEOUT_S):
             try:
                 await asyncio.gather(submitted.settle(), *([meanwhile()] if meanwhile else []))
                 await scenario(submitted)

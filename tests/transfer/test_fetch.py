@@ -92,6 +92,7 @@ def test_value_stored_on_disk_arrives_as_a_value(play: Play, tmp_path: Path) -> 
     run_scenario(play, scenario)
 
 
+@pytest.mark.integration
 def test_many_large_pieces_share_a_connection_with_a_smaller_buffer(
     play: Play, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -123,6 +124,7 @@ def test_many_large_pieces_share_a_connection_with_a_smaller_buffer(
     run_scenario(play, scenario)
 
 
+@pytest.mark.integration
 def test_small_pieces_do_not_wait_for_large_ones_to_end(play: Play, tmp_path: Path) -> None:
     ends: list[str] = []
 
@@ -173,6 +175,7 @@ def test_long_idle_connection_does_not_time_out(play: Play, monkeypatch: pytest.
     run_scenario(play, scenario)
 
 
+@pytest.mark.integration
 def test_cancelled_fetch_stops_the_transfer(play: Play, tmp_path: Path) -> None:
     async def scenario(supplier: Supplier, fetcher: Fetcher) -> None:
         supplier.pieces = {"large": file(tmp_path / "large", noise(200 * limits.CHUNK_BYTES)), "b": value(b"2")}

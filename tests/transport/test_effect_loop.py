@@ -7,6 +7,7 @@ import itertools
 from collections.abc import Callable, Iterator
 
 import pytest
+from tests.waiting import TIMEOUT_S
 
 from tasksprint.transport import effect_loop
 from tasksprint.transport.effect_loop import EffectLoop
@@ -211,7 +212,7 @@ def test_the_core_is_advanced_even_while_effects_are_always_pending() -> None:
         seconds = itertools.count()  # Each effect takes longer than TURN_MS.
         effects = EffectLoop({str: lambda effect: None}, clock=lambda: next(seconds))
         effects.begin(core)
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(TIMEOUT_S):
             await advanced.wait()
         effects.close()
 

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 import uvloop
 from tests.transport.user import User, identity
+from tests.waiting import TIMEOUT_S
 
 from tasksprint.transport import Dialer, Handlers, LinkError, Server, connect_once, dialer
 
@@ -98,7 +99,7 @@ def test_failed_reconnects_leave_no_reference_cycles(monkeypatch: pytest.MonkeyP
 
 def run_without_collection(check: Callable[[], Awaitable[None]]) -> None:
     async def guarded() -> None:
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(TIMEOUT_S):
             await check()
 
     gc.disable()

@@ -15,12 +15,14 @@ from tests.sampling import sampled
 from tests.view.random_play import FOUND, play, shrink_limits
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", [*FOUND, *sampled(range(40), 5)])
 def test_replicas_agree_on_random_operations(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     shrink_limits(seed, monkeypatch)
     play(seed)
 
 
+@pytest.mark.integration
 def test_the_state_does_not_depend_on_the_hash_seed() -> None:
     """Run the same operations in processes with different values of PYTHONHASHSEED."""
     code = "from tests.view.random_play import play; print(play(4242, 150).hex())"

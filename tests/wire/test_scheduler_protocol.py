@@ -131,6 +131,7 @@ def test_events_carry_raw_values() -> None:
     ]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("actions", "error"),
     [

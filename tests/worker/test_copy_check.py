@@ -185,6 +185,7 @@ def test_numpy():
     assert lost(values) == [".value"]
 
 
+@pytest.mark.integration
 def test_pandas():
     pandas = pytest.importorskip("pandas")
     frame = pandas.DataFrame({"a": [1, 2], "b": [0.5, None], "c": ["x", None], "d": pandas.Categorical(["u", "v"])})
@@ -198,6 +199,7 @@ def test_pandas():
     assert lost(frame) == [".source"]
 
 
+@pytest.mark.integration
 def test_scipy():
     stats, interpolate = pytest.importorskip("scipy.stats"), pytest.importorskip("scipy.interpolate")
     from scipy import sparse, spatial

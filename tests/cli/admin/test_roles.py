@@ -23,7 +23,7 @@ from tasksprint.submitter.login import write_private
 from tasksprint.transport import Handlers, Identity, LinkRefused, connect_once
 from tasksprint.wire.token import Claims, Token, make_token, write
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.integration
 # This job never ends, since the cluster has no client.
 WAITING = PROGRAM.replace("self.finish(args)", 'self.start_task("nothing")')
 

@@ -56,7 +56,7 @@ def test_a_full_range_is_an_error():
         choose_addresses("127.0.0.1:0", None, [], 0, may_move=False, ports=str(other.getsockname()[1]))
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_the_daemons_use_the_options_and_keep_them(tmp_path):
     first, second, third = map(str, free_ports(3))
 

@@ -112,8 +112,9 @@ def stop(cluster: TokenCluster, name: str) -> str:
         return process.stdout.read() + (cluster.folder / f"{name}.log").read_text()
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_restarted_daemons_keep_their_options_and_show_tokens_only_on_a_terminal(cluster: TokenCluster) -> None:
+    cluster.environment.pop("TASKSPRINT_SANDBOX", None)  # The variable would override the kept option.
     token = cluster.coordinator("a", "--sandbox=none")
     cluster.start("c", "client", f"--join={token}", "--listen=127.0.0.1:0", "--slots=7", "--labels=big")
     stop(cluster, "c")

@@ -43,6 +43,7 @@ def test_keys_are_hidden_by_default_or_else_a_warning_is_logged(
         confine("keys", *where)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", ["scratch", ".tasksprint"])
 @pytest.mark.parametrize("is_linked", [False, True])
 def test_only_our_own_files_are_hidden_and_no_write_vanishes(

@@ -34,7 +34,7 @@ def read_until_closed(connection: socket.socket) -> bytes:
     return output
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_invalid_frames_before_the_handshake_close_the_connection(lone: SingleCoordinator) -> None:
     nested = framed(b"\x97\xa5hello" + b"\x91" * 4_000)  # Deeply nested lists would crash a recursive decoder.
     long = struct.pack("<I", HANDSHAKE_BYTES + 1)
@@ -46,7 +46,7 @@ def test_invalid_frames_before_the_handshake_close_the_connection(lone: SingleCo
     lone.serves()
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_a_wrong_protocol_version_is_reported_to_the_peer(lone: SingleCoordinator) -> None:
     with lone.connect() as connection:
         hello = wire.Hello(WIRE_VERSION + 1, "lone", "submit", "a stranger", b"n" * 32)
@@ -73,7 +73,7 @@ def connect_with_handshake(lone: SingleCoordinator, kind: str, sender: str) -> s
     return connection
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("kind", "sender", "data"),
     [
@@ -95,7 +95,7 @@ def test_an_invalid_message_closes_only_its_own_connection(
     lone.serves()
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_invalid_status_queries_get_an_error_response(lone: SingleCoordinator, tmp_path: Path) -> None:
     def ask(what: str) -> str:
         async def scenario() -> str:
@@ -129,7 +129,7 @@ def test_invalid_status_queries_get_an_error_response(lone: SingleCoordinator, t
     lone.serves()
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 @pytest.mark.parametrize("command", ["status", "client"])
 def test_a_wrong_secret_or_cluster_name_is_reported(command: str, lone: SingleCoordinator, tmp_path: Path) -> None:
     wrong = tmp_path / "wrong"
@@ -142,7 +142,7 @@ def test_a_wrong_secret_or_cluster_name_is_reported(command: str, lone: SingleCo
     lone.serves()
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_a_foreign_server_in_the_address_list_does_not_block_access_to_the_cluster(
     lone: SingleCoordinator, tmp_path: Path
 ) -> None:
@@ -177,7 +177,7 @@ def test_a_foreign_server_in_the_address_list_does_not_block_access_to_the_clust
     assert stat.S_IMODE((tmp_path / "client" / "results").stat().st_mode) == 0o700
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_a_port_or_data_directory_that_is_in_use_is_reported(lone: SingleCoordinator, tmp_path: Path) -> None:
     words = ["coordinator", "--id", "1", *lone.words]
     output = failure(*words, "--data-dir", "elsewhere", code=1, folder=tmp_path)
@@ -189,7 +189,7 @@ def test_a_port_or_data_directory_that_is_in_use_is_reported(lone: SingleCoordin
     lone.serves()
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_a_directory_with_other_files_is_not_used_for_a_journal(tmp_path: Path) -> None:
     mine = tmp_path / "mine"
     mine.mkdir()
@@ -203,7 +203,7 @@ def test_a_directory_with_other_files_is_not_used_for_a_journal(tmp_path: Path) 
     assert [each.name for each in mine.iterdir()] == ["thesis"]
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_a_data_directory_of_another_cluster_or_id_is_rejected(tmp_path: Path) -> None:
     lone = SingleCoordinator(tmp_path)
     lone.serves()
@@ -222,14 +222,14 @@ def test_a_data_directory_of_another_cluster_or_id_is_rejected(tmp_path: Path) -
     lone.close()
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_a_client_reports_paths_that_it_cannot_write(lone: SingleCoordinator, tmp_path: Path) -> None:
     for words in (["--folder", "/proc/x"], ["--trace", "missing/trace"]):
         output = failure("client", *lone.client_words(), *words, code=1, folder=tmp_path)
         assert words[1] in output
 
 
-@pytest.mark.cluster
+@pytest.mark.integration
 def test_the_log_names_each_rejected_peer_and_the_reason(tmp_path: Path) -> None:
     lone = SingleCoordinator(tmp_path)
     with lone.connect(encrypted=False) as connection:

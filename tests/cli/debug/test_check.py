@@ -51,6 +51,7 @@ def test_the_command_in_the_readme_of_the_shell_node_works(checked: Check, monke
     assert "tasks lines, matches, matching, total" in checked(*words)
 
 
+@pytest.mark.integration
 def test_a_file_is_checked_without_the_files_next_to_it(checked: Check, tmp_path: Path) -> None:
     (tmp_path / "both.py").write_text(SCHEDULER + NODE)
     assert "pieces half" in checked("check-node", "both.py", "--task", "half", "--args", '{"n": 4}')
@@ -62,6 +63,7 @@ def test_a_file_is_checked_without_the_files_next_to_it(checked: Check, tmp_path
     assert "use a directory with a tasksprint.toml" in checked("check-node", "alone.py", code=1).replace("\n", " ")
 
 
+@pytest.mark.integration
 def test_a_directory_is_checked_with_all_its_files_and_arguments(checked: Check, tmp_path: Path) -> None:
     (tmp_path / "job").mkdir()
     (tmp_path / "job" / "s.py").write_text(SCHEDULER)

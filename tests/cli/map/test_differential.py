@@ -7,7 +7,10 @@ import pytest
 from tests.peers import gnu_parallel
 from tests.sampling import sampled
 
-pytestmark = pytest.mark.skipif(not gnu_parallel.IS_INSTALLED, reason="GNU parallel is not installed")
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(not gnu_parallel.IS_INSTALLED, reason="GNU parallel is not installed"),
+]
 
 
 @pytest.mark.parametrize("line", sampled(gnu_parallel.lines()[::6], 3))

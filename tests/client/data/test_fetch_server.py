@@ -6,6 +6,7 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
 from tests.loops import Play
 
 from tasksprint.client.core.effects import ServeTogether
@@ -44,6 +45,7 @@ def test_a_viewer_sees_when_tasks_ran_and_nothing_else() -> None:
     assert aborted == ["a viewer sent Fetch, which only submitters may send"]
 
 
+@pytest.mark.integration
 def test_requests_are_not_read_from_a_peer_that_does_not_read_responses(play: Play) -> None:
     answered = 0
 

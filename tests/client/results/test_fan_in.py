@@ -77,6 +77,7 @@ def fetch(harness: ClientHarness, most: int = INPUTS) -> None:
         harness.client.fetched_piece((JOB, task, 1, "value"), b"r" * 16, piece(), harness.now)
 
 
+@pytest.mark.integration
 def test_task_with_many_inputs_runs_and_finishes_in_short_steps(harness: ClientHarness) -> None:
     fetch(harness)
     (run,) = [effect for effect in take_all(harness) if isinstance(effect, effects.Run)]
@@ -89,6 +90,7 @@ def test_task_with_many_inputs_runs_and_finishes_in_short_steps(harness: ClientH
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("end", [Cancel(JOB, LAST, 1), JobEnded(JOB)])
 def test_task_with_many_inputs_is_cancelled_in_short_steps(harness: ClientHarness, end: Cancel | JobEnded) -> None:
     fetch(harness, INPUTS // 2)

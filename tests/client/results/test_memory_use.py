@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import tracemalloc
 
+import pytest
 from tests.client.harness import JOB, ClientHarness, assign, piece, supplier
 
 from tasksprint.view.client_changes import Drop
@@ -31,6 +32,7 @@ def work(harness: ClientHarness, first: int) -> None:
     harness.sequences[:-1] = []
 
 
+@pytest.mark.integration
 def test_finished_task_uses_little_memory_and_frees_it_when_dropped() -> None:
     harness = ClientHarness(slots=1)
     harness.join()

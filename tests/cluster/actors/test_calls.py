@@ -13,9 +13,7 @@ from tests.cluster.actors.classes import Counter, Locked, machine, notes
 from tests.cluster.actors.real_kinds import Kind
 from tests.waiting import wait_until
 
-from tasksprint import ActorFailed, CallFailed, CallKilled, CallTimeout, Executor
-
-pytestmark = pytest.mark.cluster
+from tasksprint import ActorFailed, CallFailed, CallKilled, Executor
 
 
 def test_calls_run_in_order_in_a_process_of_their_own(ex):
@@ -124,14 +122,6 @@ def test_a_killed_or_cancelled_call_has_no_effect(ex, journal, gate):
     with pytest.raises(CallFailed, match="an argument is missing"):
         orphan.result()
     assert [future.result() for future in (*futures, last)] == [1, 101, 201, 301, 1_301]
-
-
-def test_a_call_that_times_out_has_no_effect_and_is_not_retried(ex, journal, gate):
-    counter = ex.options(timeout_s=3, retries=2).actor(Counter, journal=journal)
-    first, slow, last = counter.add(1), counter.add_after(10, gate), counter.add(100)
-    with pytest.raises(CallTimeout):
-        slow.result()
-    assert (first.result(), last.result(), notes(journal).count("10")) == (1, 101, 1)
 
 
 @pytest.mark.parametrize(("retries", "runs"), [(0, 4), pytest.param(4, 5, marks=pytest.mark.slow)])

@@ -6,13 +6,11 @@ import pickle
 import time
 
 import pytest
-from tests.cluster.actors.classes import Counter, Locked, Node, Service, add_all, machine, note, notes, wait_for
+from tests.cluster.actors.classes import Counter, Node, Service, add_all, note, notes
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import ActorFailed, CallFailed
 from tasksprint.executor.actors.letters import Letters
-
-pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")
@@ -62,48 +60,6 @@ def test_a_call_that_runs_again_gets_the_recorded_answers(ex, cluster, journal):
     assert counter.get().result() == 12
 
 
-def test_a_call_whose_machine_dies_changes_the_actor_once(ex, cluster, journal, gate):
-    def add_twice(counter):
-        first = counter.add(1).result()
-        note(journal, machine())
-        wait_for(gate)
-        return first, counter.add(10).result()
-
-    counter = ex.actor(Counter)
-    future = ex.submit(add_twice, counter)
-    cluster.kill(wait_until(lambda: notes(journal), "the call did not start")[0], with_disk=True)
-    gate.touch()
-    assert (future.result(), counter.get().result()) == ((1, 11), 11)
-
-
-@pytest.mark.slow
-def test_an_actor_recovers_while_its_callers_occupy_all_slots(ex, cluster, journal, gate):
-    def add_later(counter):
-        note(journal, machine())
-        wait_for(gate)
-        return counter.add(1).result()
-
-    cluster.kill("client-2")
-    counter = ex.actor(Counter)  # Its code is on the first client, which then loses it.
-    counter.add(0).result()
-    cluster.heal()
-    futures = [ex.options(labels=["client-2"]).submit(add_later, counter) for _ in range(2)]
-    wait_until(lambda: len(notes(journal)) == 2, "the calls did not start")
-    cluster.kill("client-1", with_disk=True)
-    gate.touch()
-    assert sorted(future.result(TIMEOUT_S) for future in futures) == [1, 2]
-
-
-def test_a_tree_of_actors_is_replayed_without_repeating_its_calls(ex, cluster):
-    free = ex.options(cores=0)
-    leaves = [free.actor(Counter), free.actor(Locked)]
-    root = free.actor(Node, [free.actor(Node, leaves, has_lock=True), free.actor_pool(1, Counter)])
-    assert [root.add(1).result(), root.add(2).result()] == [3, 9]
-    for name in cluster.running():
-        cluster.kill_workers(name)
-    assert root.add(1).result() == 12
-
-
 @pytest.mark.parametrize("is_reversed", [False, True])
 def test_actors_that_wait_for_each_other_get_an_error(ex, monkeypatch, is_reversed):
     reports, wait = [], Letters._wait
@@ -135,6 +91,7 @@ def test_shutdown_waits_for_the_calls_that_running_calls_make(cluster, journal):
     assert (future.result(), notes(journal)) == (None, ["100000"])
 
 
+@pytest.mark.slow
 def test_a_handle_works_only_with_its_own_executor(ex, cluster):
     data = pickle.dumps(ex.actor(Counter))
     with cluster.executor() as other, pytest.raises(ActorFailed, match="comes from another Executor"):

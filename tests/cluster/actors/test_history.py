@@ -11,8 +11,6 @@ from tests.waiting import wait_until
 from tasksprint.executor.actors import saving
 from tasksprint.submitter.caller_job import CallerJob
 
-pytestmark = pytest.mark.cluster
-
 
 @pytest.fixture(scope="module")
 def cluster_options():

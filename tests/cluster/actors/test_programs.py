@@ -3,7 +3,7 @@
 import pytest
 from tests.cluster.actors import programs, real_programs
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.faults
 
 
 @pytest.fixture(scope="module")
@@ -24,6 +24,5 @@ def test_an_actor_gives_the_results_of_a_plain_object(cluster, seed, faults):
     assert counts["calls"] > 20
 
 
-@pytest.mark.slow
 def test_callers_that_are_killed_change_an_actor_exactly_once(cluster):
     assert real_programs.run(0, cluster, ["machine"])["tickets"] > 10

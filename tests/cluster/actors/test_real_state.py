@@ -14,7 +14,6 @@ from tests.waiting import TIMEOUT_S
 import tasksprint
 from tasksprint import Executor
 
-pytestmark = pytest.mark.cluster
 needs_torch = pytest.mark.skipif(not find_spec("torch"), reason="torch is not installed")
 
 

@@ -6,8 +6,6 @@ import sys
 import pytest
 from tests.waiting import TIMEOUT_S
 
-pytestmark = pytest.mark.cluster
-
 SCRIPT = """
 import collections, os, pickle, queue, threading
 import numpy, tasksprint

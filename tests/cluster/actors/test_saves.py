@@ -11,8 +11,6 @@ from tests.waiting import wait_until
 
 from tasksprint import ActorFailed, CallFailed, read_only
 
-pytestmark = pytest.mark.cluster
-
 LARGE = 100_000
 
 
@@ -45,6 +43,7 @@ def recovery(cluster):
     return [row["recovery"] for row in cluster.status()["actors"]]
 
 
+@pytest.mark.faults
 @pytest.mark.parametrize(("saves", "padding"), [("auto", 0), ("always", LARGE)])
 def test_nothing_that_was_answered_is_replayed(ex, cluster, saves, padding):
     orders = ex.options(saves=saves).actor(orders_class(), padding)
@@ -150,6 +149,7 @@ def test_a_named_actor_takes_new_code_and_keeps_its_state(cluster, caplog):
         executor.end()
 
 
+@pytest.mark.faults
 @pytest.mark.parametrize("is_same", [True, False])
 def test_a_replay_gets_the_same_kept_argument_or_fails(ex, cluster, is_same):
     class Store(list):

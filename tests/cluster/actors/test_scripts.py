@@ -10,8 +10,6 @@ import pytest
 from tests.cluster.actors.classes import notes
 from tests.waiting import TIMEOUT_S, wait_until
 
-pytestmark = pytest.mark.cluster
-
 CLASSES = """
 import dataclasses, os, time
 import tasksprint
@@ -80,6 +78,7 @@ def output(process, exit_code=0):
     return printed.splitlines()
 
 
+@pytest.mark.faults
 @pytest.mark.parametrize("classes", ["script", pytest.param("module", marks=pytest.mark.slow)])
 def test_a_saved_state_is_loaded_on_a_machine_that_has_never_seen_its_classes(cluster, script, journal, classes):
     """One of the classes has reached the actor only as the argument of a method."""
@@ -103,7 +102,7 @@ def test_a_saved_state_is_loaded_on_a_machine_that_has_never_seen_its_classes(cl
     assert notes(journal) == ["1", "10"]
 
 
-@pytest.mark.slow
+@pytest.mark.faults
 def test_a_small_state_that_is_saved_twice_survives_all_clients(cluster, script):
     """The second save may have to load the first, so the script's code is sent with it."""
     body = """
@@ -122,6 +121,7 @@ def test_a_small_state_that_is_saved_twice_survives_all_clients(cluster, script)
     assert output(process) == ["2"]
 
 
+@pytest.mark.faults
 @pytest.mark.parametrize(
     ("classes", "padding", "is_killed"),
     [("module", 0, False), ("script", 100_000, True), pytest.param("script", 100_000, False, marks=pytest.mark.slow)],

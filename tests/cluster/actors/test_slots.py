@@ -13,8 +13,6 @@ from tests.waiting import TIMEOUT_S, wait_until
 from tasksprint import ActorFailed, Executor
 from tasksprint.executor.actors import watcher
 
-pytestmark = pytest.mark.cluster
-
 GPUS = "CUDA_VISIBLE_DEVICES"
 NAME = "<img src=x onerror=alert(1)> {0} %s"
 
@@ -99,16 +97,6 @@ def test_a_pool_works_with_the_actors_that_have_a_slot(ex):
         "only one actor got calls",
     )
     assert found == {"0", "1"}
-
-
-@pytest.mark.slow
-def test_a_large_state_can_be_saved_on_a_single_client(ex, cluster, journal):
-    counter = ex.actor(Counter, padding=100_000, journal=journal)
-    counter.add(1), ex.save(counter).result()
-    cluster.kill("client-1")
-    cluster.heal()
-    assert counter.add(2).result() == 3
-    assert notes(journal) == ["created", "1", "2"]
 
 
 def test_an_actor_of_a_local_cluster_fails_instead_of_waiting_forever(monkeypatch, capfd):

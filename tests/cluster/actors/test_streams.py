@@ -7,13 +7,11 @@ import time
 from itertools import islice
 
 import pytest
-from tests.cluster.actors.classes import Counter, count, draw, failing, notes, pausing
+from tests.cluster.actors.classes import Counter, count, failing, notes
 from tests.waiting import wait_until
 
 from tasksprint import ActorFailed, CallFailed, Executor
 from tasksprint.executor.actors import watcher
-
-pytestmark = pytest.mark.cluster
 
 
 def test_a_stream_yields_its_items_and_then_the_exception(ex):
@@ -25,31 +23,6 @@ def test_a_stream_yields_its_items_and_then_the_exception(ex):
     assert list(stream) == []
     with pytest.raises(TypeError, match="'int' object is not iterable"):
         next(ex.stream(int))
-
-
-@pytest.mark.parametrize("victim", [pytest.param("worker", marks=pytest.mark.slow), "machine"])
-def test_items_arrive_before_a_later_slow_one_and_survive_a_failure(cluster, gate, victim):
-    """The items are random, so the generator must get the same seed again, and keep it from step to step."""
-    gate.touch()
-    with cluster.executor(seed=5) as ex:
-        expected = list(ex.stream(pausing, draw, gate))
-    gate.unlink()
-    with cluster.executor(seed=5) as ex:
-        stream = ex.stream(pausing, draw, gate)
-        first = list(islice(stream, 3))
-        host = cluster.hosts()[-1]
-        cluster.kill_workers(host) if victim == "worker" else cluster.kill(host, with_disk=True)
-        gate.touch()
-        assert first + list(stream) == expected and len(set(expected)) == 6
-
-
-def test_a_generator_that_yields_other_items_after_a_failure_fails_its_stream(ex, cluster, gate):
-    stream = ex.stream(pausing, time.time_ns, gate)
-    assert len(list(islice(stream, 3))) == 3
-    cluster.kill_workers(*cluster.hosts())
-    gate.touch()
-    with pytest.raises(ActorFailed, match="yielded different items"):
-        next(stream)
 
 
 @pytest.mark.slow

@@ -29,7 +29,6 @@ def versions(release, tmp_path_factory):
         yield old, new
 
 
-@pytest.mark.cluster
 @pytest.mark.slow
 @pytest.mark.timeout(600)  # The first case also builds the release.
 @pytest.mark.parametrize("case", cases.NAMES)

@@ -14,7 +14,7 @@ from tests.compat.oracle import cases
 from tests.compat.oracle.outcomes import Version, differences
 from tests.compat.releases import checkout
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 SCRIPTS = sorted((Path(__file__).parent / "relied_on").glob("*/*.sh"))
 MACHINE = {"SLURM_CPUS_ON_NODE": "2", "TASKSPRINT_NO_FALLBACK_WARNING": "1"}  # For the daemons and the steps.
 

@@ -265,6 +265,7 @@ def test_large_assignments_are_split_into_several_messages() -> None:
     assert sum(sizes) > limits.FRAME_BYTES > 2 * max(sizes)
 
 
+@pytest.mark.integration
 def test_a_hundred_thousand_outputs_are_sent_in_pages() -> None:
     harness = RequestHarness()
     files = [(1, f"{place:0200}") for place in range(100_000)]

@@ -1,5 +1,6 @@
 """Tests that draining clients one after another causes no task to be recomputed."""
 
+import pytest
 from tests.sim.seeds import run_until
 
 from tasksprint.sim.runtime.world import World
@@ -22,6 +23,7 @@ class Drained(SimulatedCluster):
         return super()._heal()
 
 
+@pytest.mark.integration
 def test_drained_clients_hand_their_results_to_other_clients() -> None:
     """A coordinator that takes snapshots during a drain must reach the same state as the others."""
     assert not run_until(Drained, "client left", "snapshot taken")["task run again"]

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tasksprint.sim.counters import Counters
 from tasksprint.sim.selftest.campaign import run_seed
 
 
+@pytest.mark.slow
 def test_retained_outputs_backups_and_access_control_work_under_faults() -> None:
     totals = Counters()
     wanted = ("retained outputs fetched", "backup restored", "joined with a token")

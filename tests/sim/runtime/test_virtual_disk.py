@@ -200,6 +200,7 @@ def run_all():
     return sum((run(seed, faults=seed % 2 == 0) for seed in range(SEEDS)), Counter())
 
 
+@pytest.mark.integration
 def test_writes_reported_as_durable_survive_every_crash():
     seen = run_all()
     rare = {"thread interrupted", "directory change lost", "cut in recovery", "disk full", "sync failed", "failed"}

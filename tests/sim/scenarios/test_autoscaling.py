@@ -13,6 +13,7 @@ from tasksprint.sim.selftest.batch_system.scenario import AutoscaledCluster
 from tasksprint.sim.selftest.campaign import run_seed, run_seeds
 
 
+@pytest.mark.integration
 def test_the_policy_passes_its_checks_under_faults() -> None:
     assert [outcome.failure for outcome in run_seeds(0, 20, build=AutoscaledCluster).failures] == []
 
@@ -29,6 +30,7 @@ def never_release(rules: Any, *others: Any) -> Any:
     return decide(replace(rules, idle_s=1e9), *others)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("name", "bug", "checkers"),
     [

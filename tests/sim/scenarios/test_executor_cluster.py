@@ -10,6 +10,7 @@ from tasksprint.sim.selftest.campaign import run_seed
 from tasksprint.sim.selftest.executor_programs.generator import KINDS, NAMED
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", [*KINDS, NAMED])
 def test_a_program_of_each_kind_gives_the_outcomes_of_plain_python(kind):
     outcome = run_seed(3, about=(EXECUTOR, kind))

@@ -28,6 +28,7 @@ def firewall(monkeypatch):
     return dropped
 
 
+@pytest.mark.slow
 def test_jobs_end_although_all_data_must_be_relayed(firewall):
     for seed in range(1, 5):
         RelayingCluster(World(seed)).run()

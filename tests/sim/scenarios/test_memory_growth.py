@@ -75,6 +75,7 @@ def rest(cluster: OneCluster, seconds: int) -> None:
     cluster.world.run(cluster.world.now_us + seconds * SECOND_US)
 
 
+@pytest.mark.slow
 def test_no_container_grows_with_jobs_or_with_time(cluster: OneCluster) -> None:
     counts = []
     for first in (0, JOBS):

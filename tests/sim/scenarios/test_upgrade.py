@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from tests.sim.seeds import run_until
 
 from tasksprint.sim.selftest.campaign import run_seed, world_of
@@ -12,6 +13,7 @@ from tasksprint.view import Rulebook
 HASTY = Rulebook({**NEXT.changes, "window_per_slot": {1: 3, NEXT.newest: 3}})
 
 
+@pytest.mark.slow
 def test_a_cluster_is_upgraded_under_faults() -> None:
     # In a seed where a coordinator stays down, the new rules never take effect.
     run_until(UpgradedCluster, "new rules took effect")
@@ -23,5 +25,6 @@ def test_a_rule_change_without_consensus_is_detected() -> None:
     assert found.checker in ("digests", "halt"), found.failure
 
 
+@pytest.mark.slow
 def test_a_cluster_with_high_latency_passes_all_checks() -> None:
     run_until(world_of(apart_ms=200), "attempt started", "leader crashed")

@@ -72,6 +72,7 @@ def test_each_example_of_a_mistake_is_found_and_its_seed_repeats_it(name, expect
     assert set(MISTAKES.iterdir()) == before
 
 
+@pytest.mark.integration
 def test_a_correct_script_gives_no_alarm_and_leaves_its_directory_alone(tmp_path):
     files = {"script.py": CORRECT, "squares.py": "def square(x): return x * x", "data.txt": "data"}
     for name, text in files.items():
@@ -84,6 +85,7 @@ def test_a_correct_script_gives_no_alarm_and_leaves_its_directory_alone(tmp_path
     assert {path.name: path.read_text() for path in tmp_path.iterdir()} == files
 
 
+@pytest.mark.integration
 def test_a_script_that_fails_without_faults_is_reported_with_its_traceback(tmp_path):
     (tmp_path / "script.py").write_text("import tasksprint\ntasksprint.Executor().submit(int, 'x').result()")
     found = sim(tmp_path / "script.py")
@@ -143,6 +145,7 @@ def test_a_correct_script_with_long_calls_gives_no_alarm(tmp_path):
     assert found.returncode == 0, found.stdout + found.stderr
 
 
+@pytest.mark.integration
 def test_crashes_hit_a_long_call_late_enough_to_reveal_a_wrong_checkpoint(tmp_path):
     (tmp_path / "script.py").write_text(TRAINING.replace("NEXT", "epoch"))
     found = sim(tmp_path / "script.py", "--from-seed", 3, "--seeds", 4)
@@ -150,6 +153,7 @@ def test_crashes_hit_a_long_call_late_enough_to_reveal_a_wrong_checkpoint(tmp_pa
     assert "resumed from its checkpoint" in found.stdout
 
 
+@pytest.mark.slow
 def test_similar_differences_share_a_paragraph_and_can_be_ignored(tmp_path):
     (tmp_path / "script.py").write_text("""
 import concurrent.futures, tasksprint
@@ -171,12 +175,14 @@ for number in range(4):
     )
 
 
+@pytest.mark.integration
 def test_a_script_without_any_output_does_not_pass(tmp_path):
     (tmp_path / "script.py").write_text("import tasksprint\ntasksprint.Executor().submit(abs, 1).result()")
     found = sim(tmp_path / "script.py", "--from-seed", 0)
     assert (found.returncode, "no output that can be compared" in found.stderr) == (2, True)
 
 
+@pytest.mark.integration
 def test_a_stream_is_reported_as_a_stream(tmp_path):
     (tmp_path / "script.py").write_text("""
 import time, uuid, tasksprint
@@ -192,11 +198,13 @@ with tasksprint.Executor() as executor:
     assert "actor " not in report
 
 
+@pytest.mark.integration
 def test_a_script_that_reads_its_input_is_told_that_there_is_none(tmp_path):
     (tmp_path / "script.py").write_text("from tasksprint import Executor\ninput()")
     assert "standard input is empty" in sim(tmp_path / "script.py").stderr
 
 
+@pytest.mark.integration
 def test_sigterm_removes_the_copy(tmp_path):
     for name in ("script", "temporary"):
         (tmp_path / name).mkdir()

@@ -159,6 +159,7 @@ def values_of(name: str) -> dict[str, bytes]:
     return {} if name == "read" else {"check": b'"add:1"', **saved}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", sampled(range(24), 2))
 def test_replicas_agree_on_random_operations_of_actors(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     shrink_limits(seed, monkeypatch)

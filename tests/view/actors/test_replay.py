@@ -219,6 +219,7 @@ def test_an_actor_waits_for_a_lost_state_and_then_fails(returns):
         assert actor.failures() == {step: f"actor_failed: {saved_states.ABSENT}"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("saved", [SMALL, LARGE])
 def test_the_replicated_state_stays_flat_over_many_saves(saved):
     stage, actor = started("a", "b")

@@ -41,6 +41,7 @@ def test_a_retry_goes_to_another_client_even_if_that_one_is_busy() -> None:
     assert where(stage, 1) == ["a"], "the task returns to the client on which it failed first"
 
 
+@pytest.mark.integration
 def test_a_queued_retry_eventually_returns_to_the_idle_client_that_failed_it() -> None:
     stage, one, other = two(slots=1)
     job = stage.submit()

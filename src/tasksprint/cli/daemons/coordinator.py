@@ -45,7 +45,7 @@ from tasksprint.cli.shared_options import (
 )
 from tasksprint.deploy.systemd import is_service
 from tasksprint.deploy.tokens import token_from_secret
-from tasksprint.limits import COORDINATOR_PORT, ID_CHARS
+from tasksprint.limits import CLIENT_TIMEOUT_MAX_MS, COORDINATOR_PORT, ELECTION_MAX_MS, ID_CHARS
 from tasksprint.local.member_file import MANAGED, MemberFile
 from tasksprint.members import Member, Members, founders
 from tasksprint.names import host_of, is_loopback
@@ -54,6 +54,8 @@ from tasksprint.submitter.login import learn, read_login, write_login, write_pri
 _logger = logging.getLogger(__name__)
 # The name of a marker file that stays in a new cluster's first data directory until its coordinator becomes ready.
 FIRST_START = "first-start"
+# The internal variable with which tests get clusters that take no stall for a failure, even those that a script starts.
+LONGEST_TIMEOUTS = "TASKSPRINT_LONGEST_TIMEOUTS"
 # The command with which each role uses its token.
 JOIN_COMMANDS = {"coordinator": "coordinator --join", "client": "client --join", "submitter": "login"}
 
@@ -111,6 +113,8 @@ def coordinator(number: int | None, peers: str | None, join: str | None, **optio
         )
     else:
         config = static_config(number, peers, **options)
+    if os.environ.get(LONGEST_TIMEOUTS) == "1":
+        config = with_longest_timeouts(config)
 
     def announce(server: Daemon) -> str:
         ready = json.dumps({"coordinator": config.id, "address": config.address})
@@ -139,6 +143,12 @@ def coordinator(number: int | None, peers: str | None, join: str | None, **optio
         return server
 
     serve(make, announce, stop, owned, probes)
+
+
+def with_longest_timeouts(config: Any) -> Any:
+    """Return the configuration with the longest timeouts in place of the defaults."""
+    members = msgspec.structs.replace(config.members, election_ms=config.members.election_ms or ELECTION_MAX_MS)
+    return replace(config, members=members, client_timeout_ms=config.client_timeout_ms or CLIENT_TIMEOUT_MAX_MS)
 
 
 def writes_to_journal() -> bool:

@@ -16,8 +16,6 @@ from tests.peers import suites
 from tasksprint import Executor
 from tasksprint.executor.pool.pool import Pool
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
-
 cpython = suites.python_tests()
 SKIP_REASON = cpython if isinstance(cpython, str) else ""
 # The first two tests expect a script to wait at exit for its pending calls, but TaskSprint cancels them. The third
@@ -67,6 +65,7 @@ if not SKIP_REASON:
         globals()[f"Test{mixin}"] = with_executor(mixin, Executor)
 
 
+@pytest.mark.faults
 @pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)
 def test_executor_tests_pass_while_coordinators_and_clients_are_killed(tmp_path):
     async def scenario():

@@ -1,0 +1,190 @@
+"""What happens to actors, pools and handles when their node or machine dies, or is drained."""
+
+import os
+import time
+
+import pytest
+from tests.cluster.actors.classes import Node
+from tests.sim.scripts.classes import Counter, Locked, LockedNode, Reconnecting
+from tests.sim.scripts.events import event, machine
+from tests.sim.scripts.planned_faults import crash, drain, kill_nodes, restart
+
+from tasksprint import ActorFailed, CallTimeout
+
+pytestmark = pytest.mark.integration
+
+LARGE = 100_000  # A state of this size is saved on two clients, and not in the log.
+
+
+@pytest.mark.parametrize("padding", [0, LARGE])
+def test_only_the_interrupted_call_runs_again_after_a_save(simulate, padding):
+    def script(ex, padding):
+        counter = ex.actor(Counter if padding else Reconnecting, padding=padding)
+        counter.add(1), counter.add(2)
+        assert ex.save(counter).result() is None
+        interrupted, last = counter.add(10), counter.add(100)
+        assert (interrupted.result(), last.result()) == (13, 113)
+
+    assert simulate(script, {"10": crash("10")}, padding=padding) == ["created", "1", "2", "10", "10", "100"]
+
+
+def test_an_unpicklable_object_replays_its_changes_with_their_seeds(simulate):
+    def script(ex):
+        counter = ex.actor(Locked)
+        counter.add_random(), counter.get(), counter.add_and_raise(1), counter.get()
+        total = counter.add_random().result()
+        event("answered")
+        assert counter.get().result() == total
+
+    events = simulate(script, {"answered": kill_nodes("created")})
+    middle = events.index("answered")
+    assert events[middle + 1 :] == [*(name for name in events[:middle] if name != "get"), "get"]
+
+
+def test_an_argument_is_the_same_in_a_replay_even_if_its_call_is_not_deterministic(simulate):
+    def script(ex):
+        counter = ex.actor(Locked)
+        host = counter.ask(machine).result()
+        for size in (8, LARGE):
+            noise = ex.options(labels=[host]).submit(os.urandom, size)
+            counter.run(len, noise), counter.run(bytes, noise).result()
+        event("answered")
+        assert counter.add(1).result() == 1
+
+    assert simulate(script, {"answered": crash("created")}).count("created") == 2
+
+
+def test_a_replay_that_differs_fails_only_its_actor(simulate):
+    def script(ex):
+        here = ex.options(cores=0, labels=["client-1"])
+        unstable, stable = here.actor(Locked), here.actor(Locked)
+        for future in (unstable.add(1), unstable.clock(), unstable.add(1), stable.add(1), stable.ask(os.getpid)):
+            future.result()
+        event("answered")
+        for _ in range(2):
+            with pytest.raises(ActorFailed, match=r"Locked\.clock gave a different result when it was replayed"):
+                unstable.add(1).result()
+        assert stable.add(1).result() == 2
+        assert ex.submit(abs, -1).result() == 1
+
+    simulate(script, {"answered": kill_nodes("client-1")})
+
+
+def test_a_call_that_times_out_has_no_effect_and_is_not_retried(simulate):
+    def script(ex):
+        class Slow(Counter):
+            def add_slowly(self, amount):
+                self.add(amount)
+                time.sleep(60)
+
+        counter = ex.options(timeout_s=3, retries=2).actor(Slow)
+        first, slow, last = counter.add(1), counter.add_slowly(10), counter.add(100)
+        with pytest.raises(CallTimeout):
+            slow.result()
+        assert (first.result(), last.result()) == (1, 101)
+
+    assert simulate(script, {}).count("10") == 1
+
+
+def test_a_large_state_gets_a_new_copy_when_one_is_lost(simulate):
+    def script(ex):
+        event("began")
+        time.sleep(5)
+        counter = ex.actor(Counter, 7, padding=LARGE)
+        ex.save(counter).result()
+        event("saved")
+        time.sleep(20)
+        event("copied")
+        assert counter.add(1).result() == 8
+
+    faults = {
+        "began": crash("client-3"),
+        "saved": [restart("client-3"), crash("client-1")],
+        "copied": crash("client-2"),
+    }
+    assert simulate(script, faults) == ["began", "created", "saved", "copied", "1"]
+
+
+def test_a_large_state_can_be_saved_on_a_single_client(simulate):
+    def script(ex):
+        counter = ex.actor(Counter, padding=LARGE)
+        counter.add(1), ex.save(counter).result()
+        event("saved")
+        assert counter.add(2).result() == 3
+
+    assert simulate(script, {"saved": [crash("client-1"), restart("client-1")]}, clients=1) == [
+        "created", "1", "saved", "2",
+    ]  # fmt: skip
+
+
+def test_a_drained_client_finishes_the_running_call_and_hands_over_its_actor(simulate):
+    def script(ex):
+        counter = ex.actor(Counter, padding=LARGE)
+        counter.add(1)
+        running, saved = counter.run(lambda: event("running") or time.sleep(5) or machine()), ex.save(counter)
+        host, _ = running.result(), saved.result()
+        time.sleep(20)
+        assert counter.add(10).result() == 11
+        assert counter.ask(machine).result() != host
+
+    assert simulate(script, {"running": drain("running")}) == ["created", "1", "running", "10"]
+
+
+def test_a_pool_that_loses_a_machine_gives_its_calls_to_the_other_actors(simulate):
+    def script(ex):
+        pool = ex.actor_pool(3, Counter)
+        slow = [pool.run(lambda: event(f"on {machine()}") or time.sleep(1) or 0) for _ in range(3)]
+        futures = slow + [pool.ask(abs, -number) for number in range(200)]
+        assert [future.result() for future in futures] == [0, 0, 0, *range(200)]
+        event("answered")
+        time.sleep(10)
+        assert "client-2" in {
+            each.result() for each in [pool.run(lambda: time.sleep(1) or machine()) for _ in range(9)]
+        }
+
+    simulate(script, {"on client-2": crash("client-2"), "answered": restart("client-2")})
+
+
+def test_a_call_whose_machine_dies_changes_the_actor_once(simulate):
+    def script(ex):
+        def add_twice(counter):
+            first = counter.add(1).result()
+            event("between")
+            return first, counter.add(10).result()
+
+        counter = ex.actor(Counter)
+        assert (ex.submit(add_twice, counter).result(), counter.get().result()) == ((1, 11), 11)
+
+    assert simulate(script, {"between": crash("between")}, clients=2, slots=2).count("between") == 2
+
+
+def test_an_actor_recovers_while_its_callers_occupy_all_slots(simulate):
+    def script(ex):
+        def add_later(counter, number):
+            time.sleep(number)
+            event(f"caller {number}")
+            time.sleep(3)
+            return counter.add(1).result()
+
+        event("began")
+        time.sleep(5)
+        counter = ex.actor(Counter)  # Its code is on the first client, which then loses it.
+        counter.add(0).result()
+        event("placed")
+        futures = [ex.options(labels=["client-2"]).submit(add_later, counter, number) for number in (1, 2)]
+        assert sorted(future.result() for future in futures) == [1, 2]
+
+    faults = {"began": crash("client-2"), "placed": restart("client-2"), "caller 2": crash("client-1")}
+    simulate(script, faults, clients=2, slots=2)
+
+
+def test_a_tree_of_actors_is_replayed_without_repeating_its_calls(simulate):
+    def script(ex):
+        free = ex.options(cores=0)
+        leaves = [free.actor(Counter), free.actor(Locked)]
+        root = free.actor(Node, [free.actor(LockedNode, leaves), free.actor_pool(1, Counter)])
+        assert [root.add(1).result(), root.add(2).result()] == [3, 9]
+        event("answered")
+        assert root.add(1).result() == 12
+
+    simulate(script, {"answered": [kill_nodes("client-1"), kill_nodes("client-2")]}, clients=2, slots=2)

@@ -1,0 +1,133 @@
+"""What happens to calls, maps, checkpoints and streams when they take long, or a node, client or leader dies."""
+
+import random
+import time
+from itertools import islice
+
+import pytest
+from tests.sim.scripts.events import event, machine
+from tests.sim.scripts.planned_faults import LEADER, crash, kill_nodes
+
+import tasksprint
+
+pytestmark = pytest.mark.integration
+
+
+def pausing(make):
+    """Yield three items at once, and three more after a while."""
+    for number in range(6):
+        if number == 3:
+            event("pausing")
+            time.sleep(10)
+        yield make()
+
+
+def draw():
+    return random.random()
+
+
+def test_a_call_runs_again_when_its_machine_dies(simulate):
+    def script(ex):
+        assert ex.submit(lambda: event("started") or 1).result() == 1
+
+    assert simulate(script, {"started": crash("started")}) == ["started", "started"]
+
+
+def test_a_test_fails_if_its_script_does_or_its_fault_never_happens(simulate):
+    def script(ex, expected):
+        assert ex.submit(abs, -1).result() == expected
+
+    with pytest.raises(AssertionError, match="Traceback"):
+        simulate(script, {}, expected=2)
+    with pytest.raises(AssertionError, match=r"did not happen: \['never'\]"):
+        simulate(script, {"never": crash("client-1")}, expected=1)
+
+
+def test_nested_calls_are_distributed_over_the_cluster(simulate):
+    def script(ex):
+        def outer():
+            with tasksprint.Executor() as inner:
+                return list(inner.map(lambda seconds: time.sleep(seconds) or machine(), [0.2] * 4))
+
+        first = ex.submit(outer)
+        assert ex.submit(set, first).result() == set(first.result()) == {"client-1", "client-2"}
+
+    simulate(script, {}, clients=2)
+
+
+def test_a_map_is_complete_when_a_machine_dies_during_a_slow_item(simulate):
+    def script(ex):
+        def slow_at_150(number):
+            if number == 150:
+                event("slow")
+                time.sleep(5)
+                event("nearly done")
+            return number
+
+        assert list(ex.map(slow_at_150, range(300))) == list(range(300))
+
+    assert simulate(script, {"nearly done": crash("nearly done")}, clients=2).count("slow") > 1
+
+
+def test_checkpoints_and_reports_survive_a_killed_client(simulate):
+    def script(ex):
+        def train():
+            first, weights = tasksprint.restored((0, b""))
+            for epoch in range(first, 5):
+                tasksprint.report(epoch=epoch)
+                if epoch == 2:
+                    tasksprint.checkpoint((epoch + 1, b"w" * 800_000))
+                    time.sleep(5)
+                    event("copied")
+            return first, weights.count(b"w")
+
+        future = ex.submit(train)
+        assert future.result() == (3, 800_000)
+        assert future.reports == [{"epoch": epoch} for epoch in range(5)]
+
+    simulate(script, {"copied": crash("copied")}, clients=2)
+
+
+def test_a_call_and_its_reports_survive_the_leader(simulate):
+    def script(ex):
+        def work():
+            tasksprint.report(step="first")
+            event("halfway")
+            time.sleep(5)
+            tasksprint.report(step="last")
+            return 1
+
+        future = ex.submit(work)
+        assert (future.result(), future.reports) == (1, [{"step": "first"}, {"step": "last"}])
+
+    simulate(script, {"halfway": crash(LEADER)}, coordinators=3)
+
+
+@pytest.mark.parametrize("fault", [kill_nodes, crash])
+def test_items_arrive_before_a_later_slow_one_and_survive_a_failure(simulate, fault):
+    """The items are random, so the generator must get the same seed again, and keep it from step to step."""
+
+    def script(_):
+        with tasksprint.Executor("simulated:1", seed=5) as ex:
+            expected = list(ex.stream(pausing, draw))
+        with tasksprint.Executor("simulated:1", seed=5) as ex:
+            stream, began_s = ex.stream(pausing, draw), time.monotonic()
+            first = list(islice(stream, 3))
+            assert time.monotonic() < began_s + 5
+            time.sleep(1)
+            event("received")
+            assert first + list(stream) == expected and len(set(expected)) == 6
+
+    assert simulate(script, {"received": fault("pausing")}) == ["pausing", "pausing", "received", "pausing"]
+
+
+def test_a_generator_that_yields_other_items_after_a_failure_fails_its_stream(simulate):
+    def script(ex):
+        stream = ex.stream(pausing, time.time_ns)
+        assert len(list(islice(stream, 3))) == 3
+        time.sleep(1)
+        event("received")
+        with pytest.raises(tasksprint.ActorFailed, match="yielded different items"):
+            next(stream)
+
+    simulate(script, {"received": kill_nodes("pausing")})
