@@ -9,7 +9,7 @@ MINUTES ?= 10
 OPTIONS ?=
 TABLES ?=
 
-.PHONY: develop check test quick fuzz differential actors models reached soak memory benchmarks docs build clean
+.PHONY: develop check test fuzz differential actors models reached soak memory benchmarks docs build clean
 
 develop:            ## Create a virtual environment with an editable install and all development tools.
 	$(PYTHON) -m venv $(VENV)
@@ -19,9 +19,6 @@ check:              ## Check style, types and import layers.
 	ruff check .
 	mypy
 	lint-imports
-
-quick:              ## Run the tests that start no cluster.
-	pytest -m 'not cluster'
 
 fuzz:               ## Feed INPUTS mutated inputs to each decoder.
 	python -m tests.fuzz --inputs $(INPUTS)
@@ -60,4 +57,4 @@ build:              ## Build a source distribution and a wheel in dist/.
 
 clean:
 	rm -rf build dist .venv-test .venv-all src/*.egg-info
-	rm -f src/_native/genome.c src/_native/nonce.c src/_native/pieces.c src/_native/syncer.c src/_native/nonce_generated_*.h src/_native/*.html src/tasksprint/native/*.so
+	rm -f $(patsubst %.pyx,%.c,$(wildcard src/_native/*.pyx)) src/_native/nonce_generated_*.h src/_native/*.html src/tasksprint/native/*.so

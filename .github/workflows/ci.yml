@@ -15,7 +15,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
         with:
@@ -23,11 +23,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11" # Types, and CPython's own tests, are checked only on the oldest supported version.
+          python-version: "3.11" # Types are checked only on the oldest supported version.
           cache: pip
-      - name: Cache the programs that the tests download or build
-        uses: actions/cache@v4
-        with:
-          path: ~/.cache/tasksprint-peers
-          key: peers-${{ runner.os }}-${{ hashFiles('tests/peers/fetching.py', 'tests/compat/releases.py') }}
       - run: .ci/run

@@ -1,0 +1,26 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The compatibility tests check out earlier releases.
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11" # CPython's own tests are run only on the oldest supported version.
+          cache: pip
+      - uses: mamba-org/setup-micromamba@v2 # It installs the S3 server.
+      - name: Run the tests as root, which virtual hosts need
+        run: sudo --preserve-env env "PATH=$PATH" .ci/nightly
