@@ -402,6 +402,17 @@ def test_latest_progress_is_sent_once_with_the_next_heartbeat(
     assert progress_sent() == [[]], "progress from the expired session is discarded"
 
 
+def test_a_fetch_of_a_lost_result_is_refused_at_once() -> None:
+    """The requester may have asked for the holders before the loss was in the log."""
+    harness = ClientHarness()
+    harness.join(assign(1))
+    (run,) = harness.run()
+    harness.finish(run, result())
+    harness.client.result_lost(JOB, 1, 1, harness.now)
+    fetch(harness, 1)
+    assert gone(harness) == [(1, "lost")]
+
+
 def test_lost_input_does_not_count_as_a_task_failure() -> None:
     """The input file has disappeared, so both its producer and its consumer run again."""
     harness = ClientHarness()

@@ -48,7 +48,7 @@ from tasksprint.client.core.redial import Overload
 from tasksprint.client.core.session import ClientSession
 from tasksprint.client.core.side_effects import SideEffects
 from tasksprint.client.core.slots import Slots
-from tasksprint.client.results.fetch_requests import NOT_CACHED, FetchRequests
+from tasksprint.client.results.fetch_requests import LOST, FetchRequests
 from tasksprint.client.results.input_tracker import InputTracker
 from tasksprint.client.results.inventory import Inventory
 from tasksprint.client.results.result_table import ResultTable
@@ -593,7 +593,7 @@ class ClientCore:
     def result_lost(self, job: int, task: int, attempt: int, now_ms: int) -> None:
         """Drop a result that can no longer be read from the result store, and report it as lost."""
         self.now_ms = now_ms
-        if job in self.jobs and self.results.drop(job, task, attempt):
+        if job in self.jobs and self.results.lose(job, task, attempt):
             self._report(Lost(job, task, attempt))
 
     def copied(self, attempt_id: AttemptId, result: Result | str, now_ms: int, kind: str = "") -> None:
@@ -616,7 +616,7 @@ class ClientCore:
         job_id = self.jobs[job].info.job_id
         if result is None:
             self._report(Lost(job, task, CACHED))
-            self._requests.refuse((job_id, task, CACHED), "lost", NOT_CACHED)
+            self._requests.refuse((job_id, task, CACHED), "lost", LOST)
         else:
             self.input_tracker.made(job, task, CACHED)
             self._requests.made(job_id, (job, task, CACHED), result)

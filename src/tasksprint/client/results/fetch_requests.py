@@ -21,7 +21,7 @@ from tasksprint.wire import messages as wire
 from tasksprint.wire.results import WHOLE, Result, contents
 
 NAMES_SHOWN = 20  # The maximum number of piece keys listed in an error message.
-NOT_CACHED = "the result is no longer in this client's cache"
+LOST = "this client no longer has the result"
 
 ResultId = tuple[str, int, int]  # (job id, task, attempt)
 RequestId = tuple[int, int]  # (connection number, request number)
@@ -86,8 +86,8 @@ class FetchRequests:
             self._effects.append(
                 effects.ServeGone(link, message.request, "lost", "this client no longer has the checkpoint")
             )
-        elif self._results.is_not_cached(*attempt_id):
-            self._effects.append(effects.ServeGone(link, message.request, "lost", NOT_CACHED))
+        elif self._results.is_lost(*attempt_id):
+            self._effects.append(effects.ServeGone(link, message.request, "lost", LOST))
         else:
             self.wait(link, message, now_ms)
         return None

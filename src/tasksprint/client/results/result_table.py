@@ -37,7 +37,8 @@ class JobResults:
     job_id: str
     results: SegmentedDict = field(default_factory=SegmentedDict)
     restoring: set[int] = field(default_factory=set)  # The tasks whose results are being taken from the cache.
-    not_cached: set[int] = field(default_factory=set)  # The tasks whose results the cache has turned out to lack.
+    # The (task, attempt) of each result that was damaged or missing, here or in the cache.
+    lost: set[tuple[int, int]] = field(default_factory=set)
 
 
 @dataclass(slots=True, eq=False)
@@ -127,6 +128,7 @@ class ResultTable:
     def keep(self, attempt_id: AttemptId, result: Result) -> None:
         job, task, attempt = attempt_id
         held, packed = self._jobs[job], pack_small(result)
+        held.lost.discard((task, attempt))
         held.results.put(result_key(task, attempt), result if packed is None else packed)
         self._last = _Unpacked(attempt_id, result)
         self._effects.append(effects.KeepResult(job, held.job_id, task, attempt, result, packed))
@@ -157,6 +159,14 @@ class ResultTable:
         self._effects.append(effects.DropResult(job, held.job_id, task, attempt))
         return True
 
+    def lose(self, job: int, task: int, attempt: int) -> bool:
+        """Drop a result that cannot be read, and return whether it was stored here."""
+        self._jobs[job].lost.add((task, attempt))
+        return self.drop(job, task, attempt)
+
+    def is_lost(self, job: int, task: int, attempt: int) -> bool:
+        return job in self._jobs and (task, attempt) in self._jobs[job].lost
+
     # --- Results from the cache ---
 
     def restore(self, keep: Keep) -> None:
@@ -174,16 +184,13 @@ class ResultTable:
             return False
         held.restoring.remove(task)
         if result is None:
-            held.not_cached.add(task)
+            held.lost.add((task, CACHED))
         else:
             self.keep((job, task, CACHED), result)
         return True
 
     def is_restoring(self, job: int, task: int, attempt: int) -> bool:
         return attempt == CACHED and task in self._jobs[job].restoring
-
-    def is_not_cached(self, job: int, task: int, attempt: int) -> bool:
-        return attempt == CACHED and job in self._jobs and task in self._jobs[job].not_cached
 
     # --- Synchronizing with a full update ---
 
