@@ -62,6 +62,7 @@ class Saver:
         self._outside = outside
         self._schedule, self._verdict = CheckSchedule(), _Verdict()
         self._can_fork = True
+        self._always_rebuilds = True  # Whether every check has found the omitted contents again. A cache is not.
         self.constructors_threads: list[threading.Thread] = []
 
     def save(self, value: Any, *, only_if_small: bool, is_requested: bool, running: str) -> Saved:
@@ -86,7 +87,9 @@ class Saver:
         doubt, of_torch = "; ".join(gaps) or verdict.doubt, tensors.global_state()
         if _uses_gpus():
             doubt = doubt or "the random generators of the GPUs are not saved"
-        digest = state.outline.digest() + _DIGEST_MARK if verdict.rebuilds and not gaps else b""
+        digest = (
+            state.outline.digest() + _DIGEST_MARK if verdict.rebuilds and self._always_rebuilds and not gaps else b""
+        )
         if not (state.has_references or outside.imported or of_torch or settings or digest):
             return Saved(state.pickled, state.buffers, doubt)
         parts = [pickle.PickleBuffer(each) for each in state.buffers]
@@ -116,6 +119,7 @@ class Saver:
         contents = [state.outline.digest(), [each.digest or each.value for each in assigned.values()]]
         if self._schedule.is_due(features, None if state.is_plain else ExactTraversal().digest(contents, 0)):
             verdict = self._verdict = self._try_copy(value, state, assigned)
+            self._always_rebuilds &= verdict.rebuilds or not state.outline.omitted
             is_whole = len(verdict.assigned) == len(assigned) and verdict.thread_count >= thread_count
             self._schedule.checked(features, has_passed=is_whole and not (verdict.refusal or verdict.loss))
         return self._verdict
