@@ -127,12 +127,13 @@ def test_a_delta_table_is_read_once_a_vacuum_has_removed_its_outdated_files(tmp_
     ("kind", "metadata", "data"),
     [("Hudi", ".hoodie/hoodie.properties", "y=1"), ("Iceberg", "metadata/00001-9c3e.metadata.json", "data")],
 )
-def test_hudi_and_iceberg_tables_are_refused(tmp_path, kind, metadata, data, scheme):
+def test_hudi_and_iceberg_tables_are_read_with_one_warning(tmp_path, kind, metadata, data, scheme):
     saved(tmp_path / metadata, "{}")
     saved(tmp_path / data / "a.parquet", "rows")
     for include_hidden in (False, True):
-        with pytest.raises(InputError, match=f"is a table in the {kind} format"):
-            Selection(include_hidden).listing(f"{scheme}{tmp_path}")
+        selection = Selection(include_hidden)
+        assert "a.parquet" in str(selection.listing(f"{scheme}{tmp_path}"))
+        assert sum(f"is a table in the {kind} format" in each for each in selection.warnings()) == 1
     assert len(table_warnings(f"{scheme}{tmp_path}/{data}")) == 1
 
 

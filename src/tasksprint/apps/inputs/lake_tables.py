@@ -27,17 +27,26 @@ _METADATA = re.compile(
     re.DOTALL,
 )
 _CHECKPOINT = re.compile(r"(?P<version>\d{20})\.checkpoint(?:\.\d{10}\.(?P<parts>\d{10}))?\.parquet")
-_LIBRARIES = {DELTA: "deltalake", "Hudi": "hudi", "Iceberg": "pyiceberg"}
+_UNCHECKED = (
+    "{} is a table in the {} format, but its files are read without its metadata, so deleted and overwritten rows may "
+    "be among the input"
+)
 
 
-def refuse_tables(root: str, paths: Collection[str]) -> None:
-    """Raise `InputError` if the directory `root` is or contains a table. `paths` are those that its listing found."""
-    for folder, kind in _tables(paths):
-        if len(folder) >= len(root) and not (kind == DELTA and _has_only_current(folder, paths)):
+def check_tables(root: str, paths: Collection[str]) -> list[str]:
+    """Check the tables that the directory `root` is or contains. `paths` are those that its listing found.
+
+    Raise `InputError` for a Delta table with outdated files. Return a warning for each table of another format, whose
+    metadata we cannot read.
+    """
+    tables = [(folder, kind) for folder, kind in _tables(paths) if len(folder) >= len(root)]
+    for folder, kind in tables:
+        if kind == DELTA and not _has_only_current(folder, paths):
             raise InputError(
                 f"{folder} is a table in the {kind} format, whose files may hold deleted and overwritten rows: export "
-                f"it as plain Parquet, or list its current files with the package {_LIBRARIES[kind]} and name those"
+                "it as plain Parquet, or list its current files with the package deltalake and name those"
             )
+    return [_UNCHECKED.format(folder, kind) for folder, kind in tables if kind != DELTA]
 
 
 def enclosing_folder(folder: str) -> str:
@@ -53,10 +62,7 @@ def table_warnings(folder: str, paths: Collection[str]) -> Iterator[str]:
     probed += [f"{folder.removesuffix('/data')}/metadata"]
     for table, kind in _tables(f"{each}/{name}" for each in probed for name in _names_in(each)):
         if len(table) >= len(folder.removesuffix("/data")) and not (kind == DELTA and _has_only_current(table, paths)):
-            yield (
-                f"{table} is a table in the {kind} format, but its files are read without its metadata, so deleted "
-                "and overwritten rows may be among the input"
-            )
+            yield _UNCHECKED.format(table, kind)
 
 
 def _tables(paths: Iterable[str]) -> list[tuple[str, str]]:

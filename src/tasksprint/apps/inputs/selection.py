@@ -95,12 +95,12 @@ class Selection:
                 yield f"{path} and {other} are the same file through a link, and it is read under both names"
 
     def _check_tables(self, path: str, files: list[str], hidden: list[str]) -> None:
-        """Refuse an input that contains a table of Delta Lake or a similar format, and note where one may be above."""
+        """Check the tables of Delta Lake or a similar format in an input, and note where one may be above it."""
         is_file = files == [path if "://" in path else os.path.abspath(path)]
         root = path if is_file else _fixed_part(path)
         root = _same_prefix(root, files[0]) if "://" in path and files else root
         root = root if "://" in path else os.path.abspath(root)
-        lake_tables.refuse_tables(root, [*files, *hidden])
+        self._notes += lake_tables.check_tables(root, [*files, *hidden])
         for name in files:
             if name.endswith(".parquet"):
                 # A pattern may pick files from tables below its root without matching their metadata.

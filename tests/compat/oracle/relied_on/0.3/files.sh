@@ -18,14 +18,12 @@ echo word > word.txt
 tasksprint submit mapreduce named.py word.txt --parts 1 --output named
 
 ## a directory has files with the names of a table's metadata
-# Differs: it is refused as an Iceberg table. Naming its files reads them.
 mkdir -p corpus/metadata
 echo word > corpus/a.txt
 echo '{}' > corpus/metadata/v1.metadata.json
 tasksprint submit wordcount corpus --output corpus-words
 
 ## a Hudi table to which rows were only appended
-# Differs: it is refused, because its files may hold deleted rows. Naming them reads them.
 mkdir -p hudi/.hoodie
 echo word > hudi/a.txt
 touch hudi/.hoodie/hoodie.properties
