@@ -4,6 +4,7 @@ A test belongs to the tier of its directory, unless a marker on the test or on i
 """
 
 import os
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,7 @@ DIRECTORIES = {
 TESTS = Path(__file__).parent
 
 
+@cache
 def tier_of_path(path):
     return DIRECTORIES.get(path.relative_to(TESTS).parts[0], "quick") if TESTS in path.parents else "quick"
 

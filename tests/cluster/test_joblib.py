@@ -22,9 +22,6 @@ Parallel, delayed, parallel_config = joblib.Parallel, joblib.delayed, joblib.par
 @pytest.fixture(scope="module", autouse=True)
 def _registered():
     tasksprint.joblib.register()
-    yield
-    while shared_executors._executors:
-        shared_executors._executors.popitem()[1].shutdown()
 
 
 def drawn(n_jobs=2, batch_size="auto"):

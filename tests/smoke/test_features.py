@@ -17,6 +17,7 @@ import tasksprint
 from tasksprint import Cluster, Executor, Pool
 from tasksprint.apps.miner.block import displayed, double_sha256, target_of
 from tasksprint.bench.fake_bitcoin_node import FakeBitcoinNode
+from tasksprint.executor.integrations import shared_executors
 from tasksprint.local.cluster import free_ports
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
@@ -117,6 +118,7 @@ def test_a_joblib_loop(cluster):
     tasksprint.joblib.register()
     with joblib.parallel_config("tasksprint", address=cluster):
         assert joblib.Parallel(n_jobs=2)(joblib.delayed(abs)(-number) for number in range(5)) == [0, 1, 2, 3, 4]
+    shared_executors._executors.popitem()[1].shutdown()  # It must end before its cluster does.
 
 
 def test_a_dask_graph(ex):

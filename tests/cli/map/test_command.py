@@ -22,6 +22,8 @@ from tasksprint.apps.commands.spawn import Spawner, Streams
 from tasksprint.cli.commands import run_program
 from tasksprint.submitter.login import write_login
 
+pytestmark = pytest.mark.integration
+
 MAP = [sys.executable, "-m", "tasksprint", "map"]
 
 
@@ -127,14 +129,12 @@ def test_a_file_name_with_a_newline_stays_one_argument(in_process):
     assert in_process("--dry-run", "rm", ":::", "a\nb", "c\nd")[1] == "rm 'a\nb'\nrm c\nrm d\n"
 
 
-@pytest.mark.integration
 def test_the_input_of_a_shell_loop_is_not_taken_for_arguments():
     done = script("""seq 2 | while read n; do MAP 'echo {}' a$n; MAP echo b$n; done""")
     assert done.stdout == b"a1\nb1\na2\nb2\n"
     assert done.stderr.count(b"\n") == 1 and b"standard input is not read" in done.stderr
 
 
-@pytest.mark.integration
 def test_a_loop_over_a_file_keeps_the_short_form(tmp_path):
     done = script("seq 2 > list; while read n; do MAP --dry-run wc a$n; done < list", tmp_path)
     assert done.stdout == b"wc a1\nwc a2\n" and done.stderr.count(b"standard input is not read") == 1
@@ -152,7 +152,6 @@ def test_standard_input_may_be_closed():
     assert (done.returncode, done.stdout, done.stderr) == (0, b"", b"")
 
 
-@pytest.mark.integration
 def test_after_a_login_a_local_run_prints_a_notice():
     write_login("lab", ["127.0.0.1:1"], b"secret")
     done = run("echo", ":::", "a")
@@ -223,7 +222,6 @@ def test_resuming_recognises_a_command(in_process, logged, words, left):
     assert in_process("--dry-run", "--resume", "--joblog", "log", *words) == (0, left, "")
 
 
-@pytest.mark.integration
 def test_resuming_skips_the_commands_in_the_joblog(tmp_path: Path) -> None:
     command = ["--joblog", "log", "-k", "echo {}; exit {}"]
     assert run(*command, "0", "1", where=tmp_path).returncode == 1
@@ -286,7 +284,6 @@ def _runs(pid: int) -> bool:
 # --- --line-buffer ---------------------------------------------------------------------------------------
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("order", [[], ["-k"]])
 def test_whole_lines_are_printed_while_their_command_runs(tmp_path, order):
     command = "printf 'first {}\\nsec'; until [ -e go{} ]; do sleep 0.01; done; echo ond {}"

@@ -1,16 +1,17 @@
-"""Shows each test only the modules of this suite that it imports itself.
-
-An Executor sends its workers all imported modules of a user's package, and `tests` is such a package. The calls of a
-test would otherwise carry the state of all other tests, which takes seconds and lets one test disturb another.
-"""
+"""Keeps the test modules that run in one process from disturbing each other."""
 
 import re
 import sys
+import threading
 from pathlib import Path
 
 import pytest
+from tests.waiting import wait_until
+
+from tasksprint.executor.integrations import shared_executors
 
 IMPORT = re.compile(r"^ *from (tests[\w.]*) import (\([^)]*\)|.*)", re.MULTILINE)
+CONNECTION_THREADS = ("tasksprint-cluster", "tasksprint-executor")
 
 
 def with_imports(names):
@@ -29,6 +30,11 @@ def with_imports(names):
 
 @pytest.fixture(scope="module", autouse=True)
 def _only_own_modules(request):
+    """Hide the modules of this suite that the test's module does not import.
+
+    An Executor sends its workers all imported modules of a user's package, and `tests` is such a package. The calls of
+    a test would otherwise carry the state of all other tests, which also takes seconds.
+    """
     name = request.module.__name__
     own = with_imports([name, f"{name.rpartition('.')[0]}.conftest"])
     others = [each for each in sys.modules if each.startswith("tests.") and each not in own]
@@ -38,3 +44,17 @@ def _only_own_modules(request):
             patch.delattr(sys.modules[package], last, raising=False)
             patch.delitem(sys.modules, other)
         yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _no_connections_left():
+    """Fail if a module leaves an Executor or a Cluster open, which would keep connecting during later tests."""
+
+    def left():
+        return [each for each in set(threading.enumerate()) - before if each.name in CONNECTION_THREADS]
+
+    before = set(threading.enumerate())
+    yield
+    while shared_executors._executors:  # joblib and Dask keep theirs for later use.
+        shared_executors._executors.popitem()[1].shutdown()
+    wait_until(lambda: not left(), "an Executor or a Cluster is still open")
