@@ -50,7 +50,7 @@ def work(folder):
         file.write("x")
     while not (folder / "gate").exists():
         time.sleep(0.05)
-    return os.environ["WORD"], [name for name in os.environ if name.startswith("SLURM_")]
+    return os.environ["WORD"], sorted(name for name in os.environ if name.startswith("SLURM_"))
 
 setup = "export WORD=set SLURM_GTIDS=0 SLURM_CPUS_ON_NODE=1"
 options = {"setup": setup, "scratch": "$QUEUE/../local", "listen": "127.0.0.1", "cluster": "lab"}
@@ -108,7 +108,7 @@ def test_a_call_survives_a_moved_autoscaler_and_nothing_survives_a_killed_script
             assert list(tmp_path.glob("local/*/results"))
             with kill_and_take_port(script, tmp_path / "state/hosts/lab/login"):
                 (tmp_path / "gate").touch()
-                assert script.stdout.readline() == "set ['SLURM_CPUS_ON_NODE']\n"
+                assert script.stdout.readline() == "set ['SLURM_CPUS_ON_NODE', 'SLURM_GTIDS']\n"
         finally:
             script.kill()
         wait_until(lambda: not leftovers(tmp_path), lambda: f"{leftovers(tmp_path)} are left")

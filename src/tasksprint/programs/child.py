@@ -59,8 +59,7 @@ MACHINE_VARIABLES = (
     # Without these GPU variables, a program would use GPUs that are allocated to other users.
     gpus.VARIABLE, "CUDA_DEVICE_ORDER", "CUDA_MPS_ACTIVE_THREAD_PERCENTAGE", "CUDA_MPS_PIPE_DIRECTORY",
     "GPU_DEVICE_ORDINAL", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "ZE_AFFINITY_MASK",
-    # SLURM_GTIDS makes programs such as Abaqus assume that `srun` has started them.
-    *(name for name in slurm_allocation.VARIABLES if name != "SLURM_GTIDS"),
+    *slurm_allocation.VARIABLES,
 )  # fmt: skip
 
 
