@@ -52,9 +52,7 @@ def test_any_other_existing_target_is_refused_and_left_intact(tmp_path: Path) ->
     (tmp_path / "link").symlink_to(tmp_path / "ours")
     for name in ("mine", "file", "link"):
         for attempt in (check_target, lambda target: publish(target, {"a": b"2"})):
-            with pytest.raises(
-                ForeignData, match="(output directory|did not create): remove it, or choose another place"
-            ):
+            with pytest.raises(ForeignData, match="(output directory|did not create): choose another place"):
                 attempt(tmp_path / name)
     assert content(mine) == {"thesis": b"years of work"}
     with pytest.raises(StorageError, match="is not a directory: create it first"):

@@ -54,7 +54,7 @@ def _check(target: Path) -> None:
             if marked
             else "is not a TaskSprint output directory"
         )
-        raise ForeignData(f"{target} exists and {what}: remove it, or choose another place for the output")
+        raise ForeignData(f"{target} exists and {what}: choose another place for the output, or move it away")
     new, old = _temporary_paths(target)
     for each in (new, old):
         if (each.exists() or each.is_symlink()) and not _is_replaceable(each):
