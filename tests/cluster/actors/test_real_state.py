@@ -72,26 +72,55 @@ def test_a_check_leaves_the_live_process_alone_and_is_not_repeated(local, tmp_pa
     assert (actor.serve().result(), caplog.text) == (1, "")
 
 
-def test_a_loss_between_two_checks_is_reported_when_the_actor_is_restored(local, caplog):
-    class Encoded(real_kinds.Kind):
+@pytest.mark.parametrize("losing", ["__getstate__", "__setstate__", "neither"])
+def test_a_loss_between_two_checks_is_reported_although_a_cache_is_dropped_too(local, caplog, losing):
+    class Limited(real_kinds.Kind):
         def __init__(self):
-            self.count = 0
+            self.count, self.cache, self.saved_cache = 1, {0: 0}, {}
 
         def __getstate__(self):
-            return str(self.count)[:1]
+            return (str(self.count)[0] if losing == "__getstate__" else self.count), self.saved_cache
 
-        def __setstate__(self, text):
-            self.count = int(text)
+        def __setstate__(self, state):
+            self.count, self.cache, self.saved_cache = int(state[0]), {}, {}
+            if losing == "__setstate__":
+                self.count %= 10
 
         def add(self):
             self.count += 1
+            if self.count == 7:
+                self.saved_cache[7] = 49
 
-    actor = local.actor(Encoded)
-    for _ in range(10):
+    actor = local.actor(Limited)
+    for _ in range(9):
         actor.add().result()
     os.kill(actor.pid().result(), signal.SIGKILL)
     actor.pid().result()
-    assert "may differ after a failure: loading has not rebuilt" in caplog.text
+    if losing == "neither":
+        assert not caplog.text
+    else:
+        assert "may differ after a failure: loading has not rebuilt Limited.count." in caplog.text
+    local.kill(actor)
+
+
+def test_a_restart_with_a_class_that_converts_the_state_reports_no_loss(local, tmp_path, caplog):
+    class Wallet:
+        def __init__(self):
+            self.money = 3
+
+        def __setstate__(self, state):  # This stands for a module that has been edited.
+            self.money = state["money"] * (100 if (tmp_path / "edited").exists() else 1)
+
+        def read(self):
+            return self.money
+
+    wallet = local.named_actor("wallet", Wallet)
+    local.save(wallet).result()
+    (tmp_path / "edited").touch()
+    local.restart(wallet, Wallet)
+    assert wallet.read().result() > 3
+    assert "not rebuilt" not in caplog.text
+    local.kill(wallet)
 
 
 def test_a_state_that_only_the_live_process_can_load_is_saved(local, caplog):

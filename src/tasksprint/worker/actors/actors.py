@@ -120,7 +120,7 @@ class ActorNode:
             return self._save(only_if_small=step.get("if_small", False), is_requested=step.get("requested", False))
         result = self._read(step, durable) if op == steps.READ else self._call_all(step, durable)
         # Every step reports this, because the script does not see the results of those that are replayed.
-        return {"doubt": _brief(saves.unrestored[0])} | result if saves.unrestored else result
+        return {"doubt": _brief(doubt)} | result if (doubt := saves.restore_doubt()) else result
 
     def _set_up(self, step: Step) -> None:
         """Load the actor's code. A process that has had an object before may hold its traces, and is replaced."""
@@ -178,6 +178,7 @@ class ActorNode:
             self._set_up(step)
             _, self._object = blobs.read_text(state) if isinstance(state, str) else blobs.read_file(state, own=True)
             if "new_class" in step:  # A class that cannot be imported is part of the state.
+                saves.unrebuilt.clear()  # The new class may convert the state.
                 kind = self._node.worker.load(step["new_class"])
                 if isinstance(kind, type) and type(self._object) is not kind:
                     actor_state.change_class(self._object, kind)

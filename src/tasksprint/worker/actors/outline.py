@@ -3,14 +3,21 @@
 A check runs the user's `__setstate__`, which may load a model, so its result serves later saves too. It is repeated
 when the state gets a new *feature*, such as a type, or an attribute that a class does not pickle as it is. Otherwise it
 is repeated at doubling intervals, which are short if the contents of such attributes change.
+
+A loss between two checks is found when the state is restored, from a digest of each *watched* attribute. These are the
+omitted ones, and those that pass through a user's `__setstate__` and are cheap to read.
 """
 
 from __future__ import annotations
 
+import sys
+from collections import defaultdict
+from collections.abc import Iterable, Sized
 from typing import Any
 
 from tasksprint.worker.actors.fingerprints import ExactTraversal
-from tasksprint.worker.pickling import copy_check
+from tasksprint.worker.actors.outside_state import is_library
+from tasksprint.worker.pickling import blobs, copy_check
 
 CHANGE_SAVES = 100  # A save in which the contents have changed counts as this many others.
 
@@ -21,6 +28,8 @@ class Outline:
     def __init__(self) -> None:
         self.features: set[object] = set()
         self.omitted: list[Any] = []
+        self.watched: set[str] = set()  # Each is a label such as "Class.attribute".
+        self._values: defaultdict[str, list[Any]] = defaultdict(list)  # By label, the values in all instances.
         self._traversal = ExactTraversal()
 
     def add(self, value: Any, reduced: tuple[Any, ...]) -> None:
@@ -30,6 +39,13 @@ class Outline:
         for position, part in enumerate([*reduced[1], *(state if type(state) in (tuple, list) else [state])]):
             parts |= {position: part, **part} if type(part) is dict else {position: part}
         attributes = copy_check.stored_attributes(value)
+        has_own_loading = _has_users_setstate(type(value))
+        for name, each in attributes.items():
+            self._values[label := _label(value, name)].append(each)
+            if has_own_loading and _is_flat(each):
+                self.watched.add(label)
+                # A cache seems to be rebuilt while it is empty.
+                self.features.add((label, type(each), isinstance(each, Sized) and not each))
         for name in [name for name, each in attributes.items() if parts.get(name, parts) is each]:
             del attributes[name], parts[name]
         for name, each in attributes.items():
@@ -37,6 +53,7 @@ class Outline:
             self.features.add((type(value), name, key, type(each), copy_check.is_blank(each)))
             if key is None:
                 self.omitted.append(each)
+                self.watched.add(_label(value, name))
             else:
                 del parts[key]  # Two attributes may be equal by chance, and only one of them be pickled.
 
@@ -45,8 +62,29 @@ class Outline:
         return one is other or (type(one) is type(other) and digest(one, 0) == digest(other, 0))
 
     def digest(self) -> bytes:
-        """Return a digest of the omitted contents, which does not depend on the order of the objects in a set."""
-        return self._traversal.digest(sorted(self._traversal.digest(each, 0) for each in self.omitted), 0)
+        """Return a digest of the omitted contents."""
+        return self._unordered_digest(self.omitted)
+
+    def digests(self, labels: Iterable[str]) -> dict[str, str]:
+        return {label: self._unordered_digest(self._values[label]).hex() for label in sorted(labels)}
+
+    def _unordered_digest(self, values: list[Any]) -> bytes:
+        """The objects in a set are pickled in another order in each process."""
+        return self._traversal.digest(sorted(self._traversal.digest(each, 0) for each in values), 0)
+
+
+def _has_users_setstate(kind: type) -> bool:
+    module = sys.modules.get(kind.__module__)  # A class that was sent by value may have no module here.
+    return hasattr(kind, "__setstate__") and not (module and is_library(module))
+
+
+def _label(value: Any, name: Any) -> str:
+    return f"{type(value).__name__}.{name}"
+
+
+def _is_flat(value: Any) -> bool:
+    items = value.values() if type(value) is dict else value if type(value) in (list, tuple) else [value]
+    return blobs.SIMPLE.issuperset(map(type, items))
 
 
 class CheckSchedule:

@@ -6,13 +6,16 @@ its process up again in `__setstate__`, so a changed global or a thread is accep
 
 Nothing shows whether a part that the state lacks will ever be needed. An automatic save is therefore refused, and the
 actor is replayed instead. A save that the user has requested is made with a warning, unless a library has lost the part
-or the constructor's work would be missing. Since not every save is checked, `load` also compares what the pickle omits
-with a digest. Stored pickles refer to `load` by name.
+or the constructor's work would be missing. Since not every save is checked, `load` also compares attributes with their
+digests, except those that a passed check has shown to be dropped for good, as a cache is.
+
+Stored pickles refer to `load` by name.
 """
 
 from __future__ import annotations
 
 import io
+import json
 import pickle
 import sys
 import threading
@@ -33,9 +36,10 @@ from tasksprint.worker.pickling import blobs, unpickling
 # parts that are known to be pickled whole.
 PLAIN_CHECKED_BYTES, CHECKED_BYTES = 64 << 20, 1 << 30
 REQUEST_ADVICE = "Executor.save would save it nevertheless"
-# An object's pickle may be followed by the digest of what it omits and by this mark. Unpickling ignores both.
-_DIGEST_MARK = b"!"
-unrestored: list[str] = []  # How the object that this process has loaded differs from the one that was saved.
+# An object's pickle may be followed by this mark and by a JSON object with digests. Unpickling ignores both.
+_DIGESTS_MARK = b"\0"
+unrestored: list[str] = []  # How the object that this process has loaded differs from the one that was saved,
+unrebuilt: list[str] = []  # and the attributes that differ.
 
 
 class Saved(NamedTuple):
@@ -52,7 +56,7 @@ class _Verdict(NamedTuple):
     doubt: str = ""
     assigned: Sequence[str] = ()  # The changed places that loading assigns in the same way.
     thread_count: int = 0  # The number of threads that loading starts.
-    rebuilds: bool = False  # Whether the pickle omits contents, and loading gives them the same digest again.
+    differing: Sequence[str] | None = None  # The watched attributes that have another digest, or None without a copy.
 
 
 class Saver:
@@ -62,7 +66,7 @@ class Saver:
         self._outside = outside
         self._schedule, self._verdict = CheckSchedule(), _Verdict()
         self._can_fork = True
-        self._always_rebuilds = True  # Whether every check has found the omitted contents again. A cache is not.
+        self._dropped: set[str] = set()  # The attributes that have differed in a copy that passed its check.
         self.constructors_threads: list[threading.Thread] = []
 
     def save(self, value: Any, *, only_if_small: bool, is_requested: bool, running: str) -> Saved:
@@ -70,7 +74,7 @@ class Saver:
         outside = self._outside
         state = actor_state.dumps(value, outside.mutable_globals(), blobs.SMALL_BYTES if only_if_small else sys.maxsize)
         settings, changed = outside.settings.changes(), outside.changed()
-        verdict = self._check(value, state, changed)
+        verdict, outline = self._check(value, state, changed), state.outline
         if verdict.refusal:
             raise NotSaveable(verdict.refusal)
         places = [place for place in changed if str(place) not in verdict.assigned]
@@ -87,13 +91,12 @@ class Saver:
         doubt, of_torch = "; ".join(gaps) or verdict.doubt, tensors.global_state()
         if _uses_gpus():
             doubt = doubt or "the random generators of the GPUs are not saved"
-        digest = (
-            state.outline.digest() + _DIGEST_MARK if verdict.rebuilds and self._always_rebuilds and not gaps else b""
-        )
-        if not (state.has_references or outside.imported or of_torch or settings or digest):
+        watched = () if gaps or verdict.differing is None else outline.watched - self._dropped
+        digests = _DIGESTS_MARK + json.dumps(outline.digests(watched)).encode() if watched else b""
+        if not (state.has_references or outside.imported or of_torch or settings or digests):
             return Saved(state.pickled, state.buffers, doubt)
         parts = [pickle.PickleBuffer(each) for each in state.buffers]
-        whole = changed_globals.Call(load, state.pickled + digest, parts, outside.imported, of_torch, settings)
+        whole = changed_globals.Call(load, state.pickled + digests, parts, outside.imported, of_torch, settings)
         pickled, buffers = blobs.dumps_simple(whole)
         if only_if_small and not blobs.is_small(pickled, buffers):
             raise actor_state.TooLarge
@@ -119,7 +122,8 @@ class Saver:
         contents = [state.outline.digest(), [each.digest or each.value for each in assigned.values()]]
         if self._schedule.is_due(features, None if state.is_plain else ExactTraversal().digest(contents, 0)):
             verdict = self._verdict = self._try_copy(value, state, assigned)
-            self._always_rebuilds &= verdict.rebuilds or not state.outline.omitted
+            if not (verdict.refusal or verdict.loss):
+                self._dropped.update(verdict.differing or ())
             is_whole = len(verdict.assigned) == len(assigned) and verdict.thread_count >= thread_count
             self._schedule.checked(features, has_passed=is_whole and not (verdict.refusal or verdict.loss))
         return self._verdict
@@ -148,11 +152,11 @@ class Saver:
             copy = _loads(state.pickled, [bytes(each) if each.readonly else bytearray(each) for each in state.buffers])
             again = [str(place) for place, each in assigned.items() if _has_content(place, each)]
             verdict = _Verdict() if state.is_plain else _compare(value, copy, state)
-            rebuilds = bool(state.outline.omitted) and _omitted_digest(copy) == state.outline.digest()
+            differing = _differing(copy, state.outline.digests(state.outline.watched))
         finally:
             for place, content in assigned.items():
                 place.set(content.value)
-        return verdict._replace(assigned=again, thread_count=len(set(outside.threads()) - threads), rebuilds=rebuilds)
+        return verdict._replace(assigned=again, thread_count=len(set(outside.threads()) - threads), differing=differing)
 
 
 def _compare(value: Any, copy: Any, state: State) -> _Verdict:
@@ -178,10 +182,20 @@ def _gaps(places: Iterable[Place], threads: Iterable[threading.Thread], loss: st
     return [loss, *outside] if loss else outside
 
 
-def _omitted_digest(value: Any) -> bytes:
+def _differing(value: Any, digests: dict[str, str]) -> list[str]:
+    """Return the attributes whose digests in a loaded object are not the given ones."""
+    found: dict[str, str] = {}
     with suppress(Exception):
-        return actor_state.dumps(value, {}, sys.maxsize).outline.digest()
-    return b""
+        found = actor_state.dumps(value, {}, sys.maxsize).outline.digests(digests) if digests else {}
+    return [label for label, digest in digests.items() if found.get(label) != digest]
+
+
+def restore_doubt() -> str:
+    """Say how the object that this process has loaded differs from the one that was saved, or return ""."""
+    if unrebuilt:
+        names = ", ".join(unrebuilt[:3])
+        return f"loading has not rebuilt {names}. Let __getstate__ and __setstate__ keep all its state"
+    return unrestored[0] if unrestored else ""
 
 
 def _has_content(place: Place, content: Content) -> bool:
@@ -205,8 +219,8 @@ def load(
         import_module(name)
     with changed_settings.restoring(settings, unrestored):
         value = _loads(pickled, buffers)
-    if pickled.endswith(_DIGEST_MARK) and not pickled.endswith(_omitted_digest(value) + _DIGEST_MARK):
-        unrestored.append("loading has not rebuilt what its pickle leaves out. Let __getstate__ return all its state")
+    if pickled.endswith(b"}"):  # A pickle ends with a period.
+        unrebuilt.extend(_differing(value, json.loads(pickled[pickled.rindex(_DIGESTS_MARK) + 1 :])))
     if of_torch is not None:
         tensors.set_global_state(of_torch)
     return value
