@@ -112,6 +112,7 @@ def tree(leaves, fan_in=8):
     return graph, keys
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("shape", SHAPES)
 def test_each_task_runs_once_whatever_the_durations_and_limits(shape, monkeypatch):
     voided = 0
@@ -163,6 +164,7 @@ def test_the_calls_per_task_do_not_grow_with_the_graph():
     assert max(len(plan.keys) for plan in large.plans) <= bundles.TASKS_MAX
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("size", [MIB, 20 * MIB, 2 * bundles.BYTES])
 def test_large_values_stream(size):
     model = Model(*tree(2_048, 4), lambda key: 0.001, size=size)
