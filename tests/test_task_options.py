@@ -81,6 +81,7 @@ def test_the_python_sdk_passes_every_option_on(tmp_path, left_out):
     assert logged(first_task([sys.executable, "-m", "tasksprint.sdk", program, "scheduler"])) == LOGGED | left_out
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(not shutil.which("node"), reason="Node.js is not installed")
 @each_combination
 def test_the_javascript_sdk_passes_every_option_on(left_out):

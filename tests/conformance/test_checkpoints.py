@@ -36,6 +36,7 @@ PROGRAMS = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("tool", PROGRAMS)
 def test_a_task_saves_a_checkpoint_and_resumes_from_it(tool: str, tmp_path: Path) -> None:
     if shutil.which(tool) is None:

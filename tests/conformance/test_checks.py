@@ -28,6 +28,7 @@ def test_the_sdk_passes() -> None:
     assert str(findings[0]).startswith("ok     answers `hello` with `ready`")
 
 
+@pytest.mark.integration
 def test_the_shell_node_passes() -> None:
     assert not failures(check_node(SHELL, task="lines", args={"path": "/etc/passwd"}))
 
@@ -174,6 +175,7 @@ def test_mistakes_of_schedulers_are_found(tmp_path: Path, name: str, found: str)
     assert any(found in each for each in failures(findings)), [str(each) for each in findings]
 
 
+@pytest.mark.integration
 def test_a_scheduler_can_be_checked_with_messages(tmp_path: Path) -> None:
     path = tmp_path / "program.py"
     path.write_text(LISTENER)

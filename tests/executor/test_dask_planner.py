@@ -158,6 +158,7 @@ def test_tasks_that_turn_out_to_be_slow_are_spread_again():
     assert Model(graph, keys, lambda key: 1e-5 if ranks[key] < 300 else 10, slots=4).now_s < 1.2 * 100 * 10 / 4
 
 
+@pytest.mark.integration
 def test_the_calls_per_task_do_not_grow_with_the_graph():
     small, large = (Model(*tree(leaves), lambda key: 1e-5) for leaves in (1_000, 10_000))
     assert len(large.plans) < 10 * len(small.plans) < 400

@@ -52,6 +52,7 @@ def test_the_interface_uses_the_compiled_module():
     assert pieces.WordCounter is _pieces.WordCounter
 
 
+@pytest.mark.integration
 @settings(max_examples=200, deadline=None)
 @given(texts)
 def test_counts_match_collections_counter(text):

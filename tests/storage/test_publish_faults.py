@@ -68,6 +68,7 @@ def check_what_is_left(target):
     assert content(target) == OLD and list(target.parent.iterdir()) == [target]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("lasts", [False, True], ids=["once", "from then on"])
 @pytest.mark.parametrize("error", [OSError(errno.EIO, "I/O error"), KeyboardInterrupt()], ids=["failure", "Ctrl-C"])
 def test_an_error_at_any_operation_leaves_a_whole_result_and_says_where(tmp_path, error, lasts):

@@ -43,6 +43,7 @@ def checked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
     return checked
 
 
+@pytest.mark.integration
 def test_the_command_in_the_readme_of_the_shell_node_works(checked: Check, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
     (line,) = [line for line in (ROOT / "nodes/shell/README.md").read_text().splitlines() if "check-node" in line]

@@ -37,6 +37,7 @@ class ClonedCluster(SimulatedCluster):
         super().close()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", [2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 12))])
 def test_jobs_end_although_a_machine_is_cloned(seed):
     ClonedCluster(World(seed)).run()

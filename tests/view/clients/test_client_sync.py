@@ -131,6 +131,7 @@ def test_a_damaged_snapshot_is_refused() -> None:
             Machine.restore(wrong)
 
 
+@pytest.mark.integration
 def test_a_snapshot_consists_of_small_pieces() -> None:
     stage = ViewHarness(checked=False)
     job = stage.submit()
