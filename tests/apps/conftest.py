@@ -1,5 +1,6 @@
 """Fixtures that run MapReduce jobs in a simulated cluster."""
 
+import io
 import json
 import random
 
@@ -8,6 +9,9 @@ import pytest
 from tasksprint.apps.mapreduce import command
 from tasksprint.apps.mapreduce.node import MapReduceNode, loaded
 from tasksprint.apps.mapreduce.scheduler import MapReduce
+from tasksprint.executor.collection import Collection
+from tasksprint.executor.mapreduce import job_text
+from tasksprint.native.extensions import unpacker
 from tasksprint.sim.scenarios.user_job import Job, undisturbed_run, with_faults
 from tasksprint.sim.selftest.campaign import run_seeds
 from tasksprint.sim.workloads.sdk_programs import SdkPrograms
@@ -60,3 +64,19 @@ def run(tmp_path, monkeypatch):
 
     run_job.described = described
     return run_job
+
+
+@pytest.fixture
+def read(run):
+    """Return a substitute for `Executor.read` that uses several tasks per stage. It keeps the last job's `warnings`."""
+
+    def mapreduce(paths, *, stages, output=None, **options):
+        options = {"split_bytes": 700, "parts": 3} | ({} if output else {"output_format": "msgpack"}) | options
+        values, found = run(job_text({"stages": stages}), *paths, **options)
+        collection.warnings = values.get("warnings", [])
+        return found if output else [tuple(pair) for each in found for pair in unpacker(io.BytesIO(each))]
+
+    def collection(*paths, **options):
+        return Collection.of(paths, mapreduce, options)
+
+    return collection

@@ -9,6 +9,7 @@ import random
 
 import pytest
 from tests.apps.reading import read, saved
+from tests.apps.table_jobs import advised_columns
 
 from tasksprint.apps.inputs import plan
 from tasksprint.apps.inputs.listing import InputError
@@ -142,7 +143,7 @@ def test_json_columns_outside_the_sample_are_reported(tmp_path):
     _, bad, warnings = tables_of(path)
     assert "{'y': 1} in the column 'a'" in bad[0] and "is not a row" in bad[1]
     assert "the column 'b' is left out" in warnings[0]
-    with pytest.raises(InputError, match="has no column 'b', but 'a'. If only later rows have it, declare its type"):
+    with pytest.raises(InputError, match="has no column 'b', but 'a'. If only later rows have it, write columns="):
         tables_of(path, ["b"])
     assert pyarrow.concat_tables(tables_of(path, {"b": int})[0])["b"].drop_null().to_pylist() == [2]
 
@@ -206,3 +207,101 @@ def test_nullable_columns_of_pandas_stay_exact(tmp_path):
     frame.to_parquet(path := tmp_path / "t.parquet")
     assert table_of(path, ["n"]).to_pandas().equals(frame[["n"]].reset_index(drop=True))
     assert table_of(path, {"n": str}).to_pandas()["n"][0] == str(2**60 + 1)
+
+
+def column_file(tmp_path, cells, delimiter=","):
+    return saved(
+        tmp_path / "t.csv", "".join(f"name{delimiter}{cell}\n" for cell in ["value", *cells]).replace("name", "n", 1)
+    )
+
+
+def warnings_at_start(path, columns=None, **options):
+    return command.arguments([str(path)], job=JOB, sides=[(0, {"columns": columns})], **options)["io"]["warnings"]
+
+
+@pytest.mark.parametrize(
+    ("cells", "values"),
+    [
+        (["9", "NA", "100"], [9, None, 100]),
+        (["0.5", "\\N", "NULL"], [0.5, None, None]),
+        (["true", "#N/A"], [True, None]),
+        (["2024-02-29", "n/a"], [datetime.date(2024, 2, 29), None]),
+        (["2024-02-29T10:00Z", "NA"], [datetime.datetime(2024, 2, 29, 10, tzinfo=datetime.UTC), None]),
+        (["9", " 100"], [9, 100]),
+        *((codes, codes) for codes in (["1.1", "1.9", "1.10"], ["12E3", "1.5"], ["7E2", "300"], ["1.200", "950"])),
+    ],
+)
+def test_a_doubtful_type_causes_a_warning_whose_advice_gives_the_whole_table(tmp_path, cells, values):
+    (warning,) = warnings_at_start(path := column_file(tmp_path, cells), header=1)
+    assert "the column 'value'" in warning and any(repr(cell) in warning for cell in cells)
+    columns = advised_columns(warning)
+    assert table_of(path, columns, header=1).to_pydict() == {"n": ["name"] * len(cells), "value": values}
+    assert not warnings_at_start(path, columns, header=1)
+
+
+@pytest.mark.parametrize(
+    "cells",
+    [
+        ["1.10", "2.50", "3.00"], ["1.1", "2.25", "3"], ["1.5", "1.50", "1.05"], ["1.459", "1.500"], ["0.125", "12"],
+        ["1e-05", "1e5", "2.5E3"], ["NO", "NA"], ["NA"], ["00501", "NA"],
+    ],
+)  # fmt: skip
+def test_ordinary_columns_cause_no_warning(tmp_path, cells):
+    path = column_file(tmp_path, cells)
+    assert not warnings_at_start(path) and not tables_of(path)[2]
+
+
+@pytest.mark.parametrize("cells", [["1.200", "2.500"], ["1,5", "2"]])
+def test_german_numbers_cause_a_warning(tmp_path, cells):
+    assert repr(cells[0]) in warnings_at_start(column_file(tmp_path, cells, ";"))[0]
+
+
+def test_named_words_are_missing_except_in_text(tmp_path):
+    path = saved(tmp_path / "t.csv", "a,b,c\n1,x,0.5\n-999,-,-\n")
+    assert table_of(path, missing=["-", "-999"]).to_pydict() == {"a": [1, None], "b": ["x", "-"], "c": [0.5, None]}
+    with pytest.raises(InputError, match="--missing is an option for tables"):
+        command.arguments([str(path)], job=JOB, missing="-")
+
+
+@pytest.mark.usefixtures("small_sample")
+@pytest.mark.parametrize(
+    ("usual", "late", "value"),
+    [
+        ("1", "NA", None), ("1", "1.5", 1.5), ("1", "x", "x"), ("1", " 2", 2), ("1", "007", "007"), ("", "7", 7),
+        ("NA", "7", 7), ("2024-01-01", "2024-01-01 10:00", datetime.datetime(2024, 1, 1, 10)), ("true", "2.5", "2.5"),
+    ],
+)  # fmt: skip
+def test_the_advice_for_a_late_value_keeps_all_rows_and_columns(tmp_path, usual, late, value):
+    path = saved(tmp_path / "t.csv.gz", gzip.compress(("m,n\n" + f"x,{usual}\n" * 600 + f"x,{late}\n").encode()))
+    for columns in None, ["m", "n"]:
+        _, bad, warnings = tables_of(path, columns, header=1)
+        tables, *messages = tables_of(path, advised_columns([*bad, *warnings][0]), header=1)
+        assert messages == [[], []] and pyarrow.concat_tables(tables)[600:].to_pylist() == [{"m": "x", "n": value}]
+
+
+@pytest.mark.parametrize(("odd", "values"), [('"NA"', [1, None]), ('"x"', ["1", "x"])])
+def test_the_advice_for_mixed_json_keeps_all_columns(tmp_path, odd, values):
+    path = saved(tmp_path / "t.jsonl", f'{{"a": 1, "b": 2}}\n{{"a": {odd}, "b": 3}}\n')
+    with pytest.raises(InputError) as error:
+        tables_of(path)
+    assert table_of(path, advised_columns(str(error.value))).to_pydict() == {"a": values, "b": [2, 3]}
+
+
+@pytest.mark.parametrize("late", ["large_string", "float64", "column"])
+def test_a_parquet_file_outside_the_sample_fits_or_gets_advice(tmp_path, monkeypatch, late):
+    monkeypatch.setattr("tasksprint.apps.inputs.tables.settling._places", lambda files: files[:1])
+    first = pyarrow.table({"text": ["a"], "n": [1]})
+    second = {
+        "large_string": first.cast(pyarrow.schema({"text": pyarrow.large_string(), "n": pyarrow.int64()})),
+        "float64": pyarrow.table({"text": ["a"], "n": [0.5]}),
+        "column": first.append_column("more", [["b"]]),
+    }[late]
+    for name, table in ("1", first), ("2", second):
+        parquet.write_table(table, saved(tmp_path / "in" / f"{name}.parquet", b""))
+    try:
+        messages = tables_of(tmp_path / "in")[2]
+    except TaskFailed as error:
+        messages = [str(error)]
+    assert bool(messages) == (late != "large_string")
+    found = table_of(tmp_path / "in", advised_columns(messages[-1]) if messages else None)
+    assert found[1:].to_pylist() == second.to_pylist()

@@ -1,29 +1,15 @@
 """Collection operations, compared with plain Python on the same data, in a simulated cluster without faults."""
 
 import heapq
-import io
 import itertools
 import operator
 from collections import Counter, defaultdict
 
-import msgpack
 import pytest
 from tests.apps.mapreduce_jobs import failure, lines_of
 
 from tasksprint.executor.collection import Collection
 from tasksprint.executor.mapreduce import job_text
-
-
-@pytest.fixture
-def read(run):
-    """Return a substitute for `Executor.read` that uses several tasks per stage, to test the order of items."""
-
-    def mapreduce(paths, *, stages, output=None, **options):
-        form = {} if output else {"output_format": "msgpack"}
-        _, found = run(job_text({"stages": stages}), *paths, split_bytes=700, parts=3, **form, **options)
-        return found if output else [tuple(pair) for each in found for pair in msgpack.Unpacker(io.BytesIO(each))]
-
-    return lambda *paths, **options: Collection.of(paths, mapreduce, options)
 
 
 def words(line):

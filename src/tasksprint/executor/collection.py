@@ -22,6 +22,9 @@ from types import SimpleNamespace
 from typing import Any, Protocol
 
 from tasksprint.apps.mapreduce.command import READ_OPTIONS
+from tasksprint.apps.mapreduce.task_state import task_state
+
+AGGREGATES = ("sum", "count", "min", "max", "mean")
 
 Items = Iterable[Any]
 Records = Iterable[tuple[Any, Any]]
@@ -63,6 +66,15 @@ class ReduceByKey:
     """The shuffle of `Collection.reduce_by_key`."""
 
     function: Callable[[Any, Any], Any]
+    of_tables: bool = False
+
+    def merged(self, total: Any, value: Any) -> Any:
+        try:
+            return self.function(total, value)
+        except TypeError:
+            if self.of_tables and (total is None or value is None):  # A batch had only nulls for this key.
+                return value if total is None else total
+            raise
 
     def records(self, items: Items, side: int) -> Records:
         for item in items:
@@ -74,7 +86,7 @@ class ReduceByKey:
         pairs = map(pickle.loads, values)
         key, total = next(pairs)
         for _, value in pairs:
-            total = self.function(total, value)
+            total = self.merged(total, value)
         return [(key, total)]
 
     def combine(self, key: Any, values: Iterable[bytes]) -> Records:
@@ -86,11 +98,14 @@ class Join:
     """The shuffle of `Collection.join`."""
 
     def records(self, items: Items, side: int) -> Records:
-        for item in items:
-            if type(item) is dict:  # A row of two columns would give their names.
-                raise TypeError(f"join needs (key, value) pairs, but got the row {item!r:.200}: use map first")
-            key, value = item
+        for key, value in task_state().key_types.watching(side, map(self._pair, items)):
             yield key, pickle.dumps((side, key, value))
+
+    @staticmethod
+    def _pair(item: Any) -> Any:
+        if type(item) is dict:  # A row of two columns would give their names.
+            raise TypeError(f"join needs (key, value) pairs, but got the row {item!r:.200}: use map first")
+        return item
 
     def items(self, values: Iterable[bytes]) -> Items:
         first: list[Any] = []
@@ -142,27 +157,37 @@ class OnTables:
     def __call__(self, tables: Items) -> Items:
         import pyarrow
 
-        from tasksprint.apps.mapreduce.returned_tables import results_of
+        from tasksprint.apps.mapreduce.returned_tables import applied
 
         for table in tables:
-            if type(table) is not pyarrow.Table:
+            if type(table) not in (pyarrow.Table, pyarrow.Schema):
                 raise TypeError("map_tables follows another map_tables, which must therefore return tables")
-            yield from results_of(self.function(table))
+            yield from applied(self.function, table)
 
 
-def linked(verbs: Sequence[Verb], following: Gathering | None) -> Sequence[Verb]:
-    """Insert the verb that turns the results of `map_tables` into what the next operation takes."""
+def linked(verbs: Sequence[Verb], following: Gathering | None, is_parquet: bool) -> Sequence[Verb]:
+    """Insert the verbs that turn the results of `map_tables` into what the next operation or the output takes."""
     count = sum(isinstance(verb, OnTables) for verb in verbs)
     if not count:
         return verbs
-    from tasksprint.apps.mapreduce.returned_tables import as_pairs, as_rows, joinable
+    from tasksprint.apps.mapreduce.returned_tables import as_pairs, as_rows, joinable, without_outlines
+    from tasksprint.executor.collection_aggregate import Aggregate
+    from tasksprint.executor.collection_batches import tried
     from tasksprint.executor.table_join import TableJoin
 
-    if count < len(verbs) or not isinstance(following, TableJoin | Join | ReduceByKey):
-        return (*verbs[:count], as_rows, *verbs[count:])
-    if isinstance(following, ReduceByKey):
-        return (*verbs, as_pairs)
-    return (*verbs, joinable, as_pairs) if isinstance(following, Join) else (*verbs, joinable)
+    start = () if is_parquet else (without_outlines,)
+    if count == len(verbs):
+        if isinstance(following, Aggregate) or (following is None and is_parquet):
+            return (*start, *verbs)
+        if isinstance(following, ReduceByKey):
+            return (*start, partial(tried, verbs, following.merged), *verbs, as_pairs)
+        if isinstance(following, TableJoin | Join):
+            return (*start, *verbs, joinable, *([as_pairs] if isinstance(following, Join) else []))
+    return (*start, *verbs[:count], as_rows, *verbs[count:])
+
+
+def unchanged(table: Any) -> Any:
+    return table
 
 
 def counted(key: Callable[[Any], Any] | None, item: Any) -> tuple[Any, int]:
@@ -280,11 +305,12 @@ class Collection:
     ) -> Collection:
         """Apply a function to batches of rows, which it gets as Arrow tables. This needs pyarrow.
 
-        It can follow `read`, another `map_tables`, or the `join` of two collections that end in `map_tables`.
+        It can follow `read`, `map_tables`, `aggregate`, or the `join` of two collections that end in `map_tables`.
 
         Parameters:
             function: Takes a `pyarrow.Table`, and returns a table or an iterable of items.
-            columns: The columns to read, as a list of names or as a dict of names and types. By default all are read.
+            columns: The columns to read, as a list of names or as a dict of names and types. The name `...` stands
+                for all others. The default is the `columns` of `Executor.read`, or else all.
 
         Returns:
             A collection of the returned items. The rows of a returned table become dicts, or `(key, value)` pairs if
@@ -295,19 +321,56 @@ class Collection:
         """
         verb, chains = OnTables(function), [verbs for _, verbs in self._sides]
         if not self._stages and not any(chains):
-            return replace(self, _reading=tuple(each | {"columns": columns} for each in self._reading))._with(verb)
+            options = dict(self._options)
+            columns = options.pop("columns", None) if columns is None else columns
+            reading = tuple(each | {"columns": columns} for each in self._reading)
+            return replace(self, _options=options, _reading=reading)._with(verb)
         if columns is not None:
             raise ValueError("only a map_tables that directly follows read takes columns")
         is_join = len(self._stages) == 1 and self._stages[0] == (Join(), ())
         if self._stages and not is_join:
             chains = [self._stages[-1][1]]
         if not all(verbs and isinstance(verbs[-1], OnTables) for verbs in chains):
-            raise ValueError("map_tables must follow read, map_tables, or a join whose two sides end in map_tables")
+            raise ValueError(
+                "map_tables must follow read, map_tables, aggregate, or a join whose two sides end in map_tables. "
+                "The same holds for aggregate"
+            )
         if not is_join:
             return self._with(verb)
         from tasksprint.executor.table_join import TableJoin
 
         return replace(self, _stages=((TableJoin(), (verb,)),))
+
+    def aggregate(self, keys: str | Sequence[str], /, **results: tuple[str | None, str]) -> Collection:
+        """Compute sums, counts, minimums, maximums and means for each key, like SQL's `GROUP BY`. This needs pyarrow.
+
+        It can follow whatever `map_tables` can follow. Null values are ignored, and null keys form a group.
+
+        Parameters:
+            keys: The name of the key column, or a list of names.
+            **results: For each column of the result, a column of the input and one of `"sum"`, `"count"`, `"min"`,
+                `"max"` and `"mean"`, as in `total=("cents", "sum")`. `(None, "count")` counts rows.
+
+        Returns:
+            A collection of tables, like that of `map_tables`, with one row for each key, in no particular order.
+
+        Raises:
+            ValueError: An argument is invalid, or the collection has no tables at this point.
+        """
+        from tasksprint.executor.collection_aggregate import Aggregate
+
+        names = (keys,) if isinstance(keys, str) else tuple(keys) if isinstance(keys, Iterable) else ()
+        if set(map(type, names)) != {str} or len({*names, *results}) < len(names) + len(results):
+            raise ValueError(f"aggregate needs the names of key columns, which no result may have, not {keys!r:.200}")
+        for name, each in results.items():
+            is_pair = isinstance(each, tuple | list) and len(each) == 2 and each[1] in AGGREGATES
+            if not is_pair or not (type(each[0]) is str or tuple(each) == (None, "count")):
+                raise ValueError(f"{name} must be a column and one of {', '.join(AGGREGATES)}, not {each!r:.200}")
+        needed = [*names, *(column for column, _ in results.values() if column is not None)]
+        is_first = not (self._stages or any(verbs for _, verbs in self._sides) or "columns" in self._options)
+        tables = self.map_tables(unchanged, needed if is_first else None)
+        gathering = Aggregate(names, tuple((name, *each) for name, each in results.items()))
+        return tables._gathered(gathering)._with(OnTables(unchanged))
 
     def reduce_by_key(self, function: Callable[[Any, Any], Any]) -> Collection:
         """Merge the values of `(key, value)` pairs that have the same key. Each task merges its own pairs first.
@@ -318,7 +381,8 @@ class Collection:
         Returns:
             A collection with one `(key, value)` pair for each key, in no particular order.
         """
-        return self._gathered(ReduceByKey(function))
+        verbs = self._stages[-1][1] if self._stages else self._sides[0][1] if self._sides else ()
+        return self._gathered(ReduceByKey(function, bool(verbs) and isinstance(verbs[-1], OnTables)))
 
     def count_by(self, key: Callable[[Any], Any] | None = None) -> Collection:
         """Count the items that have the same key. Each task counts its own items first.
@@ -426,12 +490,13 @@ class Collection:
         """Run the job. Each stage emits the records for the next shuffle, and `end` makes the last stage's records."""
         following = [*(gathering.records for gathering, _ in self._stages), end]
         gatherings = [*(gathering for gathering, _ in self._stages), None]
+        is_parquet = end is written and (self._options | options).get("output_format") == "parquet"
         stages = [SimpleNamespace()] if not self._stages else []
         for number, (gathering, verbs) in enumerate(self._stages, 1):
             more = {name: getattr(gathering, name) for name in ("combine", "sort_outputs") if hasattr(gathering, name)}
-            reduce = partial(reduced, gathering, linked(verbs, gatherings[number]), following[number])
+            reduce = partial(reduced, gathering, linked(verbs, gatherings[number], is_parquet), following[number])
             stages.append(SimpleNamespace(reduce=reduce, **more))
-        chains = [(side, linked(verbs, gatherings[0])) for side, verbs in self._sides]
+        chains = [(side, linked(verbs, gatherings[0], is_parquet)) for side, verbs in self._sides]
         stages[0].map = partial(mapped, chains, following[0])
         sides = [(side, reading) for (side, _), reading in zip(self._sides, self._reading, strict=False)]
         return self._mapreduce(self._paths, stages=stages, sides=sides, **self._options | options)

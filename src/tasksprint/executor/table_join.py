@@ -1,7 +1,6 @@
 """The shuffle of a `Collection.join` between two calls of `map_tables`, which never turns rows into Python objects.
 
-Each table is split into 256 buckets by a hash of its first column, and each piece travels as one record. pyarrow then
-joins the pieces of each bucket. This module needs pyarrow.
+pyarrow joins the pieces of each bucket (see `collection_buckets`). This module needs pyarrow.
 """
 
 from __future__ import annotations
@@ -13,7 +12,10 @@ from typing import Any
 import pyarrow
 from pyarrow import compute, types
 
-from tasksprint.native.batches import buckets
+from tasksprint.apps.mapreduce.join_keys import mismatch
+from tasksprint.executor.collection_buckets import BUCKETS_MAX, bucket_count, concatenated, packed, split, unpacked
+
+NO_ROWS = 2  # This is added to the side of a table without rows, whose types may be arbitrary.
 
 
 @dataclass(frozen=True)
@@ -21,46 +23,61 @@ class TableJoin:
     """An inner join on the first column of each side, which has no nulls."""
 
     def records(self, items: Iterable[Any], side: int) -> Iterator[tuple[int, bytes]]:
-        for table in items:
+        for item in items:
+            table = item.empty_table() if type(item) is pyarrow.Schema else item
             if type(table) is not pyarrow.Table:
-                raise TypeError("both sides of a join must return tables if map_tables follows it")
-            table = table.set_column(0, table.column_names[0], _comparable(table.column(0)))
-            if not len(table):
+                raise TypeError("both sides of a join must return tables if map_tables or aggregate follows it")
+            if not table.num_columns:
                 continue
-            yield 0, _packed(table.slice(0, 0), side)  # The sides meet in this bucket even if their key types differ.
-            numbers = _bucket_numbers(table.column(0))
-            table, start = table.take(compute.sort_indices(numbers)), 0
-            counts = compute.value_counts(numbers)
-            for number, count in sorted(zip(*(each.to_pylist() for each in counts.flatten()), strict=True)):
-                yield number, _packed(table.slice(start, count), side)
-                start += count
+            table = table.set_column(0, table.column_names[0], _comparable(table.column(0)))
+            pieces = dict(split(table, table.columns[:1], bucket_count()))
+            pieces.setdefault(0, table.slice(0, 0))  # The sides meet in this bucket even if their key types differ.
+            yield from ((number, packed(piece, side + NO_ROWS * (not len(table)))) for number, piece in pieces.items())
 
     def items(self, values: Iterable[bytes]) -> Iterator[Any]:
-        pyarrow.set_cpu_count(1)
-        sides: tuple[list[Any], list[Any]] = [], []
+        pieces: list[list[Any]] = [[], [], [], []]
         for value in values:
-            sides[value[-1]].append(pyarrow.ipc.open_stream(value).read_all())
+            pieces[value[-1]].append(unpacked(value))
+        sides = [pieces[side] or pieces[side + NO_ROWS] for side in (0, 1)]
         if not all(sides):
             return
-        left, right = (pyarrow.concat_tables(each, promote_options="permissive").combine_chunks() for each in sides)
-        if left.field(0).type != right.field(0).type:
-            raise TypeError(
-                f"the keys of a join must have one type, but {left.column_names[0]!r} has {left.field(0).type} and "
-                f"{right.column_names[0]!r} has {right.field(0).type}: cast one, or declare it in `columns`"
-            )
-        # Only the keys are joined, because pyarrow cannot carry nested columns through a join.
-        numbered = [
-            pyarrow.table({"key": each.column(0), name: compute.indices_nonzero(each.column(0).is_valid())})
-            for name, each in (("left", left), ("right", right))
-        ]
-        found = numbered[0].join(numbered[1], "key", join_type="inner", use_threads=False)
-        joined = left.take(found["left"])
-        for name, column in zip(right.column_names[1:], right.columns[1:], strict=True):
-            while name in joined.column_names:
-                name += "_right"
-            joined = joined.append_column(name, column.take(found["right"]))
-        if len(joined):
+        left, right = (concatenated(each).combine_chunks() for each in sides)
+        if pieces[0] and pieces[1] and left.field(0).type != right.field(0).type:
+            raise TypeError(mismatch(*(f"{each.field(0).name!r} has {each.field(0).type}" for each in (left, right))))
+        found = False
+        for joined in filter(len, _matches(left, right) if len(left) and len(right) else ()):
+            found = True
             yield joined
+        if not found:
+            yield _side_by_side(left.slice(0, 0), right.slice(0, 0)).schema
+
+
+def _matches(left: Any, right: Any) -> Iterator[Any]:
+    """Yield the joined rows. Only the keys are joined, because pyarrow cannot carry nested columns through a join."""
+    if len(right.column(0).unique()) == len(right):
+        places = compute.index_in(left.column(0), right.column(0).chunk(0))
+        yield _side_by_side(
+            left.filter(places.is_valid()) if places.null_count else left, right.take(places.drop_null())
+        )
+        return
+    # The result may be much larger than both sides, so it is made in small buckets.
+    rights = dict(split(right, right.columns[:1], BUCKETS_MAX))
+    for number, piece in split(left, left.columns[:1], BUCKETS_MAX):
+        if number in rights:
+            numbered = [
+                pyarrow.table({"key": each.column(0), name: compute.indices_nonzero(each.column(0).is_valid())})
+                for name, each in (("left", piece), ("right", rights[number]))
+            ]
+            found = numbered[0].join(numbered[1], "key", join_type="inner", use_threads=False)
+            yield _side_by_side(piece.take(found["left"]), rights[number].take(found["right"]))
+
+
+def _side_by_side(left: Any, right: Any) -> Any:
+    for name, column in zip(right.column_names[1:], right.columns[1:], strict=True):
+        while name in left.column_names:
+            name += "_right"
+        left = left.append_column(name, column)
+    return left
 
 
 def _comparable(keys: Any) -> Any:
@@ -73,21 +90,3 @@ def _comparable(keys: Any) -> Any:
     elif types.is_nested(kind):
         raise TypeError(f"the first column of a joined table is its key, which cannot have the type {kind}")
     return keys.cast(kind)
-
-
-def _bucket_numbers(keys: Any) -> Any:
-    is_binary = any(check(keys.type) for check in (types.is_binary, types.is_large_binary, types.is_fixed_size_binary))
-    texts = (keys if is_binary else keys.cast(pyarrow.large_string())).cast(pyarrow.large_binary()).combine_chunks()
-    _, offsets, data = texts.buffers()
-    own = memoryview(offsets)[8 * texts.offset : 8 * (texts.offset + len(texts) + 1)].cast("q")
-    numbers = buckets(own, memoryview(data or b"").cast("B"))
-    return pyarrow.Array.from_buffers(pyarrow.uint8(), len(texts), [None, pyarrow.py_buffer(numbers)])
-
-
-def _packed(table: Any, side: int) -> bytes:
-    """Return the table in Arrow's stream format, followed by the number of its side."""
-    stream = pyarrow.BufferOutputStream()
-    with pyarrow.ipc.new_stream(stream, table.schema) as writer:
-        writer.write_table(table)
-    stream.write(bytes([side]))
-    return bytes(stream.getvalue())

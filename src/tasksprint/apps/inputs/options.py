@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import codecs
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from tasksprint.apps.inputs.listing import InputError
@@ -32,6 +32,7 @@ class ReadOptions(NamedTuple):
     legacy: bool = False
     shape: Shape | None = None  # The shape of the file's input. The task sets it, from `shape.shape_of`.
     schema: str = ""  # If the input is read as Arrow tables, their encoded `tables.column_types.TableSchema`.
+    missing: Sequence[str] = ()  # Further words for a missing value in the columns of tables that are not text.
 
     def format_of(self, name: str) -> str:
         """Return the format of the file with this name, or "" if only its content can tell."""
@@ -53,6 +54,7 @@ def checked_options(
     delimiter: str | None = None,
     quoting: str | None = None,
     header: int | str | None = None,
+    missing: str | Sequence[str] | None = None,
 ) -> ReadOptions:
     """Validate the user's options and return them. Raise `InputError` with the allowed values if one is invalid."""
     check_choice("input format", input_format, INPUT_FORMATS)
@@ -60,7 +62,11 @@ def checked_options(
     delimiter = DELIMITER_NAMES.get(delimiter or "", delimiter or "")
     if delimiter[1:] not in ("", " ") or delimiter.startswith(('"', "\r", "\n", "  ")):
         raise InputError(f"the delimiter is one character, or comma, semicolon, tab, pipe or space, not {delimiter!r}")
-    return ReadOptions(input_format or "", _codec(encoding), delimiter, quoting or "", _header_line(header))
+    words = [missing] if isinstance(missing, str) else () if missing is None else missing
+    if not isinstance(words, list | tuple | set | frozenset) or not all(isinstance(word, str) for word in words):
+        raise InputError(f"missing is a word or a list of words, such as ['-', '-999'], not {missing!r:.100}")
+    found = ReadOptions(input_format or "", _codec(encoding), delimiter, quoting or "", _header_line(header))
+    return found._replace(missing=tuple(sorted(word.strip() for word in words)))
 
 
 def check_choice(what: str, value: str | None, choices: tuple[str, ...]) -> None:

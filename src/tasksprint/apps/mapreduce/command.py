@@ -43,7 +43,7 @@ MEMORY_MIB = 64  # The default size of a task's buffer for records.
 WHOLE_FILE_BYTES = 128 * MIB
 SHAPES_MAX = 20  # More inputs than this are assumed to be the files of one table, which a shell wildcard has named.
 SHAPES_BYTES = 16 << 10  # The maximum size of the column names in the arguments of each task.
-READ_OPTIONS = ("input_format", "encoding", "delimiter", "quoting", "header")
+READ_OPTIONS = ("input_format", "encoding", "delimiter", "quoting", "header", "missing")
 COMPRESSION_NAMES = {"gzip": "gz", "bzip2": "bz2", "zstd": "zst"}
 
 
@@ -128,7 +128,10 @@ def arguments(
         "shapes": _shapes(inputs, reads, starts, stages, shipped_jobs.key_column(job, options), memory_mib * MIB),
     }
     if requests := table_inputs.requests(stages, sides, len(paths)):
-        reads = table_inputs.with_schemas(requests, inputs, reads, described)
+        reads = table_inputs.with_schemas(requests, inputs, reads, described, warnings.append)
+        described["input_bytes"] = total
+    elif any(read.missing for read in reads):
+        raise InputError("--missing is an option for tables, which need map_table or map_tables: rows keep their cells")
     is_uniform = all(read == reads[0] for read in reads)
     return {
         "job": described,
@@ -140,6 +143,7 @@ def arguments(
             "read": [read.as_json() for read in (reads[:1] if is_uniform else reads)],
             "write": {"header": output_header, "escape_formulas": escape_formulas},
             "warnings": warnings,
+            "all_reports": True,
         },
     }
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import csv
 import io
 import json
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import IO, Any
@@ -20,6 +21,7 @@ from tasksprint.native.records import pack
 
 # A spreadsheet may evaluate a cell that starts with one of these characters.
 FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
+_is_number = re.compile(r"[-+](\d+([.,]\d+)*\.?|\.\d+)([eE][-+]?\d+)?", re.ASCII).fullmatch
 
 # The types that the csv module writes correctly without conversion.
 _PLAIN = frozenset({str, int, float, bool, type(None)})
@@ -122,7 +124,10 @@ def _cell(value: Any, key: Any, options: WriteOptions) -> Any:
 
 
 def _escaped(cells: list[Any]) -> list[Any]:
-    return [f"'{cell}" if type(cell) is str and cell.startswith(FORMULA_STARTS) else cell for cell in cells]
+    return [
+        f"'{cell}" if type(cell) is str and cell.startswith(FORMULA_STARTS) and not _is_number(cell) else cell
+        for cell in cells
+    ]
 
 
 def _is_plain_name(name: str) -> bool:

@@ -41,6 +41,9 @@ from dataclasses import dataclass
 from itertools import combinations
 from typing import Any, NamedTuple
 
+from tasksprint.apps.mapreduce.task_state import task_state
+from tasksprint.native.lines import pairs_of
+
 Pairs = Iterable[tuple[Any, Any]] | None
 
 
@@ -77,16 +80,25 @@ class Stage:
         """Whether the stage needs a shuffle, which brings pairs with the same key to the same task."""
         return self.reduce is not None or self.join is not None or self.sort_outputs or self.unique_values
 
-    def mapping(self, source: Source) -> Callable[[Any], Pairs]:
-        """Return the map function as a function of one item, with `source` bound if it takes that argument."""
+    def mapping(self, source: Source, keeps_tables: bool = False) -> Callable[[Any], Pairs]:
+        """Return the map function as a function of one item, with `source` bound if it takes that argument.
+
+        With `keeps_tables`, a table that goes directly to the output is the key of a pair, and not turned into rows.
+        """
         function = self.map
         bound: Callable[[Any], Pairs] = (lambda item: function(item, source)) if takes(function, 2) else function
-        if not self.tables:
-            return bound
-        from tasksprint.apps.mapreduce.returned_tables import as_keys, as_pairs, results_of
+        paired = self._on_tables(bound, keeps_tables) if self.tables else bound
+        if self.join is None:
+            return paired
+        watching = task_state().key_types.watching
+        return lambda item: watching(source.input, pairs_of(paired(item)))
 
-        pairs = as_pairs if self.reduces else as_keys
-        return lambda table: pairs(results_of(bound(table)))
+    def _on_tables(self, function: Callable[[Any], Any], keeps_tables: bool) -> Callable[[Any], Pairs]:
+        from tasksprint.apps.mapreduce.returned_tables import applied, as_keys, as_pairs, joinable
+
+        if not self.reduces:
+            return lambda table: as_keys(applied(function, table), keeps_tables=keeps_tables)
+        return lambda table: as_pairs((joinable if self.join else iter)(applied(function, table)))
 
 
 @dataclass(frozen=True, slots=True)

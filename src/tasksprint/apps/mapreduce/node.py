@@ -9,7 +9,7 @@ an empty file is replaced by None. A *share* is the portion of the input that on
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import cache
+from functools import cache, partial
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
@@ -25,12 +25,13 @@ from tasksprint.apps.inputs.parquet import arrow
 from tasksprint.apps.inputs.plan import Range
 from tasksprint.apps.inputs.ranges import shown_path
 from tasksprint.apps.inputs.shape import shape_of
-from tasksprint.apps.mapreduce import functions, programs, tables
+from tasksprint.apps.mapreduce import functions, join_keys, programs, tables
 from tasksprint.apps.mapreduce.collecting import DirectWriter, MapBuffer, parts_of
 from tasksprint.apps.mapreduce.functions import Columns, Pairs, Source, Stage
 from tasksprint.apps.mapreduce.naming import output_name
 from tasksprint.apps.mapreduce.output_parts import OutputParts
 from tasksprint.apps.mapreduce.sampling import KeySampler, sample_blocks
+from tasksprint.apps.mapreduce.task_state import STATE, TaskState, task_state
 from tasksprint.apps.mapreduce.writing import Output, Unwritable, WriteOptions, opened_output
 from tasksprint.native.extensions import unpacker
 from tasksprint.native.records import Merger, pack
@@ -73,11 +74,11 @@ def may_be_skipped(error: Exception) -> bool:
     return not (isinstance(error, Unwritable) or machine_faults.may_pass(error))
 
 
-def _table_reader() -> Callable[[Range, ReadOptions, int, Warn], Iterator[Block]]:
+def _table_reader(outline: bool) -> Callable[[Range, ReadOptions, int, Warn], Iterator[Block]]:
     arrow()  # This explains what to install.
     from tasksprint.apps.inputs.tables.reading import table_blocks
 
-    return table_blocks
+    return partial(table_blocks, outline=outline)
 
 
 class MapReduceNode(Node):
@@ -106,7 +107,7 @@ class MapReduceNode(Node):
 
         Each output file holds `together` consecutive parts.
         """
-        self._start_report()
+        self._start_report(job)
         bounds, skipped = None, 0
         if bounded:
             with inputs[0].open("rb") as file:
@@ -136,7 +137,7 @@ class MapReduceNode(Node):
         write: dict[str, Any] | None = None,
     ) -> dict[str, Any]:
         """Map this task's input and write the pairs directly as output, for a stage without a reduce function."""
-        self._start_report()
+        self._start_report(job)
         outputs = OutputParts(self.folder, job, write, last, self._warnings.add)
         if job["mapper"]:
             with outputs.open_file(place) as file:
@@ -145,7 +146,7 @@ class MapReduceNode(Node):
         code = self._code(job, stage)
         with outputs.open(place) as output:
             written = DirectWriter(output)
-            skipped = self._map(written, code, job, self._blocks(code, job, share, inputs))
+            skipped = self._map(written, code, job, self._blocks(code, job, share, inputs), last)
         return {**outputs.pieces, "records": written.records, **self._report(write, skipped)}
 
     @task
@@ -165,7 +166,7 @@ class MapReduceNode(Node):
         `places` is the half-open range of part numbers. Each map task has written all of these parts to a single file.
         For a join, `maps` is the number of map tasks of each input.
         """
-        self._start_report()
+        self._start_report(job)
         records = []
         outputs = OutputParts(self.folder, job, write, last, self._warnings.add)
         inputs = [number for number, count in enumerate(maps) for _ in range(count)]
@@ -191,7 +192,7 @@ class MapReduceNode(Node):
     ) -> dict[str, Any]:
         """Return a deterministic sample of the keys that one map task's input produces."""
         # Warnings are collected but not returned, because the map task for the same input reports them too.
-        self._start_report()
+        self._start_report(job)
         code = self._code(job, stage)
         sampled = KeySampler()
         self._map(sampled, code, job, sample_blocks(self._blocks(code, job, share, inputs, large=True)))
@@ -220,7 +221,7 @@ class MapReduceNode(Node):
         """Convert a temporary MessagePack file of pairs (`spool`) into one CSV or Parquet output file."""
         name = output_name(place, job["output"], job["compression"])
 
-        def batches() -> Iterator[list[list[Any]]]:
+        def batches() -> Iterator[Any]:
             for batch in tables.spooled(Path(spool)):
                 yield batch
                 self._report_progress(0)
@@ -239,7 +240,8 @@ class MapReduceNode(Node):
         total = None if None in records else sum(records)
         if warnings is None:
             return {"records": total, "skipped": sum(reports)}
-        found = Warnings([*warnings, *(each for report in reports for each in report["warnings"])])
+        keys = join_keys.mismatches(note for report in reports for note in report.get("keys", ()))
+        found = Warnings([*warnings, *keys, *(each for report in reports for each in report["warnings"])])
         messages = found.messages()
         return {"records": total, "skipped": sum(report["skipped"] for report in reports), "warnings": messages}
 
@@ -252,25 +254,29 @@ class MapReduceNode(Node):
 
     # --- Code shared by the tasks ---
 
-    def _start_report(self) -> None:
+    def _start_report(self, job: dict[str, Any]) -> None:
+        STATE.set(TaskState(job.get("input_bytes")))
         self._warnings = Warnings(log=self.log)
         self._warnings.make_current()
 
     def _report(self, write: dict[str, Any] | None, skipped: int) -> dict[str, Any]:
         if write is None:
             return {"skipped": skipped}
-        return {"report": {"skipped": skipped, "warnings": self._warnings.messages()}}
+        keys = task_state().key_types.notes()
+        return {
+            "report": {"skipped": skipped, "warnings": self._warnings.messages(), **({"keys": keys} if keys else {})}
+        }
 
     def _code(self, job: dict[str, Any], stage: int) -> Stage:
         return loaded(job["file"], job["options"])[stage]
 
-    def _map(self, into: PairSink, code: Stage, job: dict[str, Any], blocks: Share) -> int:
+    def _map(self, into: PairSink, code: Stage, job: dict[str, Any], blocks: Share, is_output: bool = False) -> int:
         """Call the map function for every item, and return the number of items that were skipped."""
         if code.blocks:
             for source, found in groupby(blocks, itemgetter(0)):
                 self._map_file(into, code.mapping(source), source, (block for _, block in found))
             return 0
-        skipped, mapping = 0, cache(code.mapping)
+        skipped, mapping = 0, cache(partial(code.mapping, keeps_tables=is_output and job["output"] == "parquet"))
         for source, block in blocks:
             for message in block.bad:
                 if skipped >= job["skip"]:
@@ -366,7 +372,8 @@ class MapReduceNode(Node):
     ) -> Share:
         """Yield blocks of this task's input: the items of its file ranges, or the pairs from the previous stage."""
         options = read_options(job, share)._replace(large_blocks=large or code.batch)
-        read = _table_reader() if options.schema else line_blocks if code.blocks else item_blocks
+        outline = job["output"] == "parquet" and not large
+        read = _table_reader(outline) if options.schema else line_blocks if code.blocks else item_blocks
         numbers = share.get("inputs") or [share["input"]] * len(share["ranges"])
         for listed, number in zip(share["ranges"], numbers, strict=True):
             source = Source(shown_path(listed[0]), number)

@@ -1,68 +1,134 @@
 """Write the output pairs of a MapReduce job as Parquet (see `tables`).
 
+An Arrow table is written as it is, unless other tables or pairs of the job need wider types or more columns.
+
 A pair whose key is a dict and whose value is None becomes a row with named columns. Any other pair fills the columns
 `key` and `value`.
 
-pyarrow infers the type of each column in each batch, and widens the types to one schema. pyarrow silently changes some
-values when it converts them (a datetime among dates loses its time), so converted columns are read back and compared
-with the original values.
+For pairs, pyarrow infers the type of each column in each batch. It silently changes some values when it converts them
+(a datetime among dates loses its time), so converted columns are read back and compared with the original values.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from functools import reduce
 from itertools import chain
 from typing import IO, Any, NoReturn
 
 from tasksprint.apps.inputs.parquet import arrow
 from tasksprint.apps.mapreduce.writing import Batches, Unwritable, WriteOptions
+from tasksprint.sdk import TaskFailed
+
+STREAM_BYTES = 32 << 20  # A larger table is spooled in slices, each of which becomes a row group.
+_NO_VALUES = {b"tasksprint": b"no values"}  # Marks a field whose type gives way to that of a column with values.
 
 # The base classes of the exceptions that pyarrow raises when it cannot convert a value.
 _CONVERSION_ERRORS = (TypeError, ValueError, OverflowError, NotImplementedError)
 
 
+def table_in(key: Any) -> Any:
+    """Return the table that a pair's key stands for, or None. For schemas, see `returned_tables.applied`."""
+    pyarrow = arrow()
+    return key.empty_table() if type(key) is pyarrow.Schema else key if type(key) is pyarrow.Table else None
+
+
+def streams_of(table: Any) -> Iterator[bytes]:
+    """Yield a table in Arrow's stream format, in one or more slices."""
+    if len(set(table.column_names)) < table.num_columns:
+        raise ValueError(f"the returned table has two columns of the same name: {table.column_names}")
+    pyarrow, rows = arrow(), max(1, len(table) * STREAM_BYTES // max(table.nbytes, STREAM_BYTES))
+    for start in range(0, max(len(table), 1), rows):
+        stream = pyarrow.BufferOutputStream()
+        with pyarrow.ipc.new_stream(stream, table.schema) as writer:
+            writer.write_table(table.slice(start, rows))
+        yield stream.getvalue().to_pybytes()
+
+
 def columns_of(batches: Batches) -> bytes:
-    """Return the serialised Parquet schema that can hold the key-value pairs in `batches`."""
-    types: dict[str, Any] = {}
-    for batch in batches:
-        rows = [_row(key, value) for key, value in batch]
-        for name in dict.fromkeys(chain.from_iterable(rows)):
-            if type(name) is not str or _lacks_utf8(name):
-                key = next(key for (key, _), row in zip(batch, rows, strict=True) if name in row)
-                raise Unwritable(key, f"has the column {name!r:.100}, but Parquet names columns with UTF-8 text")
-            types[name] = _widened(types.get(name), _type_of([row.get(name) for row in rows]))
-    return _packed(types)
+    """Return the serialised Parquet schema that can hold the pairs and tables in `batches`."""
+    return _merged(_schema_of_pairs(each) if type(each) is list else _schema_of_table(each) for each in batches)
 
 
 def merged_columns(parts: Iterable[bytes]) -> bytes:
     """Return a serialised schema that can hold the rows of all parts."""
-    types: dict[str, Any] = {}
-    for field in chain.from_iterable(map(_schema, parts)):
-        types[field.name] = _widened(types.get(field.name), field.type)
-    return _packed(types)
+    return _merged(map(_schema, parts))
+
+
+def _schema_of_pairs(batch: list[list[Any]]) -> Any:
+    rows, types = [_row(key, value) for key, value in batch], {}
+    for name in dict.fromkeys(chain.from_iterable(rows)):
+        if type(name) is not str or _lacks_utf8(name):
+            key = next(key for (key, _), row in zip(batch, rows, strict=True) if name in row)
+            raise Unwritable(key, f"has the column {name!r:.100}, but Parquet names columns with UTF-8 text")
+        types[name] = _type_of([row.get(name) for row in rows])
+    return arrow().schema(types.items())
+
+
+def _schema_of_table(table: Any) -> Any:
+    fields = [
+        each.with_metadata(_NO_VALUES) if table[each.name].null_count == len(table) else each for each in table.schema
+    ]
+    return arrow().schema(fields, table.schema.metadata)
+
+
+def _merged(schemas: Iterable[Any]) -> bytes:
+    """Return the union of the schemas, serialised. Their metadata is kept if they all agree on it."""
+    pyarrow, found = arrow(), [schema for schema in schemas if schema.names]
+    columns: dict[str, list[Any]] = {}
+    for field in chain.from_iterable(found):
+        columns.setdefault(field.name, []).append(field)
+    fields = []
+    for every in columns.values():
+        typed = [each for each in every if each.type != pyarrow.null()] or every
+        deciding = [each for each in typed if each.metadata != _NO_VALUES] or typed
+        is_nullable = len(every) < len(found) or any(each.nullable for each in every)
+        fields.append(
+            deciding[0].with_type(reduce(_widened, (each.type for each in deciding))).with_nullable(is_nullable)
+        )
+    is_agreed = found and all(schema.metadata == found[0].metadata for schema in found)
+    return bytes(pyarrow.schema(fields, found[0].metadata if is_agreed else None).serialize())
 
 
 def write(batches: Batches, columns: bytes, file: IO[bytes], options: WriteOptions) -> None:
-    """Write the pairs as a Parquet file with the given serialised schema."""
-    pyarrow, schema = arrow(), _schema(columns)
+    """Write the pairs and tables as a Parquet file with the given serialised schema."""
+    pyarrow, merged = arrow(), _schema(columns)
+    fields = [each.remove_metadata() if each.metadata == _NO_VALUES else each for each in merged]
     # Parquet has no empty struct. Use the null type, so that only a part that contains such a value fails.
-    if "struct<>" in str(schema.types):
-        schema = pyarrow.schema(
-            [each.with_type(pyarrow.null()) if "struct<>" in str(each) else each for each in schema]
-        )
+    fields = [each.with_type(pyarrow.null()) if "struct<>" in str(each) else each for each in fields]
+    schema = pyarrow.schema(fields, merged.metadata)
     with pyarrow.parquet.ParquetWriter(file, schema) as writer:
-        for batch in batches:
-            rows = [_row(key, value) for key, value in batch]
-            arrays = [_array([row.get(field.name) for row in rows], field, batch) for field in schema]
+        for batch in filter(len, batches):
+            if type(batch) is list:
+                rows = [_row(key, value) for key, value in batch]
+                arrays = [_array([row.get(field.name) for row in rows], field, batch) for field in schema]
+            else:
+                arrays = [_column(batch, field) for field in schema]
             writer.write_table(pyarrow.Table.from_arrays(arrays, schema=schema))
+
+
+def _column(table: Any, field: Any) -> Any:
+    """Return a table's column with the type of `field`, or fail if that would change a value."""
+    if field.name not in table.column_names or table[field.name].null_count == len(table):
+        return arrow().nulls(len(table), field.type)
+    column = table[field.name]
+    if column.type == field.type:
+        return column
+    from tasksprint.apps.inputs.tables.column_types import Misfit, converted
+
+    with suppress(Misfit):
+        return converted(column, field.type, is_text=False)
+    if (array := _exact_array(column.to_pylist(), field.type)) is not None:  # A cast cannot add fields to a struct.
+        return array
+    raise TaskFailed(
+        f"the Parquet column {field.name!r} of type {field.type} cannot hold the values of a returned table, which "
+        f"have the type {column.type}: cast the column to one type in your function, or choose another --output-format"
+    )
 
 
 def _row(key: Any, value: Any) -> dict[Any, Any]:
     return key if value is None and type(key) is dict and key else {"key": key, "value": value}
-
-
-def _packed(types: dict[str, Any]) -> bytes:
-    return bytes(arrow().schema(types.items()).serialize())
 
 
 def _schema(data: bytes) -> Any:
@@ -74,13 +140,13 @@ def _widened(kind: Any, other: Any) -> Any:
 
     If there is no such type, return `kind`. `write` later reports the first pair that does not fit.
     """
-    if kind is None or kind == other:
-        return other
-    pyarrow = arrow()
+    if kind == other:
+        return kind
+    from tasksprint.apps.inputs.tables.column_types import Misfit, widened
+
     try:
-        schemas = [pyarrow.schema([("column", each)]) for each in (kind, other)]
-        return pyarrow.unify_schemas(schemas, promote_options="permissive").types[0]
-    except _CONVERSION_ERRORS:
+        return widened([kind, other])
+    except Misfit:
         return kind
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import numbers
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from itertools import repeat
 from typing import Any
 
@@ -13,8 +14,26 @@ from pyarrow import compute, types
 
 from tasksprint.apps.inputs.notices import warn
 from tasksprint.apps.inputs.parquet import in_microseconds
+from tasksprint.apps.inputs.tables.column_types import is_string, texts
 
 ROWS = 10_000  # How many rows are converted to Python objects at once.
+
+
+def applied(function: Callable[[Any], Any], table: Any) -> Iterator[Any]:
+    """Yield the results of a function for a table, or for an *outline*.
+
+    An outline is a `pyarrow.Schema` that takes the place of a table where there are no rows, so that Parquet output
+    still gets its columns. The function need not cope with an empty table, and only its result's schema is kept.
+    """
+    if type(table) is not pyarrow.Schema:
+        yield from results_of(function(table))
+        return
+    with suppress(Exception):
+        yield from [each.schema for each in results_of(function(table.empty_table())) if type(each) is pyarrow.Table]
+
+
+def without_outlines(results: Iterable[Any]) -> Iterator[Any]:
+    return (each for each in results if type(each) is not pyarrow.Schema)
 
 
 def results_of(returned: Any) -> Iterator[Any]:
@@ -44,7 +63,8 @@ def _as_table(value: Any) -> Any:
         named = [level for level, name in enumerate(value.index.names) if name is not None]
         frame = value.to_frame() if value.ndim == 1 else value
         return pyarrow.Table.from_pandas(frame.reset_index(named) if named else frame, preserve_index=False)
-    table = pyarrow.table(value.to_frame() if hasattr(type(value), "to_frame") else value)
+    value = value.to_frame() if hasattr(type(value), "to_frame") else value
+    table = value if type(value) is pyarrow.Table else pyarrow.table(value)
     plain = pyarrow.schema([each.with_type(_without_views(each.type)) for each in table.schema], table.schema.metadata)
     return table if plain == table.schema else table.cast(plain)
 
@@ -68,16 +88,14 @@ def joinable(results: Iterable[Any]) -> Iterator[Any]:
         if type(each) is pyarrow.Table:
             keys = each.column(0)
             each = each.filter(keys.is_valid()) if keys.null_count else each
-            if (types.is_string(keys.type) or types.is_large_string(keys.type)) and compute.index(
-                keys, ""
-            ).as_py() >= 0:
+            if is_string(keys.type) and compute.any(compute.is_in(keys, texts([""]))).as_py():
                 warn(f"the join's key {each.column_names[0]!r} has empty strings, which match each other")
         yield each
 
 
 def as_rows(results: Iterable[Any]) -> Iterator[Any]:
     """Replace each table with its rows, as dicts."""
-    for each in results:
+    for each in without_outlines(results):
         if type(each) is not pyarrow.Table:
             yield each
             continue
@@ -87,15 +105,18 @@ def as_rows(results: Iterable[Any]) -> Iterator[Any]:
             yield from batch.to_pylist()
 
 
-def as_keys(results: Iterable[Any]) -> Iterator[Any]:
-    """Replace each table with a pair `(row, None)` for each row, which the output formats write as a row."""
+def as_keys(results: Iterable[Any], *, keeps_tables: bool = False) -> Iterator[Any]:
+    """Replace each table with the pairs `(row, None)` that the output formats write, or with `(table, None)`."""
     for each in results:
-        yield from zip(as_rows([each]), repeat(None)) if type(each) is pyarrow.Table else [each]
+        if type(each) in (pyarrow.Table, pyarrow.Schema):
+            yield from zip([each] if keeps_tables else as_rows([each]), repeat(None))
+        else:
+            yield each
 
 
 def as_pairs(results: Iterable[Any]) -> Iterator[Any]:
     """Replace each table with pairs of the first column and the second, or a tuple of all further columns."""
-    for each in results:
+    for each in without_outlines(results):
         if type(each) is not pyarrow.Table:
             yield each
             continue

@@ -43,6 +43,7 @@ class MapReduce(Scheduler, ordered=True):
         # exceeds the cost of a few KiB of data.
         self.together = -(-self.parts // FILES) if args["split_bytes"] < self.parts * SMALL_BYTES else 1
         self.reports: list[Any] = []  # The pieces that hold warnings and counts of skipped items.
+        self.all_reports = bool(io and io.get("all_reports"))  # Before release 0.5, earlier stages lost warnings.
         self.report_key = "report" if io else "skipped"
         job = {"job": self.job, "write": io["write"]} if io else {"job": self.job}
         last = len(args["stages"]) - 1
@@ -133,7 +134,7 @@ class MapReduce(Scheduler, ordered=True):
             )
             for places in groups
         ]
-        if "write" in stage_args and last:
+        if "write" in stage_args and (last or self.all_reports):
             self.reports += [task["report"] for task, _ in reduces]
         return reduces
 

@@ -35,7 +35,7 @@ def is_text_setting(job: str, name: str, as_json: object) -> bool:
 
 def accepting(job: str, options: Mapping[str, Any]) -> str:
     """Return the variant of a job that accepts these options. Only the row-based join accepts some of them."""
-    is_for_rows = isinstance(options.get("column"), str) or "match_empty" in options
+    is_for_rows = isinstance(options.get("column"), str) or "match_empty" in options or "as_text" in options
     return module_of("rows.join") if name_of(job) == "join" and is_for_rows else job
 
 
@@ -58,8 +58,8 @@ def for_input(
     Return the variant's module, its options, the output format, and additional read options.
     """
     if not forms or "lines" in forms:  # If any file has plain lines, all files are read as lines.
-        if forms and "match_empty" in options:
-            raise InputError("match_empty is an option for rows, not for lines: see --input-format")
+        if forms and (for_rows := sorted(options.keys() & {"match_empty", "as_text"})):
+            raise InputError(f"{for_rows[0]} is an option for rows, not for lines: see --input-format")
         if forms and accepting(module_of(name), options) != module_of(name):
             raise InputError("lines have no named columns: give --set column=NUMBER, or an --input-format with rows")
         return (

@@ -7,6 +7,7 @@ from itertools import groupby
 from typing import Any, NamedTuple
 
 from tasksprint.apps.inputs import plan
+from tasksprint.apps.inputs.content import Warn
 from tasksprint.apps.inputs.listing import InputError
 from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.apps.inputs.parquet import arrow
@@ -32,7 +33,7 @@ def requests(stages: list[Stage], sides: Sequence[tuple[int, Mapping[str, Any]]]
 
 
 def with_schemas(
-    wanted: list[TableRequest], inputs: list[Any], reads: list[ReadOptions], job: Mapping[str, Any]
+    wanted: list[TableRequest], inputs: list[Any], reads: list[ReadOptions], job: Mapping[str, Any], warn: Warn
 ) -> list[ReadOptions]:
     """Return the read options of all inputs, with a schema for the requested ones. Raises `InputError`."""
     try:
@@ -50,7 +51,7 @@ def with_schemas(
     schemas: dict[int, str] = {}
     for columns, groups in wanted:
         found = settled(
-            [[file for number in group for file in files(number)] for group in groups], columns, job["memory"]
+            [[file for number in group for file in files(number)] for group in groups], columns, job["memory"], warn
         )
         for group, schema in zip(groups, found, strict=True):
             schemas |= dict.fromkeys(group, schema.encoded())

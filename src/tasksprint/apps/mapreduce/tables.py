@@ -3,6 +3,8 @@
 All output files have the same columns, and these are known only when every row has been seen. So the output is written
 in two passes. Each task first writes its pairs to a temporary MessagePack file (a *spool*) and notes their columns. The
 columns of all tasks are merged, and each temporary file is then converted into an output file.
+
+An Arrow table for Parquet output is spooled whole, in Arrow's stream format, so that its types and values are kept.
 """
 
 from __future__ import annotations
@@ -12,10 +14,14 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO, Any, Protocol
 
+from tasksprint.apps.inputs.parquet import arrow
 from tasksprint.apps.mapreduce import csv_table, parquet_table
+from tasksprint.apps.mapreduce.functions import Pairs
 from tasksprint.apps.mapreduce.writing import Batches, Caveats, MessageOutput, Warn, WriteOptions, parsed
 from tasksprint.native.extensions import unpacker
+from tasksprint.native.lines import pairs_of
 from tasksprint.native.many_values import ManyValues
+from tasksprint.native.records import pack
 
 BATCH_ROWS = 50_000  # The maximum number of rows that are converted at once.
 BATCH_BYTES = 8 << 20  # The approximate number of bytes of a temporary MessagePack file that are converted at once.
@@ -48,6 +54,22 @@ class Spool(MessageOutput):
     def __init__(self, file: IO[bytes], form: str, warn: Warn) -> None:
         super().__init__(file)
         self._form, self._caveats = form, Caveats(warn)
+
+    def add(self, pairs: Pairs, whole: bool = False) -> int:
+        if self._form != "parquet":
+            return super().add(pairs, whole)
+        count = 0
+        for key, value in list(pairs_of(pairs)) if whole else pairs_of(pairs):
+            if (
+                value is None
+                and type(key).__module__ == "pyarrow.lib"
+                and (table := parquet_table.table_in(key)) is not None
+            ):
+                self._file.writelines(map(pack, parquet_table.streams_of(table)))
+                count += len(table)
+            else:
+                count += super().add([(key, value)])
+        return count
 
     def _encoded(self, key: Any, value: Any) -> bytes:
         data = self._packed(key, value)
@@ -83,14 +105,17 @@ def _has_bytes(value: Any) -> bool:
     return isinstance(value, bytes | bytearray | memoryview)
 
 
-def spooled(path: Path) -> Iterator[list[list[Any]]]:
-    """Yield, in batches, the pairs of a temporary file that `Spool` wrote."""
+def spooled(path: Path) -> Iterator[Any]:
+    """Yield the content of a temporary file that `Spool` wrote: lists of pairs, and Arrow tables."""
     with open(path, "rb") as file:
-        pairs, batch, start = unpacker(file), [], 0
-        for pair in pairs:
-            batch.append(pair)
-            if len(batch) == BATCH_ROWS or pairs.tell() - start > BATCH_BYTES:
+        entries, batch, start = unpacker(file), [], 0
+        for entry in entries:
+            if type(entry) is not bytes:
+                batch.append(entry)
+            if batch and (type(entry) is bytes or len(batch) == BATCH_ROWS or entries.tell() - start > BATCH_BYTES):
                 yield batch
-                batch, start = [], pairs.tell()
+                batch, start = [], entries.tell()
+            if type(entry) is bytes:
+                yield arrow().ipc.open_stream(entry).read_all()
         if batch:
             yield batch

@@ -32,8 +32,8 @@ COMPRESSIONS = ("gz", "bz2", "xz", "zst")
 NOT_FINITE = "NaN and infinity are written as Python's json module writes them, which strict JSON parsers refuse"
 KEYS_CONVERTED = "JSON object keys must be text, so other dict keys are converted"
 
-# Batches of `[key, value]` pairs. The CSV and Parquet writers convert one batch at a time.
-Batches = Iterable[list[list[Any]]]
+# The CSV and Parquet writers convert one batch at a time: a list of `[key, value]` pairs, or for Parquet a table.
+Batches = Iterable[Any]
 Warn = Callable[[str], None]
 
 

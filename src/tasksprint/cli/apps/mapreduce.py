@@ -32,7 +32,7 @@ FORMATS = ("lines", "jsonl", "csv", "tsv", "json", "msgpack", "parquet")
 OUTPUTS = ("text", "jsonl", "csv", "msgpack", "parquet")
 FORWARDED_OPTIONS = (  # The options that are passed to `mapreduce_job` unchanged.
     "mapper", "reducer", "input_format", "encoding", "delimiter", "quoting", "header", "include_hidden",
-    "output_format", "output_header", "escape_formulas", "parts", "skip",
+    "output_format", "output_header", "escape_formulas", "parts", "skip", "missing",
 )  # fmt: skip
 
 
@@ -99,6 +99,12 @@ def job_options(command: Callable[..., Any]) -> Callable[..., Any]:
         ),
         click.option(
             "--header", metavar="LINE|none", help="The line of CSV input that names the columns.  [default: detected]"
+        ),
+        click.option(
+            "--missing",
+            metavar="WORD",
+            multiple=True,
+            help="A word for a missing number, date or boolean in the tables of map_table. It may be repeated.",
         ),
         click.option(
             "--no-output-header", "output_header", flag_value=False, default=True, help="Write CSV without a header."

@@ -9,8 +9,10 @@ from __future__ import annotations
 import base64
 import json
 import zlib
-from collections.abc import Iterable
+from array import array
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from itertools import accumulate
 from typing import Any, NamedTuple
 
 import pyarrow
@@ -22,6 +24,8 @@ TEXT_TYPES = (
     pyarrow.int64(), pyarrow.float64(), pyarrow.bool_(), pyarrow.date32(), pyarrow.timestamp("us"),
     pyarrow.timestamp("us", "UTC"),
 )  # fmt: skip
+# The words for a missing value that R, pandas, spreadsheets and databases write.
+MISSING = ("NA", "N/A", "n/a", "#N/A", "#NA", "<NA>", "NULL", "null", "None", "\\N", "NaN", "nan", "NaT")
 EXACT_FLOATS = 1 << 53  # A float holds every integer below this.
 _ERRORS = (TypeError, ValueError, OverflowError, NotImplementedError)  # The base classes of pyarrow's errors.
 
@@ -36,9 +40,11 @@ class TableSchema(NamedTuple):
     fields: Any  # A `pyarrow.Schema`.
     declared: list[str]  # The columns whose types the user has chosen.
     is_selection: bool  # Whether the user has named the columns. Otherwise a file should have no others.
+    declaration: Any = ((None, None),)  # The job's `columns`, as a `declaring.Declaration`.
+    unseen: Sequence[str] = ()  # The columns that are strings only because the sample has no value in them.
 
     def encoded(self) -> str:
-        options = {"options": json.dumps([self.declared, self.is_selection])}
+        options = {"options": json.dumps(self[1:])}
         fields = self.fields.with_metadata({**(self.fields.metadata or {}), **options})
         return base64.b64encode(zlib.compress(fields.serialize())).decode()
 
@@ -48,6 +54,30 @@ class TableSchema(NamedTuple):
         metadata = fields.metadata
         options = json.loads(metadata.pop(b"options"))
         return cls(fields.with_metadata(metadata) if metadata else fields.remove_metadata(), *options)
+
+
+def texts(values: Iterable[str]) -> Any:
+    """Return an array of strings. `pyarrow.array` and `pyarrow.scalar` import pandas, which takes half a second."""
+    data = [value.encode(errors="replace") for value in values]
+    buffers = array("i", accumulate(map(len, data), initial=0)), b"".join(data)
+    return pyarrow.Array.from_buffers(STRING, len(data), [None, *map(pyarrow.py_buffer, buffers)])
+
+
+def is_string(kind: Any) -> bool:
+    return bool(_plain(kind) == STRING)
+
+
+def _plain(kind: Any) -> Any:
+    """Return a type without the differences in how its values are stored."""
+    if types.is_dictionary(kind):
+        return _plain(kind.value_type)
+    if types.is_list(kind) or types.is_large_list(kind):
+        return pyarrow.list_(_plain(kind.value_type))
+    if types.is_struct(kind):
+        return pyarrow.struct([(each.name, _plain(each.type)) for each in kind])
+    if types.is_large_binary(kind) or types.is_binary_view(kind):
+        return pyarrow.binary()
+    return STRING if types.is_large_string(kind) or types.is_string_view(kind) else kind
 
 
 def type_of_text(column: Any) -> Any:
@@ -62,12 +92,12 @@ def type_of_text(column: Any) -> Any:
 
 def widened(kinds: Iterable[Any]) -> Any:
     """Return a type that holds the values of all these types, or raise `Misfit`."""
-    plain = (kind.value_type if types.is_dictionary(kind) else kind for kind in kinds)
-    try:
-        schemas = [pyarrow.schema([("column", kind)]) for kind in plain]
-        return pyarrow.unify_schemas(schemas, promote_options="permissive").types[0]
-    except _ERRORS:
-        raise Misfit from None
+    decoded = [kind.value_type if types.is_dictionary(kind) else kind for kind in kinds]
+    for each in decoded, map(_plain, decoded):
+        with suppress(*_ERRORS):
+            schemas = [pyarrow.schema([("column", kind)]) for kind in each]
+            return pyarrow.unify_schemas(schemas, promote_options="permissive").types[0]
+    raise Misfit
 
 
 def array_of(values: list[Any]) -> Any:
@@ -81,18 +111,36 @@ def array_of(values: list[Any]) -> Any:
         raise Misfit from None
 
 
-def other_type(kind: Any, value: Any, *, is_text: bool) -> str:
-    """Return the name of a type to suggest for a column in which `value` does not fit, or "" if it has no short one."""
-    try:
-        own = type_of_text(array_of([value])) if is_text else array_of([value]).type
+def other_type(kind: Any, value: Any, *, is_text: bool) -> Any:
+    """Return the type to declare for a column in which `value` does not fit."""
+    with suppress(Misfit):
+        if type(value) is str:  # A declared type accepts spaces around a cell, and the words for a missing value.
+            if value.strip() in ("", *MISSING) and _has_missing_words(kind):
+                return kind
+            value = value.strip()
+        own = type_of_text(texts([value])) if is_text else array_of([value]).type
+        if is_text and kind == pyarrow.date32() and types.is_timestamp(own):
+            return own if own.tz is None else STRING
         found = own if kind == STRING else widened([kind, own])  # A column without any sampled value has strings.
-    except Misfit:
-        return "string"
-    return "" if types.is_nested(found) or found == kind else str(found).replace("double", "float64")
+        from_values([value], found, is_text=is_text, is_declared=True)
+        return found
+    return STRING
 
 
-def from_values(values: list[Any], kind: Any, *, is_text: bool, is_declared: bool) -> Any:
+def _has_missing_words(kind: Any) -> bool:
+    """Return whether a word can stand for a missing value of this type. In text, it may be a value."""
+    return bool(types.is_primitive(kind) or types.is_decimal(kind))
+
+
+def _missing_words(kind: Any, is_declared: bool, missing: Sequence[str]) -> list[str]:
+    usual = [word for word in MISSING if word.lower() != "nan" or not types.is_floating(kind)] if is_declared else []
+    return ["", *usual, *missing] if (usual or missing) and _has_missing_words(kind) else []
+
+
+def from_values(values: list[Any], kind: Any, *, is_text: bool, is_declared: bool, missing: Sequence[str] = ()) -> Any:
     """Convert the values of a column of rows, or raise `Misfit`. `is_text` says that they are the cells of CSV."""
+    if words := _missing_words(kind, is_declared, missing):
+        values = [None if type(each) is str and each.strip() in words else each for each in values]
     if is_text:
         values = [value or None for value in values]
     elif is_declared and kind == STRING:
@@ -108,17 +156,24 @@ def _as_json(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False, default=str)
 
 
-def converted(column: Any, kind: Any, *, is_text: bool, is_declared: bool = False) -> Any:
-    """Convert an array to a type, or raise `Misfit`. `is_text` says that it has CSV cells, with null for empty ones."""
+def converted(column: Any, kind: Any, *, is_text: bool, is_declared: bool = False, missing: Sequence[str] = ()) -> Any:
+    """Convert an array to a type, or raise `Misfit`.
+
+    `is_text` says that it has CSV cells, with null for empty ones. `missing` has the user's words for a missing value.
+    """
     try:
-        if is_text and (types.is_string(kind) or types.is_large_string(kind)):
-            column = column.cast(kind)
-            return column.fill_null("") if column.null_count else column
+        if is_text and is_string(kind):
+            column = column.cast(STRING)
+            return (compute.coalesce(column, texts([""])[0]) if column.null_count else column).cast(kind)
+        if is_string(column.type) and (words := _missing_words(kind, is_declared, missing)):
+            trimmed = compute.utf8_trim_whitespace(column := column.cast(STRING))
+            is_missing = compute.is_in(trimmed, texts(words))
+            column = compute.if_else(is_missing, pyarrow.nulls(1, STRING)[0], trimmed if is_declared else column)
         if column.type == kind or column.null_count == len(column):
             return column if column.type == kind else pyarrow.nulls(len(column), kind)
         if is_declared:
-            return (compute.utf8_trim_whitespace(column) if is_text else column).cast(kind)
-        if not is_text and widened([column.type, kind]) != kind:
+            return column.cast(kind)
+        if not is_text and _plain(widened([column.type, kind])) != _plain(kind):
             raise Misfit
         result = column.cast(kind)
         if is_text and _has_codes(column, result):

@@ -18,7 +18,7 @@ from tasksprint.apps.inputs.csv_rows import csv_start, reach_in
 from tasksprint.apps.inputs.csv_split import starts_inside_quotes
 from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.apps.inputs.segments import BLOCK_BYTES, STEP_BYTES, Segment, Unit, first_start, own_segments, segments
-from tasksprint.apps.inputs.tables.column_types import STRING, TableSchema
+from tasksprint.apps.inputs.tables.column_types import STRING, TableSchema, texts
 from tasksprint.native.batches import rows_end
 
 Parsed = tuple[Any, int]  # A table, and the position in the content up to which the file has been read.
@@ -100,7 +100,7 @@ def _csv_table(data: bytes, layout: Layout, wanted: list[str]) -> Any:
         empty, lines = delimiter.encode() * (len(layout.names) - 1), b"\n" + data.replace(b"\r", b"\n")
         if b"\n" + empty + b"\n" in lines:
             raise Irregular
-    if all(pyarrow.compute.any(pyarrow.compute.equal(table[name], name)).as_py() for name in wanted):
+    if all(pyarrow.compute.any(pyarrow.compute.equal(table[name], texts([name])[0])).as_py() for name in wanted):
         raise Irregular  # The row reader warns if the header is repeated.
     return table
 

@@ -17,16 +17,30 @@ from tasksprint.apps.inputs.parquet import parquet_tables
 from tasksprint.apps.inputs.partitions import partition_values
 from tasksprint.apps.inputs.plan import Range
 from tasksprint.apps.inputs.ranges import shown_path
-from tasksprint.apps.inputs.tables.column_types import Misfit, TableSchema, converted, from_values, other_type
+from tasksprint.apps.inputs.tables.column_types import (
+    STRING,
+    Misfit,
+    TableSchema,
+    converted,
+    from_values,
+    other_type,
+    widened,
+)
+from tasksprint.apps.inputs.tables.declaring import advice
+from tasksprint.apps.inputs.tables.doubts import doubt_about
 from tasksprint.apps.inputs.tables.parsing import Irregular, Parsed, csv_tables, json_tables
 from tasksprint.sdk import TaskFailed
 
 TABLE_BYTES = 8 << 20  # A table is passed on when it has this size. Larger ones leave fewer pairs to combine.
 TABLE_INPUT_BYTES = 32 << 20  # The same limit for the input, so that progress is reported.
+JUDGED_CELLS = 1_000  # The type of a column that is empty in the sample is judged by this many cells of a table.
 
 
-def table_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn) -> Iterator[Block]:
-    """Yield the rows in a range of a file like `item_blocks`, in blocks whose only item is a table that has rows."""
+def table_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn, outline: bool = False) -> Iterator[Block]:
+    """Yield the rows in a range of a file like `item_blocks`, in blocks whose only item is a table that has rows.
+
+    With `outline`, a file's first range yields the schema if it has no rows (see `returned_tables.applied`).
+    """
     pyarrow.set_cpu_count(1)  # A task has one core, and threads would make the order of groups vary between attempts.
     tables: list[Any] = []
     size = read = rows = 0
@@ -44,6 +58,8 @@ def table_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn) ->
             yield block()
             tables, size, read, rows = [], 0, 0, rows + sum(map(len, tables))
     yield block()
+    if outline and not (listed.begin or rows or tables):
+        yield Block([TableSchema.decoded(options.schema).fields], 0, str, is_table=True)
 
 
 class _Reader:
@@ -52,7 +68,7 @@ class _Reader:
     def __init__(self, listed: Range, options: ReadOptions, limit: int, warn: Warn) -> None:
         self._listed, self._options, self._limit, self._warn = listed, options, limit, warn
         self._schema, self._path = TableSchema.decoded(options.schema), shown_path(listed.path)
-        self._form = ""
+        self._form, self._unseen = "", self._schema.unseen
         self._rows = self._read = 0  # What pyarrow has delivered.
 
     def blocks(self) -> Iterator[Block]:
@@ -94,19 +110,44 @@ class _Reader:
                 found[name] = pyarrow.repeat(value, len(table))
             elif nulls:
                 raise Irregular
-        self._check_names(found)
+        self._check_names(found, table.schema if self._form == "parquet" else ())
         columns = []
         for field in self._schema.fields:
             column = found[field.name] if field.name in found else pyarrow.nulls(len(table))
             try:
-                columns.append(
-                    converted(column, field.type, is_text=is_text, is_declared=field.name in self._schema.declared)
-                )
+                columns.append(converted(column, field.type, **self._rules(field)))
             except Misfit:
                 if self._form != "parquet":
                     raise Irregular from None
-                raise TaskFailed(f"{self._path} has values of type {column.type} {self._misfit(field)}") from None
-        return pyarrow.table(columns, schema=self._schema.fields)
+                better = STRING
+                with suppress(Misfit):
+                    better = (
+                        widened([column.type, field.type]) if field.name not in self._schema.unseen else column.type
+                    )
+                raise TaskFailed(
+                    f"{self._path} has values of type {column.type} {self._misfit(field, better)}"
+                ) from None
+        return self._table(columns)
+
+    def _rules(self, field: Any) -> dict[str, Any]:
+        is_declared = field.name in self._schema.declared
+        return {
+            "is_text": self._form in TABLE_TEXT_FORMATS,
+            "is_declared": is_declared,
+            "missing": self._options.missing,
+        }
+
+    def _table(self, columns: list[Any]) -> Any:
+        table = pyarrow.Table.from_arrays(columns, schema=self._schema.fields)
+        for name in self._unseen if self._form in TABLE_TEXT_FORMATS else ():
+            cells = table[name].unique()[:JUDGED_CELLS].to_pylist()
+            if doubt := doubt_about([each for each in cells if each and each not in self._options.missing], STRING):
+                self._unseen = [each for each in self._unseen if each != name]
+                self._warn(
+                    f"{self._path}: the column {name!r} is text, because a sample of the input has no value in it: "
+                    f"{advice(self._schema.declaration, {name: doubt.better})}"
+                )
+        return table
 
     def _from_rows(self, block: Block, first: int, end: int) -> Iterator[Block]:
         """Convert some rows of a block to tables. Rows that do not fit are found by bisection, and are bad records."""
@@ -124,32 +165,39 @@ class _Reader:
     def _table_of(self, rows: list[Any]) -> Any:
         if set(map(type, rows)) != {dict}:
             raise Misfit("is not a row with named columns")
-        is_text, columns = self._form in TABLE_TEXT_FORMATS, []
+        columns = []
         self._check_names(set().union(*rows))
         for field in self._schema.fields:
             values = [row.get(field.name) for row in rows]
             try:
-                columns.append(
-                    from_values(values, field.type, is_text=is_text, is_declared=field.name in self._schema.declared)
-                )
+                columns.append(from_values(values, field.type, **self._rules(field)))
             except Misfit:
-                raise Misfit(f"has the value {values[0]!r:.60} {self._misfit(field, values[0])}") from None
-        return pyarrow.table(columns, schema=self._schema.fields)
+                if len(rows) > 1:
+                    raise
+                raise Misfit(f"has the value {values[0]!r:.60} {self._explained(field, values[0])}") from None
+        return self._table(columns)
 
-    def _misfit(self, field: Any, value: Any = None) -> str:
+    def _explained(self, field: Any, value: Any) -> str:
         if type(value) is str and any("\ud800" <= letter <= "\udfff" for letter in value):
             return f"in the column {field.name!r}, which is not UTF-8: name the file's --encoding"
-        origin = "as declared" if field.name in self._schema.declared else "judging by a sample of the input"
         better = other_type(field.type, value, is_text=self._form in TABLE_TEXT_FORMATS)
-        advice = f", as in columns={{{field.name!r}: {better!r}}}" if better else " in `columns`"
-        return f"in the column {field.name!r}, which has the type {field.type} {origin}: declare another type{advice}"
+        is_word = better == STRING and type(value) is str and not any(map(str.isdigit, value))
+        return self._misfit(
+            field, better, f"if it means a missing value, add --missing={value!r:.60}, or else " * is_word
+        )
 
-    def _check_names(self, found: Iterable[Any]) -> None:
+    def _misfit(self, field: Any, better: Any, other_way: str = "") -> str:
+        origin = "as declared" if field.name in self._schema.declared else "judging by a sample of the input"
+        way = advice(self._schema.declaration, {field.name: better})
+        return f"in the column {field.name!r}, which has the type {field.type} {origin}: {other_way}{way}"
+
+    def _check_names(self, found: Iterable[Any], stored: Iterable[Any] = ()) -> None:
         names, has = self._schema.fields.names, set(found)
         if self._form in (*TABLE_TEXT_FORMATS, "parquet") and (missing := [name for name in names if name not in has]):
             self._warn(f"{self._path} has no column {missing[0]!r}, so it is empty in the rows of that file")
         if not self._schema.is_selection and (others := sorted(map(str, has.difference(names)))):
+            kinds = dict.fromkeys(others, STRING) | {each.name: each.type for each in stored if each.name in others}
             self._warn(
                 f"{self._path}: the column {others[0]!r} is left out, because a sample of the input does not have it: "
-                "declare it in `columns`"
+                f"{advice(self._schema.declaration, kinds)}"
             )

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import json
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from itertools import accumulate, chain
 from typing import Any
 
 import pyarrow
 
 from tasksprint.apps.inputs.blocks import Block
-from tasksprint.apps.inputs.content import open_content
+from tasksprint.apps.inputs.content import Warn, open_content
+from tasksprint.apps.inputs.csv_rows import csv_start
 from tasksprint.apps.inputs.items import format_in, item_blocks
 from tasksprint.apps.inputs.listing import InputError
 from tasksprint.apps.inputs.naming import TABLE_TEXT_FORMATS, without_query
@@ -19,75 +21,86 @@ from tasksprint.apps.inputs.options import ReadOptions
 from tasksprint.apps.inputs.parquet import parquet_schema
 from tasksprint.apps.inputs.partitions import partition_values
 from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.tables.column_types import STRING, Misfit, TableSchema, array_of, type_of_text, widened
+from tasksprint.apps.inputs.tables.column_types import (
+    MISSING,
+    STRING,
+    Misfit,
+    TableSchema,
+    array_of,
+    texts,
+    type_of_text,
+    widened,
+)
+from tasksprint.apps.inputs.tables.declaring import Declaration, advice, declaration_of, declared
+from tasksprint.apps.inputs.tables.doubts import Doubt, doubt_about
 from tasksprint.sdk import TaskFailed
 
 PLACES = 12  # The sample comes from this many places, which are spread evenly over the input.
 PLACE_BYTES = 64 << 10
 PLACE_CELLS = 70_000  # This limits the sample of a file that cannot be split.
-PYTHON_TYPES = {int: "int64", float: "float64", str: "string", bool: "bool"}
+DOUBTS_SHOWN = 3  # A warning explains this many columns, and its advice covers all.
 
 InputFile = tuple[Range, ReadOptions]  # A whole file.
 
 
-def settled(groups: Sequence[Sequence[InputFile]], columns: Any, limit: int) -> list[TableSchema]:
+def settled(groups: Sequence[Sequence[InputFile]], columns: Any, limit: int, warn: Warn) -> list[TableSchema]:
     """Return a schema for each group of files, with those of the job's `columns` that the group has.
 
     `limit` is the maximum size of a record. Raises `InputError` if `columns` is invalid or names a column that no
     group has, or if no type fits a column.
     """
-    wanted = _declared(columns)
-    samples = [_Sample(files, limit) for files in groups]
+    wanted = declared(columns)
+    declaration, is_selection = declaration_of(wanted), wanted.pop(..., True) is not None
+    samples = [_Sample(files, limit, declaration) for files in groups]
     names = dict.fromkeys(name for sample in samples for name in sample.names)
-    unknown = {name: kind for name, kind in (wanted or {}).items() if name not in names}
+    unknown = {name: kind for name, kind in wanted.items() if name not in names}
     for name, kind in unknown.items():
         may_come_later = any(sample.is_sparse for sample in samples)
         if names and not (may_come_later and kind is not None):
-            advice = ". If only later rows have it, declare its type" if may_come_later else ""
-            raise InputError(f"the input has no column {name!r}, but {', '.join(map(repr, names)):.500}{advice}")
+            way = f". If only later rows have it, {advice(declaration, {name: STRING})}" if may_come_later else ""
+            raise InputError(f"the input has no column {name!r}, but {', '.join(map(repr, names)):.500}{way}")
     schemas = []
     for sample in samples:
-        own = dict.fromkeys(sample.names) if wanted is None else wanted
+        own = wanted if is_selection else sample.names | wanted
         own = {name: kind for name, kind in own.items() if name in sample.names or name in unknown}
         if sample.names and not own:
-            raise InputError(f"{sample.path} has none of the columns {', '.join(map(repr, wanted or ()))}")
+            raise InputError(f"{sample.path} has none of the columns {', '.join(map(repr, wanted))}")
         fields = [(name, sample.type_of(name) if kind is None else kind) for name, kind in own.items()]
-        declared = [name for name, kind in own.items() if kind is not None]
-        schemas.append(TableSchema(pyarrow.schema(fields, sample.metadata_for(fields)), declared, wanted is not None))
+        chosen = [name for name, kind in own.items() if kind is not None]
+        schema = pyarrow.schema(fields, sample.metadata_for(fields))
+        schemas.append(TableSchema(schema, chosen, is_selection, declaration, sample.unseen))
+    if doubts := [(sample.path, *each) for sample in samples for each in sample.doubts.items()]:
+        warn(_warning(doubts, declaration))
     return schemas
 
 
-def _declared(columns: Any) -> dict[str, Any] | None:
-    """Return the Arrow type of each column that the user asks for, or None for a type that is to be inferred."""
-    if columns is None:
-        return None
-    if not isinstance(columns, list | tuple | Mapping) or set(map(type, columns)) != {str}:
-        raise InputError(f"columns must be a list of names, or a dict of names and types, not {columns!r:.200}")
-    found = dict(columns) if isinstance(columns, Mapping) else dict.fromkeys(columns)
-    for name, kind in found.items():
-        if kind is not None and not isinstance(kind, pyarrow.DataType):
-            try:
-                found[name] = pyarrow.type_for_alias(PYTHON_TYPES.get(kind, kind))
-            except (TypeError, ValueError, AttributeError):
-                raise InputError(
-                    f"the column {name!r} has the unknown type {kind!r}: examples are 'int64', 'float64' and 'string'"
-                ) from None
-    return found
+def _warning(doubts: list[tuple[str, str, Doubt]], declaration: Declaration) -> str:
+    """Return one warning for all doubts, so that one line settles them all."""
+    reasons = [f"the column {name!r} {each.reason.format(f'{each.cell!r:.30}')}" for _, name, each in doubts]
+    reasons[DOUBTS_SHOWN:] = [f"{len(more)} more columns are in doubt"] if (more := reasons[DOUBTS_SHOWN:]) else []
+    way = advice(declaration, {name: each.better for _, name, each in doubts})
+    return f"{doubts[0][0]}: {'; '.join(reasons)}: {way}. Any declared type turns this warning off"
 
 
 class _Sample:
     """What the sampled places of some files say about their columns."""
 
-    def __init__(self, files: Sequence[InputFile], limit: int) -> None:
+    def __init__(self, files: Sequence[InputFile], limit: int, declaration: Declaration) -> None:
         self.names: dict[str, None] = {}
+        self.doubts: dict[str, Doubt] = {}  # `type_of` fills in this and `unseen`.
+        self.unseen: list[str] = []
+        self._declaration, self._missing = declaration, {word for _, options in files for word in options.missing}
+        self._has_semicolons = False
         self.path = ""
-        self.is_sparse = False  # Whether each row names its own columns, as in JSON.
+        places = list(_places(files))
+        # Whether the input may have further columns, in a file that is not sampled or in a row of JSON.
+        self.is_sparse = len({str(listed.path) for listed, _ in places}) < len(files)
         self._text_rows: list[dict[str, Any]] = []
         self._typed_rows: list[dict[str, Any]] = []
         self._stored: list[dict[str, Any]] = []  # The types of each Parquet file.
         self._pandas: dict[str, Any] = {}  # How pandas describes the columns of the first Parquet file.
         try:
-            for listed, options in _places(files):
+            for listed, options in places:
                 self._add(listed, options, limit)
         except TaskFailed as error:
             raise InputError(str(error)) from None
@@ -97,6 +110,11 @@ class _Sample:
             self.path, form = content.path, format_in(content, options)
             listed = listed if content.is_splittable else listed._replace(begin=0)
             stored = parquet_schema(content) if form == "parquet" else None
+            if form in TABLE_TEXT_FORMATS and not self.names:  # The header has the names even if there are no rows.
+                content.as_text(options, lambda warning: None)
+                if content.span[1]:
+                    layout = csv_start(content, options, limit, lambda warning: None)[1]
+                    self.names, self._has_semicolons = dict.fromkeys(layout.names), layout.dialect.delimiter[0] == ";"
         if stored is not None:
             self._pandas = self._pandas if self._stored else stored.pandas_metadata or {}
             self._stored.append(dict(zip(stored.names, stored.types, strict=True)))
@@ -129,19 +147,25 @@ class _Sample:
 
     def type_of(self, name: str) -> Any:
         kinds = [pyarrow.null(), *(each[name] for each in self._stored if name in each)]
-        # A cell that is not UTF-8 is reported by the task that reads it.
-        cells = [cell.encode(errors="replace") for row in self._text_rows if (cell := row.get(name))]
+        cells = [cell for cell in dict.fromkeys([row.get(name) for row in self._text_rows]) if cell]
+        cells = [cell for cell in cells if cell.strip() not in self._missing]
         values = [value for row in self._typed_rows if (value := row.get(name)) is not None]
+        values = [value for value in values if type(value) is not str or value not in self._missing]
         try:
-            kinds += [type_of_text(pyarrow.array(cells, STRING))] if cells else []
+            kinds += [type_of_text(texts(cells))] if cells else []
             kinds += [array_of(values).type] if values else []
             kind = widened(kinds)
         except Misfit:
             seen = ", ".join(sorted({*map(str, kinds[1:]), *(type(value).__name__ for value in values)}))
-            raise InputError(
-                f"the column {name!r} has values of different types ({seen}): declare one, as in "
-                f"columns={{{name!r}: 'string'}}"
-            ) from None
+            better = STRING
+            with suppress(Misfit):
+                better = widened([*kinds, array_of([each for each in values if each not in MISSING]).type])
+            way = advice(self._declaration, {name: better})
+            raise InputError(f"the column {name!r} has values of different types ({seen}): {way}") from None
+        if doubt := doubt_about(cells, kind, has_semicolons=self._has_semicolons):
+            self.doubts[name] = doubt
+        if kind == pyarrow.null() or (kind == STRING and cells and set(cells) <= set(MISSING)):
+            self.unseen.append(name)
         return STRING if kind == pyarrow.null() else kind
 
 

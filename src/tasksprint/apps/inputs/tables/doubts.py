@@ -1,0 +1,54 @@
+"""Find the evidence that the type which was inferred for a column of text is not the one that its author meant."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import pyarrow
+
+from tasksprint.apps.inputs.tables.column_types import MISSING, STRING, texts, type_of_text
+
+_GROUPED = re.compile(r"-?(0|[1-9]\d{0,2}(\.\d{3})?)")
+_WITH_COMMA = re.compile(r"-?(\d+(,\d+)?|\d{1,3}(\.\d{3})+(,\d+)?|\d{1,3}(,\d{3})+(\.\d+)?)")
+
+
+class Doubt(NamedTuple):
+    cell: str
+    reason: str  # Continues "the column 'name' ...", with {} for the cell.
+    better: Any  # The type to declare.
+
+
+def doubt_about(cells: Sequence[str], kind: Any, *, has_semicolons: bool = False) -> Doubt | None:
+    """Judge a column that has been given the type `kind`, by the distinct cells that are not empty."""
+    if kind == pyarrow.float64():
+        return _about_floats(cells, has_semicolons)
+    values = [cell.strip() for cell in cells if cell.strip() and cell.strip() not in MISSING]
+    if kind != STRING or not values:
+        return None
+    if (better := type_of_text(texts(values))) != STRING:
+        odd = next((cell for cell in cells if cell in MISSING or cell != cell.strip()), values[0])
+        return Doubt(odd, "is text only because of cells such as {}", better)
+    if all(map(_WITH_COMMA.fullmatch, values)) and (odd := next((each for each in values if "," in each), "")):
+        return Doubt(odd, "is text, because your function must convert numbers with a comma such as {}", STRING)
+    return None
+
+
+def _about_floats(cells: Sequence[str], has_semicolons: bool) -> Doubt | None:
+    def matching(pattern: str) -> list[str]:
+        return list(filter(re.compile(pattern).fullmatch, cells))
+
+    pointed = [cell for cell in cells if "." in cell]
+    # Programs write an exponent with a sign, or after a single digit or a fraction.
+    if found := matching(r"\d\d+[eE]\d+" if pointed or matching(r".*[eE][-+].*") else r"\d+[eE]\d+"):
+        return Doubt(found[0], "is read as floats, but {} may be a code", STRING)
+    # Amounts have a fixed number of decimals or no trailing zeros. Versions have neither, and nothing like 1.05.
+    short = {cell.partition(".")[0] for cell in matching(r"\d+\.[1-9]")}
+    found = [cell for cell in matching(r"\d+\.[1-9]0") if cell.partition(".")[0] in short]
+    if found and not matching(r"-.*|\d+\.0\d+"):
+        return Doubt(found[0], "is read as floats, but {} may be a code or a version", STRING)
+    # A program that writes three decimals gives them to whole numbers too. Semicolons go with the decimal comma.
+    if pointed and all(map(_GROUPED.fullmatch, cells)) and (has_semicolons or matching(r"-?[1-9]\d+")):
+        return Doubt(pointed[0], "is read as floats, but the point in {} may separate thousands", STRING)
+    return None

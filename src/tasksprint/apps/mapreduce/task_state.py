@@ -1,0 +1,22 @@
+"""What a MapReduce task shares with the library code that runs inside its map and reduce functions."""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+
+from tasksprint.apps.mapreduce.join_keys import KeyTypes
+
+
+@dataclass
+class TaskState:
+    input_bytes: int | None = None  # The size of the job's input. A job from before release 0.5 does not have it.
+    key_types: KeyTypes = field(default_factory=KeyTypes)
+    has_tried_batches: bool = False  # Whether the task has tested that the size of a batch does not matter.
+
+
+STATE: ContextVar[TaskState] = ContextVar("task_state")
+
+
+def task_state() -> TaskState:
+    return STATE.get(None) or TaskState()

@@ -1,0 +1,180 @@
+"""Tables keep their types and values through Parquet output, joins and aggregates, in a simulated cluster."""
+
+import operator
+from decimal import Decimal
+
+import pytest
+from tests.apps.mapreduce_jobs import lines_of
+from tests.apps.reading import saved
+from tests.apps.table_jobs import SAME, load_compiled_modules, parquet, pyarrow, table_in, unchanged
+
+from tasksprint.apps.mapreduce.join_keys import KeyTypes, mismatches
+
+in_cluster = pytest.mark.integration
+SALES = "city,shop,cents\nOslo,a,300\nLima,a,450\nOslo,b,400\nOslo,b,100\n"
+
+
+@pytest.fixture
+def compiled():
+    load_compiled_modules()
+
+
+def typed_table():
+    columns = {
+        pyarrow.decimal128(12, 2): [Decimal("9.50"), None],
+        pyarrow.timestamp("ns", "Europe/Oslo"): [1, 2**60 + 1],
+        pyarrow.time64("ns"): [1, None],
+        pyarrow.duration("ms"): [1, 2],
+        pyarrow.int8(): [None, None],
+        pyarrow.uint64(): [2**64 - 1, 0],
+        pyarrow.float32(): [0.1, None],
+        pyarrow.binary(2): [b"ab", b"\xff\0"],
+        pyarrow.large_string(): ["", None],
+        pyarrow.list_(pyarrow.int16()): [[], None],
+        pyarrow.map_(pyarrow.string(), pyarrow.int32()): [[("a", 1)], []],
+        pyarrow.struct([("x", pyarrow.date32())]): [{"x": None}, None],
+    }
+    return pyarrow.table({f"c{n}": pyarrow.array(values, kind) for n, (kind, values) in enumerate(columns.items())})
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
+@pytest.mark.parametrize(("stored", "kept"), [(2, 2), (2, 0), (0, 0)])
+def test_parquet_output_has_the_types_of_the_table(run, read, tmp_path, monkeypatch, stored, kept):
+    monkeypatch.setattr("tasksprint.apps.mapreduce.parquet_table.STREAM_BYTES", 10)
+    parquet.write_table(typed_table().slice(0, stored), path := tmp_path / "t.parquet")
+    wanted = parquet.read_table(path).slice(0, kept)
+    values, files = run(f"def map_table(table):\n    return table[:{kept}]\n", path, output_format="parquet")
+    assert table_in(files).equals(wanted) and values == {"records": kept, "skipped": 0}
+    assert table_in(read(path).map_tables(lambda it: it[:kept]).write("out", output_format="parquet")).equals(wanted)
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
+def test_tables_and_pairs_with_different_types_share_one_file(run, tmp_path):
+    job = """
+import pyarrow
+def map_table(table):
+    yield pyarrow.table({"n": pyarrow.nulls(1, pyarrow.string()), "at": [{"x": 1}]})
+    yield {"n": 2, "more": True}, None
+    yield pyarrow.table({"n": [0.5], "at": [{"y": "a"}]})
+"""
+    found = table_in(run(job, saved(tmp_path / "t.csv", SALES), output_format="parquet")[1]).to_pydict()
+    places = [{"x": 1, "y": None}, None, {"x": None, "y": "a"}]
+    assert found == {"n": [None, 2, 0.5], "at": places, "more": [None, True, None]}
+    with pytest.raises(AssertionError, match="column 'n' of type int64 cannot hold .* string"):
+        run(job.replace("[0.5]", "['a']"), "t.csv", output_format="parquet")
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
+def test_results_without_rows_have_columns(run, read, tmp_path):
+    sales, empty = saved(tmp_path / "s.csv", SALES), saved(tmp_path / "e.csv", "city,people\n")
+    assert table_in(run(SAME, empty, output_format="parquet")[1]).column_names == ["city", "people"]
+    assert run("def map_table(table):\n    yield table[0][0], 1\n", empty, output_format="parquet")[0]["records"] == 0
+    joined = read(sales).map_tables(unchanged).join(read(empty).map_tables(unchanged))
+    found = table_in(joined.aggregate("people", total=("cents", "sum")).write("out", output_format="parquet"))
+    assert found.equals(pyarrow.schema({"people": pyarrow.string(), "total": pyarrow.int64()}).empty_table())
+
+
+@pytest.mark.parametrize(
+    ("left", "right", "is_refused"),
+    [
+        ([1], ["1"], True),
+        ([1, None], [None, "1"], True),
+        ([1], [True], True),
+        ([(1, "a")], [["1", "a"]], True),
+        ([(1, "a")], [[1.0, "b"]], False),
+        ([1], [Decimal(2)], False),
+        ([1, "a"], ["b"], False),
+        ([1], [None], False),
+    ],
+)
+def test_the_keys_of_a_join_must_be_able_to_match(left, right, is_refused):
+    types = KeyTypes()
+    for side, keys in enumerate((left, right)):
+        assert [key for key, _ in types.watching(side, zip(keys, keys, strict=True))] == keys
+    assert bool(mismatches(types.notes())) == is_refused
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
+def test_every_join_names_different_key_types_and_its_advice_works(run, read, tmp_path):
+    saved(tmp_path / "a.csv", "zip,cents\n10001,5\n")
+    saved(tmp_path / "b.csv", "zip,state\n00501,CT\n10001,NY\n")
+    job = SAME + "def join_inputs(zip, cents, states):\n    yield min(states), sum(cents)\n"
+    assert "int64, such as 10001, and input 2 has string" in run(job, "a.csv", "b.csv")[0]["warnings"][0]
+    assert lines_of(run(job + "columns = {'zip': 'string', ...: None}", "a.csv", "b.csv")[1]) == ["NY\t5"]
+    joined = read("a.csv").map_tables(unchanged).join(read("b.csv").map_tables(unchanged))
+    assert not list(joined) and "must have one type" in read.warnings[0]
+    with pytest.raises(AssertionError, match="must have one type.*'zip' has int64 and 'zip' has string"):
+        list(joined.map_tables(unchanged))
+    paths = saved(tmp_path / "a.jsonl", '{"k": 1, "a": 2}\n'), saved(tmp_path / "b.jsonl", '{"k": "1", "b": 3}\n')
+    assert "--set as_text=true" in run("join", *paths)[0]["warnings"][0]
+    values, files = run("join", *paths, options={"as_text": True})
+    assert "warnings" not in values and lines_of(files) == ['{"k": 1, "a": 2, "b": 3}']
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
+@pytest.mark.parametrize(
+    ("keys", "functions", "is_wrong"),
+    [
+        (["city"], ["sum"], False),
+        (["city"], ["sum", "count"], True),
+        (["city", "shop"], ["sum"], True),
+        (["city"], ["mean"], True),
+    ],
+)
+def test_reduce_by_key_warns_if_the_batches_matter(read, tmp_path, keys, functions, is_wrong):
+    wanted = [("cents", each) for each in functions]
+    sales = read(saved(tmp_path / "s.csv", SALES), parts=1)
+    list(sales.map_tables(lambda table: table.group_by(keys).aggregate(wanted)).reduce_by_key(operator.add))
+    assert ["depends on how the input is cut" in each for each in read.warnings] == [True] * is_wrong
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
+def test_reduce_by_key_warns_after_a_join_and_ignores_a_group_of_nulls(read, tmp_path):
+    paths = saved(tmp_path / "s.csv", SALES), saved(tmp_path / "t.csv", "city,shop,cents\nOslo,a,\n")
+    sales = read(*paths, parts=1).map_tables(unchanged, ["city", "cents"])
+    assert dict(sales.reduce_by_key(operator.add)) == {"Oslo": 800, "Lima": 450}
+    cities = read(saved(tmp_path / "c.csv", "city,size\nOslo,1\n")).map_tables(unchanged)
+    means = sales.join(cities).map_tables(lambda table: table.group_by("size").aggregate([("cents", "mean")]))
+    list(means.reduce_by_key(operator.add))
+    assert "'size' as the key and 'cents_mean' as the value" in read.warnings[0]
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
+def test_a_sum_is_exact_or_says_what_to_declare(read, tmp_path):
+    path = saved(tmp_path / "t.csv", "k,n\n" + f"a,{2**62}\n" * 2)
+    with pytest.raises(AssertionError, match=r"exceeds 64 bits: declare its column as 'decimal128\(38, 0\)'"):
+        list(read(path).aggregate("k", total=("n", "sum")))
+    declared = read(path, columns={"n": "decimal128(38, 0)", ...: None})
+    assert list(declared.aggregate("k", total=("n", "sum"))) == [{"k": "a", "total": 2**63}]
+    with pytest.raises(AssertionError, match="needs numbers, but 'k' has the type string"):
+        list(read(path).aggregate("n", total=("k", "mean")))
+
+
+@pytest.mark.parametrize(
+    ("keys", "results"),
+    [
+        ([], {}),
+        (1, {}),
+        ("k", {"k": ("n", "sum")}),
+        ("k", {"a": "sum"}),
+        ("k", {"a": ("n", "median")}),
+        ("k", {"a": (None, "sum")}),
+    ],
+)
+def test_aggregate_refuses_bad_arguments_at_once(read, keys, results):
+    with pytest.raises(ValueError, match="aggregate needs|must be a column"):
+        read("t.csv").aggregate(keys, **results)
+
+
+def test_escaping_formulas_leaves_numbers_in_text_alone():
+    from tasksprint.apps.mapreduce.csv_table import _escaped
+
+    numbers, formulas = ["-5", "-1.50", "-1,5", "-1e-3", "+5"], ["-5+A1", "-", "-5\n", "=5", "-inf"]
+    assert _escaped([*numbers, *formulas]) == [*numbers, *(f"'{each}" for each in formulas)]
