@@ -156,7 +156,7 @@ def variable(text: str) -> str:
     return text if equals else f"{name}={os.environ[name]}"
 
 
-def parse_peers(text: str) -> dict[int, str]:
+def parse_peers(text: str, option: str = "--peers") -> dict[int, str]:
     """Parse `1=host:port,2=host:port,...` into a mapping from coordinator id to address."""
     from tasksprint import limits
 
@@ -164,13 +164,13 @@ def parse_peers(text: str) -> dict[int, str]:
     for part in filter(None, (p.strip() for p in text.split(","))):
         number, equals, address = part.partition("=")
         if not equals or not number.strip().isdecimal() or not 1 <= int(number) <= 255:
-            raise click.UsageError(f"--peers: {part!r} is not ID=host:port with an ID from 1 to 255")
+            raise click.UsageError(f"{option}: {part!r} is not ID=host:port with an ID from 1 to 255")
         if int(number) in peers:
-            raise click.UsageError(f"--peers: id {number} is named twice")
-        peers[int(number)] = parse_addresses(address, "--peers")[0]
+            raise click.UsageError(f"{option}: id {number} is named twice")
+        peers[int(number)] = parse_addresses(address, option)[0]
     if not 1 <= len(peers) <= limits.REPLICAS_MAX or len(set(peers.values())) != len(peers):
         raise click.UsageError(
-            f"--peers names {len(peers)} coordinators: expected 1 to {limits.REPLICAS_MAX}, each with its own address"
+            f"{option} names {len(peers)} coordinators: expected 1 to {limits.REPLICAS_MAX}, each with its own address"
         )
     return peers
 

@@ -10,9 +10,10 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import click
 import pytest
 
-from tasksprint.cli.daemons.coordinator import invitation, managed_config
+from tasksprint.cli.daemons.coordinator import coordinator, invitation, managed_config
 from tasksprint.cli.daemons.join_options import choose_addresses
 from tasksprint.coordinator.shell.token_join import TokenJoin
 from tasksprint.local.cluster import free_ports
@@ -109,3 +110,16 @@ def test_a_failed_join_at_a_loopback_address_says_so(monkeypatch: pytest.MonkeyP
     token = make_token(SECRET, CLUSTER, Claims("id", "client", int(time.time()) + 60), ["127.0.0.1:7101"])
     with pytest.raises(ClusterError, match="a loopback address works only on the coordinator's own machine"):
         asyncio.run(admission(token, "client"))
+
+
+def test_every_moved_option_counts_and_an_error_names_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path / "home"))
+
+    def moved(*values: str) -> object:
+        words = ["--new", "--listen", "127.0.0.1:0", *(f"--moved={each}" for each in values)]
+        options = coordinator.make_context("coordinator", words).params | {"data_dir": tmp_path / "a"}
+        return managed_config(**options).moved
+
+    assert moved("2=b:1,3=c:1", "4=d:1") == {2: "b:1", 3: "c:1", 4: "d:1"}
+    with pytest.raises(click.UsageError, match="--moved: 'b:1' is not ID=host:port"):
+        moved("b:1")

@@ -87,6 +87,7 @@ JOIN_COMMANDS = {"coordinator": "coordinator --join", "client": "client --join",
 @pass_env_option
 @click.option(
     "--moved",
+    multiple=True,
     metavar="1=HOST:PORT,...",
     help="The new addresses of the other coordinators, if most of them have moved at the same time.",
 )
@@ -192,7 +193,7 @@ def managed_config(join: str | None, **options: Any) -> Any:
     from tasksprint.coordinator.shell.server import Config
     from tasksprint.transport.server import join_address
 
-    folder, moved = options["data_dir"], options["moved"]
+    folder, moved = options["data_dir"], options["moved"] or ()
     refuse_if_in_use(folder)
     path = folder / "member.json"
     try:
@@ -214,7 +215,7 @@ def managed_config(join: str | None, **options: Any) -> Any:
         port = int(stored.address.rpartition(":")[2])
         if not any(address_args):
             address_args = None if interface else previous_listen_address(stored, ports), stored.advertise
-    may_move = stored is None or moved is not None
+    may_move = stored is None or bool(moved)
     previous = stored.address if stored is not None and is_service() else ""
     listen, address = choose_addresses(
         *address_args, others, port, may_move=may_move, interface=interface, ports=ports, previous=previous
@@ -237,7 +238,7 @@ def managed_config(join: str | None, **options: Any) -> Any:
         _logger.warning(
             "this coordinator has moved from %(old)s to %(new)s: existing tokens may no longer work", fields
         )
-        if others and moved is None:
+        if others and not moved:
             _logger.warning(
                 "if most coordinators have new addresses, they cannot find each other: restart this one with --moved "
                 "ID=HOST:PORT,... for the others, which print their id and address when they start"
@@ -274,7 +275,7 @@ def managed_config(join: str | None, **options: Any) -> Any:
     return Config(
         stored.cluster, secret, stored.id, stored.members, folder,
         client_timeout_ms=options["client_timeout"], listen=listen, told=address, decided=stored.decided, keep=keep,
-        owner=MANAGED, moved=parse_peers(moved) if moved else {},
+        owner=MANAGED, moved=dict(pair for text in moved if text for pair in parse_peers(text, "--moved").items()),
     )  # fmt: skip
 
 
