@@ -71,8 +71,13 @@ class Saver:
 
     def save(self, value: Any, *, only_if_small: bool, is_requested: bool, running: str) -> Saved:
         """Raise `actor_state.TooLarge`, or else any exception, if no save is made. `running` names an async task."""
-        outside = self._outside
-        state = actor_state.dumps(value, outside.mutable_globals(), blobs.SMALL_BYTES if only_if_small else sys.maxsize)
+        outside, limit_bytes = self._outside, blobs.SMALL_BYTES if only_if_small else sys.maxsize
+        try:
+            state = actor_state.dumps(value, outside.mutable_globals(), limit_bytes)
+        except TypeError as error:  # Usually the object holds its task, which the error does not name.
+            if running:
+                raise NotSaveable(f"it has started {running}, and pickling fails: {error}") from error
+            raise
         settings, changed = outside.settings.changes(), outside.changed()
         verdict, outline = self._check(value, state, changed), state.outline
         if verdict.refusal:
