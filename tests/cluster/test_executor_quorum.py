@@ -20,7 +20,7 @@ def with_executor(tmp_path_factory):
             try:
                 use(executor)
             finally:
-                executor.shutdown(wait=False, cancel_futures=True)
+                executor.end()
 
         on_cluster(lambda harness: asyncio.to_thread(connect, harness.cluster))
 
