@@ -54,6 +54,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return self.reduce_class(value)
         if kind is types.FunctionType:
             return self.reduce_function(value)
+        if kind is types.MethodType:
+            return reduce_method(value)
         if issubclass(kind, BaseException):
             return exceptions.reduce(value)
         if kind is types.CodeType:
@@ -133,6 +135,21 @@ def reduce_code(value: types.CodeType) -> Any:
     """Reduce a code object as cloudpickle does, but keep the name of its file for tracebacks."""
     make, parts = cloudpickle.Pickler.dispatch_table[types.CodeType](value)
     return make, tuple(value.co_filename if part == "<dynamic-code>" else part for part in parts)
+
+
+def reduce_method(value: types.MethodType) -> Any:
+    """Reduce a method of an importable class to its name, as `pickle` does.
+
+    cloudpickle pickles the method's function instead. If that cannot be imported, as for a classmethod, it is copied
+    along with its module's globals.
+    """
+    function, holder, name = value.__func__, value.__self__, getattr(value, "__name__", "")
+    if is_importable(function) or getattr(function, "__module__", None) == "__main__":
+        return NotImplemented
+    classes = (*(holder.__mro__ if isinstance(holder, type) else ()), *type(holder).__mro__)
+    owner = next((each for each in classes if name in vars(each)), None)
+    is_named = owner is not None and internals._should_pickle_by_reference(owner) and getattr(holder, name) == value
+    return (getattr, (holder, name)) if is_named else NotImplemented
 
 
 def reduce_cached(value: Any) -> Any:
