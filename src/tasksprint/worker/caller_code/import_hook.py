@@ -11,10 +11,11 @@ from typing import Any
 
 
 class ImportHook:
-    """Executes each module in `names` inside the context that `around` returns for its name."""
+    """Executes each module in `names` or in one of `packages` inside the context that `around` returns for it."""
 
     def __init__(self, around: Callable[[str], AbstractContextManager[None]]) -> None:
         self.names: set[str] = set()
+        self.packages: set[str] = set()
         self._around = around
 
     def watch(self, names: set[str]) -> None:
@@ -23,7 +24,7 @@ class ImportHook:
         sys.meta_path[:] = [self, *(each for each in sys.meta_path if each is not self)]
 
     def find_spec(self, name: str, path: Any = None, target: ModuleType | None = None) -> ModuleSpec | None:
-        if name not in self.names:
+        if name not in self.names and name.partition(".")[0] not in self.packages:
             return None
         later = sys.meta_path[sys.meta_path.index(self) + 1 :]
         found = (each.find_spec(name, path, target) for each in later if hasattr(each, "find_spec"))
@@ -31,6 +32,19 @@ class ImportHook:
         if spec is not None and hasattr(spec.loader, "exec_module"):
             spec.loader = _Loader(spec, self._around)  # type: ignore[assignment]
         return spec
+
+
+def being_imported() -> set[str]:
+    """Return the modules whose code this thread is executing.
+
+    The stack is the only evidence, because a module that mypyc has compiled runs before it has a `__spec__`.
+    """
+    found, frame = set(), sys._getframe().f_back
+    while frame is not None:
+        if frame.f_code is sys.modules["_frozen_importlib"]._load_unlocked.__code__:
+            found.add(frame.f_locals["spec"].name)
+        frame = frame.f_back
+    return found
 
 
 class _Loader:

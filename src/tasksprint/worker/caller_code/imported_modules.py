@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import library_settings, user_code
 from tasksprint.worker.caller_code.exemptions import Exemptions
-from tasksprint.worker.caller_code.import_hook import ImportHook
+from tasksprint.worker.caller_code.import_hook import ImportHook, being_imported
 from tasksprint.worker.caller_code.module_state import ModuleState
 from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.caller_code.records import Records
@@ -61,6 +61,7 @@ class ImportedModules:
             self._state.extend(pickle.load(user_code.joined(imports.snapshot, read)))
         self.imports, self._module_count = imports, 0
         hosts = {host for _, each in imports.repeated for host in each}
+        self._hook.packages |= {name.partition(".")[0] for name, _ in imports.repeated if "." in name}
         self._hook.watch({*self._records.roots, *imports.settings, *imports.unrepeated, *hosts})
 
     def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
@@ -85,7 +86,7 @@ class ImportedModules:
         with self._working():
             while len(sys.modules) != self._module_count:
                 self._module_count = len(sys.modules)
-                self._repeat_imports(is_ready)
+                self._repeat_imports(is_ready, just_imported)
                 for name in filter(is_ready, self.imports.settings.keys() - self._settings.keys()):
                     self._apply_settings(name)
                 for name in filter(is_ready, list(self._records.roots)):
@@ -105,10 +106,13 @@ class ImportedModules:
         finally:
             self._user_imports -= 1
 
-    def _repeat_imports(self, is_ready: Callable[[str], bool]) -> None:
+    def _repeat_imports(self, is_ready: Callable[[str], bool], just_imported: str) -> None:
         for name, hosts in self.imports.repeated:
             present = [host for host in hosts if host in sys.modules]
             if name in self._repeated or name in sys.modules or not present or not all(map(is_ready, present)):
+                continue
+            # A host may be imported by the very package that extends it. The end of that import leads here again.
+            if name.partition(".")[0] in {each.partition(".")[0] for each in being_imported() - {just_imported}}:
                 continue
             self._repeated.add(name)
             if self._import(name, rewinds=True) is None:
