@@ -257,6 +257,40 @@ def test_a_setter_of_a_library_is_reported_and_a_logger_keeps_its_class(tmp_path
     assert done.stderr.count("Warning") == done.stderr.count("calendar.setfirstweekday does not reach the workers") == 1
 
 
+def test_a_library_sets_itself_up_and_finishes_its_own_import(tmp_path):
+    framework = """
+        class Registry:
+            is_ready = False
+        class Options:
+            def __init__(self): self.registry = registry
+        registry, tables = Registry(), []
+        def start():
+            if not registry.is_ready:
+                tables.append("orders")
+                registry.is_ready = True
+    """
+    files = {
+        "site-packages/framework.py": textwrap.dedent(framework),
+        "site-packages/host.py": "",
+        "site-packages/tool/__init__.py": "from tool import settings",
+        "site-packages/tool/settings.py": "import host\nLEVEL = 1",
+        "site-packages/tool/main.py": "from tool.settings import LEVEL\ndef run(): return LEVEL",
+        "models.py": "import framework\noptions = framework.Options()\ndef look(): return framework.tables",
+    }
+    for name, content in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(content)
+    text = """
+        import framework, models, tasksprint
+        from tool.main import run
+        framework.start()
+        with tasksprint.Executor(1, initializer=framework.start) as ex:
+            print(ex.submit(models.look).result(), ex.submit(run).result())
+    """
+    done = script(tmp_path, text, PYTHONPATH=str(tmp_path / "site-packages"))
+    assert (done.stdout, done.stderr) == ("['orders'] 1\n", "")
+
+
 def test_a_mapreduce_job_sees_the_changes_to_a_module(cluster, tmp_path):
     (tmp_path / "weights.py").write_text("FACTOR = 2 * 3\ndef weigh(line): return [(line, FACTOR)]")
     (tmp_path / "input.txt").write_text("a\n")

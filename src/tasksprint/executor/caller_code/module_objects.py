@@ -31,6 +31,7 @@ OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
 CONTAINER_ITEMS = 2_000  # A longer container is a leaf, whatever it holds.
 INDEXED_ITEMS = 200_000  # A global of the script that is an item of a longer container is copied.
 _DESCRIPTORS = {staticmethod: "__func__", classmethod: "__func__", property: "fget", cached_property: "func"}
+_REFERENCE = "reference"
 _NAMES = ("__name__", "__qualname__", "__module__")
 _MADE_BY_PYTHON = ("member_descriptor", "getset_descriptor", "_tuplegetter", "_abc_data", "_Feature", "CField")
 
@@ -47,6 +48,7 @@ class NumberedObject:
     is_internal: bool = False  # Whether it lies inside an object of a library.
     place: Place | None = None  # For a root that has only one attribute of a library.
     key: Hashable = None  # Its key in `ModuleObjects.numbers`.
+    name: Place | None = None  # For a library's global whose state is not sent.
 
 
 @dataclass(slots=True)
@@ -137,8 +139,11 @@ class ModuleObjects:
         key = (id(value), -1 if issubclass(kind, Enum) and holder.value is kind else holder.root)
         if (known := self.numbers.get(id(value), self.numbers.get(key))) is not None:
             return known
-        if holder.place is None and graph.has_identity(kind) and (number := self.number_in_library(value)) is not None:
-            return number
+        if holder.place is None and graph.has_identity(kind):
+            is_inside = holder.is_internal or self._is_of_library(holder)
+            number = self._reference(value, parent, step) if is_inside else self.number_in_library(value)
+            if number is not None:
+                return number
         is_at_top = issubclass(kind, script.NAMED) and _is_defined_at_top(value)
         if is_at_top:
             # A worker finds it in its own module, even if nothing has registered it in the present one.
@@ -155,6 +160,18 @@ class ModuleObjects:
         if node.kind == graph.LEAF and issubclass(kind, dict | list | tuple) and _length(value) <= INDEXED_ITEMS:
             self._in_leaves.update(dict.fromkeys(map(id, _objects_in(value)), number))
         return number
+
+    def _reference(self, value: Any, parent: int, step: Step) -> int | None:
+        """Return the number of a mere reference to a library's global, or None if the value is not such a global.
+
+        What only the library's own objects lead to is its internal state, such as a flag that says that it is set up.
+        """
+        if type(value) is FunctionType or (place := library_objects.place_of(value)) is None:
+            return None
+        if (key := (id(value), _REFERENCE)) in self.numbers:
+            return self.numbers[key]
+        node = NumberedObject(value, graph.NAMED, parent, step, self.nodes[parent].root, True, key=key, name=place)
+        return self._add(node)
 
     def _is_of_library(self, node: NumberedObject) -> bool:
         """Return whether an object is a library's function, or an instance of a library's class that has methods."""
@@ -205,7 +222,7 @@ class ModuleObjects:
     def _fields(self, number: int) -> dict[Step, Any]:
         node = self.nodes[number]
         value = node.value
-        if node.kind in (graph.MODULE, graph.SCRIPT, graph.LEAF, graph.OPAQUE):
+        if node.kind in (graph.MODULE, graph.SCRIPT, graph.LEAF, graph.OPAQUE) or node.name:
             return {}
         if node.kind == graph.NAMED and self._has_run(value) and value.__name__ in self.mentioned:
             # The script may have changed the result, as in `get_settings().rate = 2`.
@@ -234,6 +251,9 @@ class ModuleObjects:
     def describe(self, number: int) -> Described:
         """Describe an object as it is now."""
         node = self.nodes[number]
+        if name := node.name:  # No object has this signature, so a worker looks the name up.
+            named = (name.module, name.name, False)
+            return Described(Record(graph.NAMED, _REFERENCE, node.parent, node.step, named, {}, False, True))
         value, kind, fields = node.value, node.kind, self._fields(number)
         found = Described(Record(kind, graph.signature(value), node.parent, node.step, None, fields))
         content: Any = None
@@ -296,7 +316,7 @@ class ModuleObjects:
                 if value.__module__ == "__main__" and self._kind_of_named(value) != graph.LEAF:
                     part = self._number(value, number, "")
             if part is None and graph.has_identity(kind):
-                part = self.numbers.get(id(value))
+                part = self.numbers.get(id(value), self.numbers.get((id(value), _REFERENCE)))
             found.parts += [] if part is None else [part]
             return part
 
