@@ -7,6 +7,7 @@ objects that really exist. The calls return a description of some objects, which
 import builtins
 import collections
 import random
+import re
 from dataclasses import dataclass
 from types import ModuleType
 
@@ -71,6 +72,9 @@ HOLDERS = [
     "{{Thing(): {}}}", "constant({})",
 ]  # fmt: skip
 LEAVES = ["{{1, {}}}", "collections.deque([{}])", "list(range({}, 700))", "[]", "{{}}"]
+# Words that mean something in the standard library or in common libraries. As the user's names, they must mean nothing.
+LOADED_WORDS = ["now", "today", "exists", "home", "cwd", "uname", "getpid", "register", "set_up", "add_one", "cached"]
+RENAMED = ["constant", "Thing", "Slotted", "Settings", "Own", "CONFIG0", "MODEL0", "G0", "table", "prepare", "call0"]
 ENDING = """
 if __name__ == "__main__":
     import sys
@@ -83,6 +87,13 @@ if __name__ == "__main__":
 class ModuleProgram:
     files: dict[str, str]
     uses_library: bool
+
+    def renamed(self, seed):
+        """Return the same program with other names for its functions, classes, variables and attributes."""
+        words = dict(zip(RENAMED, random.Random(seed).sample(LOADED_WORDS, len(RENAMED)), strict=True))
+        pattern = re.compile(rf"\b({'|'.join(RENAMED)})\b")
+        files = {name: pattern.sub(lambda found: words[found[0]], text) for name, text in self.files.items()}
+        return ModuleProgram(files, self.uses_library)
 
     def write(self, folder):
         """Write the files, and return the script's path."""

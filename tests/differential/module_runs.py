@@ -1,6 +1,7 @@
 """Runs generated programs of several modules. The standard pool, with `fork` and with `spawn`, is the oracle.
 
-Each run is a fork of this process, which has imported TaskSprint already, and most runs share one cluster.
+Every second program has misleading names, which must change neither a result nor a warning. Each run is a fork of
+this process, which has imported TaskSprint already, and most runs share one cluster.
 """
 
 import argparse
@@ -69,7 +70,7 @@ def outcomes(script, library, **run):
 def differences(seed, folder, library, address, client):
     """Return how the Executors differ from the standard pool, or None if `fork` and `spawn` differ themselves."""
     program = module_programs.generate(seed)
-    script = program.write(folder)
+    script = (program.renamed(seed) if seed % 2 else program).write(folder)
     expected = outcomes(script, library, where="fork")
     # The text of the error is not the same if the initializer fails.
     if "BrokenProcessPool" in expected[0] or expected != outcomes(script, library, where="spawn"):

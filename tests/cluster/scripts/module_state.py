@@ -1,17 +1,22 @@
 """Checks that the objects of modules are the same in a call as in the script, or that a warning says otherwise."""
 
 import importlib
+import itertools
 import multiprocessing.pool
 import os
 import pickle
 import sqlite3
 import textwrap
+import types
 import warnings
 from contextlib import contextmanager
 from pathlib import Path
+from unittest import mock
 
 import checks
 import numpy
+
+from tasksprint.executor.caller_code import script_globals
 
 
 def module(name, text):
@@ -63,6 +68,7 @@ EDGE = GRID[:, 0]
 increase, current = counter()
 TOOLS = Element("tools")
 TOOLS.database, TOOLS.map = sqlite3.connect(":memory:"), multiprocessing.pool.ThreadPool(1).map
+COSTLY = {1: 2}
 SIMULATORS = {"a": Forgetful()}
 
 
@@ -102,6 +108,13 @@ def check_a_copy_that_has_lost_state_causes_one_warning(ex):
         for SIMULATORS["a"].steps in (1, 2):
             SIMULATORS[SIMULATORS["a"].steps] = "a new version"
             ex.submit(lambda: len(SIMULATORS)).result()
+
+
+def check_a_global_that_is_costly_to_check_causes_one_warning(ex):
+    clock = types.SimpleNamespace(thread_time=itertools.count().__next__)  # Each check takes a second.
+    with warned("to check whether the global 'COSTLY' has changed"), mock.patch.object(script_globals, "time", clock):
+        for _ in range(6):
+            assert ex.submit(lambda: len(COSTLY)).result() == 1
 
 
 def check_later_changes_to_a_modules_objects_keep_what_calls_have_stored(ex):
@@ -148,6 +161,32 @@ def check_values_of_the_process_stay_unless_the_script_assigns_them(ex):
     with warned("per_process.RUN['id'] is not the same in the workers"):
         *found, number = ex.submit(own.look).result()
     assert found == [True, 7, True, 2] and number != own.look()[-1]
+
+
+def check_fields_beside_a_value_of_the_process_arrive(ex):
+    text = """
+        import os, time
+        print(end="")
+        class Registry:
+            def __init__(self): self.owner, self.names = os.getpid(), []
+        def now(): return 1
+        STATUS, registry, PLAIN = {"started": time.time(), "rate": 1}, Registry(), {"level": now()}
+        def configure(rate):
+            STATUS.update(rate=rate), PLAIN.update(level=rate), registry.names.append("fast")
+        def look(): return STATUS["rate"], PLAIN["level"], registry.names, registry.owner == os.getpid()
+    """
+    stamped = module("stamped", text)
+    stamped.configure(5)
+    with warned():
+        assert ex.submit(stamped.look).result() == (5, 5, ["fast"], True)
+
+
+def check_a_value_of_the_process_that_a_function_may_have_assigned_is_named(ex):
+    text = "import time\nCHOICE = {'start': time.time_ns()}\ndef load(): CHOICE['start'] = 5\ndef look(): pass"
+    chosen = module("maybe_assigned", text)
+    chosen.load()
+    with warned("maybe_assigned.CHOICE['start'] is not the same in the workers"):
+        ex.submit(chosen.look).result()
 
 
 def check_what_cannot_be_sent_to_a_module_is_named(ex):

@@ -11,8 +11,10 @@ import itertools
 import pickle
 import sys
 import threading
+import time
 import warnings
 import weakref
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from types import FunctionType, ModuleType
@@ -34,6 +36,8 @@ from tasksprint.worker.pickling.unsendable import Unsendable
 # dynamically, for example with `globals()` or `eval`.
 OPTIONAL_BYTES = 16 << 20
 TABLES_KEPT = 64
+# A global causes a warning once checks that each took SLOW_CHECK_S or more have spent WASTED_S and found no change.
+SLOW_CHECK_S, WASTED_S = 0.005, 2.0
 _SET_BY_NODE = frozenset(["__builtins__", "__file__", "__loader__", "__name__", "__package__", "__spec__"])
 _OF_IPYTHON = frozenset(["In", "Out", "exit", "get_ipython", "open", "quit"])
 _ABSENT: Any = object()
@@ -88,6 +92,7 @@ class ScriptGlobals:
         self._in_progress: set[str] = set()  # The globals that are being defined. They cannot lend yet.
         self._changes: tuple[Pickled | None, _Global] = (None, _DELETED)
         self._warned: set[str] = set()
+        self._wasted_s: dict[str, float] = defaultdict(float)
         self._partial: set[str] = set()  # The globals that have had a part that cannot be pickled.
 
     def table(
@@ -235,12 +240,13 @@ class ScriptGlobals:
         return Subject(name, value, self._owner, version, is_partial=name in self._partial)
 
     def _current(self, subject: Subject, known: _Global | None, checked: Checked, *, is_optional: bool) -> _Global:
+        began_s = time.thread_time()
         made, value = subject.fingerprint(), subject.value
         if subject.is_partial:
             self._partial.add(subject.name)
         if is_optional and (made.given or len(made.data) + sum(each.nbytes for each in made.buffers) > OPTIONAL_BYTES):
             raise _TooLarge
-        digest = made.digest()
+        digest, spent_s = made.digest(), time.thread_time() - began_s
         is_same_object = known is not None and (known.identity == id(value) or type(value) in blobs.SIMPLE)
         if (
             known is not None
@@ -248,6 +254,7 @@ class ScriptGlobals:
             and is_same_object
             and self._still_shares(subject, known, checked)
         ):
+            self._warn_of_cost(subject.name, spent_s)
             return known
         found = _Global(digest, self._version(digest), made, is_partial=subject.is_partial)
         if _stamp(value) is None:
@@ -326,6 +333,18 @@ class ScriptGlobals:
                 found.lenders[name] = lender
             lender.shared |= keys - {lender.identity}
         return references
+
+    def _warn_of_cost(self, name: str, spent_s: float) -> None:
+        if spent_s < SLOW_CHECK_S or self._wasted_s[name] > WASTED_S:
+            return
+        self._wasted_s[name] += spent_s
+        if self._wasted_s[name] > WASTED_S:
+            warnings.warn(
+                f"each call that is submitted takes {spent_s * 1000:.0f} ms to check whether the global {name!r} has "
+                "changed: submit the calls with one map(), or pass the value as an argument from put() or in initargs",
+                RuntimeWarning,
+                stacklevel=1,
+            )
 
     def _warn_of_loss(self, subject: Subject, parts: Parts) -> None:
         if subject.name in self._warned or not parts:

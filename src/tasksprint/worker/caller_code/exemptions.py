@@ -30,6 +30,7 @@ class Exemptions:
         self.records, self.is_muted = records, False
         self._code, self._variables = code, variables
         self._tree, self._setups = cache(self._parse), cache(self._find_setups)
+        self._fresh: dict[int, Any] = {}  # What another import has found in each module, by the number of its record.
 
     def report(self, number: int, step: Step | None, reason: str) -> None:
         """Warn that an object, or one of its fields, stays different."""
@@ -59,10 +60,45 @@ class Exemptions:
             return False
         is_hidden = records[holder].is_internal or leaves.is_generator(own)
         is_mutable = (steps or graph.has_identity(type(own))) and (top in intent.mentioned or not is_hidden)
-        if is_mutable or module in intent.passed or top in self._own_values.assigned(module):
-            reason = f"{module} derives {top} from its process or machine, so the script may not have changed it"
-            self.report(holder, step, reason)
+        is_exposed = module in intent.passed or top in self._own_values.assigned(module)
+        if not is_mutable and not is_exposed:
+            return True
+        # A value that comes from the machine is the same in each import here, although it is not the script's.
+        if top not in self._machine_values.derived(module):
+            is_stable = self._is_stable(root, tuple(steps), step, own)
+            if is_stable:
+                return False
+            is_nested_value = bool(steps) and isinstance(name, str) and not graph.has_identity(type(own))
+            if is_stable is False and is_nested_value and not is_exposed and not self._may_be_assigned(top, name):
+                return True
+        reason = f"{module} derives {top} from its process or machine, so the script may not have changed it"
+        self.report(holder, step, reason)
         return True
+
+    def _is_stable(self, root: int, route: tuple[Step, ...], step: Step, own: Any) -> bool | None:
+        """Return whether another import gives a field the same value, or None if that is unknown."""
+        from tasksprint.worker.caller_code import fresh_import
+
+        if root not in self._fresh:
+            module, records = self.records[root].content[0], self.records
+            names = self._own_values.derived(module)
+            paths = (
+                records.path(number) for number, each in records.snapshot.records.items() if each.kind != graph.LEAF
+            )
+            routes = [tuple(steps) for start, steps in paths if start == root and steps and steps[0] in names]
+            self._fresh[root] = fresh_import.read(self._code, module, names, routes)
+        fields, present = self._fresh[root].get(route), fresh_import.fingerprint(own)
+        if fields is None or not present:
+            return None
+        return bool(fields.get(step, fresh_import.fingerprint(graph.MISSING)) == present)
+
+    def _may_be_assigned(self, top: str, name: object) -> bool:
+        """Return whether the user's code may have assigned a field inside the global `top` after its import."""
+        from tasksprint.worker.caller_code.own_values import may_assign
+
+        if not self.records.snapshot.intent.mentioned.isdisjoint([top, name]):
+            return True
+        return any(may_assign(self._tree(module), name) for module in self._code.names if module in sys.modules)
 
     def has_run(self, number: int, own: dict[Step, Any], step: Step) -> bool:
         """Return whether a field looks like the flag of a setup that the script has run, and this process has not."""
@@ -103,10 +139,18 @@ class Exemptions:
 
     @cached_property
     def _own_values(self) -> Any:
-        from tasksprint.worker.caller_code.own_values import OF_MACHINE, OF_PROCESS, OwnValues
+        from tasksprint.worker.caller_code.own_values import OF_CHANCE, OF_PROCESS, OwnValues
+
+        return OwnValues(OF_PROCESS | OF_CHANCE | self._machine_values.sources, self._tree, self._code.is_pinned)
+
+    @cached_property
+    def _machine_values(self) -> Any:
+        from tasksprint.worker.caller_code.own_values import OF_MACHINE, OF_SLOT, OwnValues
 
         variables = self._variables()
-        return OwnValues(OF_PROCESS.union(OF_MACHINE if variables is None else variables), self._tree)
+        return OwnValues(
+            OF_SLOT.union(OF_MACHINE if variables is None else variables), self._tree, self._code.is_pinned
+        )
 
     def _find_setups(self, module: str) -> list[Any]:
         from tasksprint.worker.caller_code import one_time_setups

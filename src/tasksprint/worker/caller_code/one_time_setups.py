@@ -11,12 +11,12 @@ import ast
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from tasksprint.worker.caller_code.own_values import OF_CHANCE, OF_MACHINE, OF_PROCESS
+from tasksprint.worker.caller_code.own_values import OF_CHANCE, OF_MACHINE, OF_PROCESS, OF_SLOT
 
 # A setup may read the clock or look for a file, and still have a result that is right for another process.
 _HARMLESS_READS = frozenset(["time", "perf_counter", "exists", "isfile", "is_file"])
 # A result of these functions is not right for another process.
-_OF_WORKER = (OF_PROCESS | OF_CHANCE | OF_MACHINE | {"is_available"}) - _HARMLESS_READS
+_OF_WORKER = (OF_PROCESS | OF_SLOT | OF_CHANCE | OF_MACHINE | {"is_available"}) - _HARMLESS_READS
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 _OF_CONTAINERS = frozenset(["append", "extend", "insert", "update", "add", "setdefault", "sort", "reverse", "clear"])
 _HARMLESS = frozenset(["print", "sleep", "debug", "info", "warning", "warn", "error", "close"])

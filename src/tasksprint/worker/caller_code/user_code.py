@@ -100,6 +100,10 @@ class UserCode:
     def is_pinned(self, name: str) -> bool:
         return name in self._modules
 
+    @property
+    def names(self) -> Iterable[str]:
+        return self._modules.keys()
+
     def is_used_by_a_function(self, name: str) -> bool:
         """Return whether the code of a function in one of the modules has this name in it."""
         waiting = [marshal.loads(each.code) for each in self._modules.values() if name.encode() in each.code]
