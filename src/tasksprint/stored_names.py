@@ -67,6 +67,7 @@ TABLE = [
     ("worker.caller_code.imported_modules", "tasksprint.worker.caller_code.imported_modules", "understood"),
     ("worker.caller_code.object_graph", "tasksprint.worker.caller_code.object_graph", "Record"),
     ("worker.caller_code.records", "tasksprint.worker.caller_code.records", "Intent Snapshot"),
+    ("worker.pickling.borrowed", "tasksprint.worker.pickling.borrowed", "Descriptor lock"),
     ("worker.pickling.notices", "tasksprint.worker.pickling.notices", "received"),
     ("worker.pickling.unsendable", "tasksprint.worker.pickling.unsendable", "Unsendable"),
     ("executor.actors.handles", "tasksprint.executor.actors.handles", "Actor ActorPool Stream"),

@@ -130,7 +130,7 @@ class Executor(futures.ProcessPoolExecutor):
             settings = ExecutorSettings(
                 name, seed, workers=workers, in_flight_max=workers, grace_s=grace_s, on_own_cluster=found.is_own
             )
-            backend, preparation.shares_directory = RemoteBackend(found), found.is_own
+            backend, preparation.is_on_own_cluster = RemoteBackend(found), found.is_own
         self._where = "this machine" if address is None else str(address)
         self._session = session = Session(backend, settings)
         session.start()
@@ -145,7 +145,7 @@ class Executor(futures.ProcessPoolExecutor):
             self._submission = Submission(session, requests, is_local=address is None, sends_ranges=sends_ranges)
             self._actors = Actors(session.residents, requests)
             if initializer is not None:
-                requests.initialize_with(initializer, initargs)
+                requests.initialize_with(initializer, initargs, session.data.initializer_pickler())
         except BaseException:
             session.close(wait=True, at_once=True)
             raise

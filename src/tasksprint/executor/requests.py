@@ -63,9 +63,12 @@ class Requests:
         self._pickles: weakref.WeakKeyDictionary[Any, tuple[tuple[Any, ...], Pickled]] = weakref.WeakKeyDictionary()
         self._preparation_key: str | None = None
 
-    def initialize_with(self, initializer: Callable[..., object], arguments: tuple[Any, ...]) -> None:
+    def initialize_with(
+        self, initializer: Callable[..., object], arguments: tuple[Any, ...], pickler: Callable[..., Pickler]
+    ) -> None:
         """Register the worker initializer. Raise PicklingError if it or its arguments cannot be pickled."""
-        made = pickled((initializer, arguments), self._owner, lambda: f"the initializer {name_of(initializer)}")
+        what = f"the initializer {name_of(initializer)}"
+        made = pickled((initializer, arguments), self._owner, lambda: what, pickler=pickler)
         table = self._script.table([made], {}, initializes=True)
         self.contexts.initialize_with(travelling(made, self._owner), table)
 

@@ -259,8 +259,8 @@ class Session:
         self.thread.notify()
 
     def _clean_up(self) -> None:
-        if self.data.spool is not None:
-            self.data.spool.close()
+        for clean_up in self.data.cleanups:
+            clean_up()
         if self.job.nodes is not None:
             with self.thread.lock:
                 self.job.nodes.close()

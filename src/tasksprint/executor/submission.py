@@ -108,8 +108,12 @@ class Submission:
         request.crash_retries = crash_retries
         return self.session.submit(function.name, request)
 
-    def _cancel_soon(self, calls: Sequence[Any]) -> None:
+    def _cancel_soon(self, calls: Sequence[Any], kills: bool) -> None:
         self.session.runner.cancellation.cancel_soon(calls)
+        # The calls of a named Executor outlive the script, and so an interrupt too.
+        for call in calls if kills and not self.session.job.settings.name else ():
+            if not call.done():
+                self.session.kill(call)
 
 
 class NestedSubmission(Submission):
@@ -130,6 +134,6 @@ class NestedSubmission(Submission):
     def mapped(self, function: Callable[..., Any], arrays: Arrays | None = None, **_: Any) -> SubmitOne:
         return lambda arguments: self._submit_nested(function, *arguments)
 
-    def _cancel_soon(self, calls: Sequence[Any]) -> None:
+    def _cancel_soon(self, calls: Sequence[Any], kills: bool) -> None:
         for call in calls:
             call.cancel()

@@ -81,7 +81,7 @@ class Preparation:
                 raise ValueError(f"environment: {name!r} is not a valid name, or its value has a null byte")
         self.requirements = list(map(os.fspath, requirements))
         self.files = archives.checked_paths(files)
-        self.shares_directory = False  # Whether remote workers enter the script's working directory if they can.
+        self.is_on_own_cluster = False  # If so, remote workers get the script's working directory and logging levels.
         self.seeds_torch = False  # Whether the workers seed torch's generator for each call.
         self.reports_draws = False  # Whether the workers report the calls that draw random numbers.
 
@@ -175,7 +175,7 @@ class Contexts:
         settings = process_settings.changed() if self.inherits_process_state else []
         if self._preparation.seeds_torch:
             settings.append(("tasksprint.worker.actors.torch_seeding", "seed_each_call", (), {}))
-        if self._preparation.shares_directory and not self._files:
+        if self._preparation.is_on_own_cluster and not self._files:
             settings.append((working_directory.__name__, "enter_shared", (os.getcwd(), os.stat(".").st_ino), {}))
         setup = Setup(
             caller=secrets.token_hex(8),
@@ -188,19 +188,20 @@ class Contexts:
             warning_filters=describe_filters() if self.inherits_process_state else None,
             process_settings=settings,
         )
+        if self._owner.is_local or self._preparation.is_on_own_cluster:
+            loggers, disabled = _loggers(), logging.root.manager.disable
+            custom = [name for name in loggers if type(logging.getLogger(name)).__module__ != "logging"]
+            setup = setup._replace(loggers=loggers, custom_loggers=custom, logging_disabled=disabled)
         if not self._owner.is_local:
             return setup
         first, now = self._first_environment, dict(os.environ)
         changes = {name: now.get(name) for name in first.keys() | now.keys() if first.get(name) != now.get(name)}
-        loggers, measured = _loggers(), coverage_measurement.settings()
+        measured = coverage_measurement.settings()
         measuring = [(coverage_measurement.__name__, "start", (measured,), dict[str, Any]())] if measured else []
         return setup._replace(
             process_settings=[*setup.process_settings, *measuring],
             environment={**changes, **setup.environment},
             folder=os.getcwd(),
-            loggers=loggers,
-            custom_loggers=[name for name in loggers if type(logging.getLogger(name)).__module__ != "logging"],
-            logging_disabled=logging.root.manager.disable,
         )
 
     def _send(self, setup: Setup) -> SentContext:

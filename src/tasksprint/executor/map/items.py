@@ -45,8 +45,11 @@ class Submitter(Protocol):
 
     def submit(self, arguments: tuple[Any, ...]) -> Outcome: ...
 
-    def cancel(self, unread: Sequence[Any]) -> None:
-        """Cancel the calls that have not started. `unread` lists all calls whose results have not been consumed."""
+    def cancel(self, unread: Sequence[Any], *, kills: bool) -> None:
+        """Cancel the calls that have not started, and with `kills` stop the others too.
+
+        `unread` lists all calls whose results have not been consumed.
+        """
 
 
 class ItemOwner(Protocol):
@@ -59,7 +62,7 @@ class ItemOwner(Protocol):
 
     def failed(self, name: str, error: Exception) -> Call[Any]: ...
 
-    def cancel(self, group: ItemGroup, calls: Sequence[Call[Any]]) -> None: ...
+    def cancel(self, group: ItemGroup, calls: Sequence[Call[Any]], *, kills: bool) -> None: ...
 
 
 def allow_ranges(options: Options) -> bool:
@@ -142,7 +145,7 @@ class CallSubmitter:
     def __init__(
         self,
         submit: Callable[[tuple[Any, ...]], Future[Any]],
-        cancel: Callable[[Sequence[Future[Any]]], None],
+        cancel: Callable[[Sequence[Future[Any]], bool], None],
         on_done: OnDone | None,
     ) -> None:
         self._submit, self._cancel, self._on_done = submit, cancel, on_done
@@ -150,8 +153,8 @@ class CallSubmitter:
     def submit(self, arguments: tuple[Any, ...]) -> Outcome:
         return _reporting(self._submit(arguments), self._on_done)
 
-    def cancel(self, unread: Sequence[Any]) -> None:
-        self._cancel(unread)
+    def cancel(self, unread: Sequence[Any], *, kills: bool) -> None:
+        self._cancel(unread, kills)
 
 
 class ItemSubmitter:
@@ -213,9 +216,9 @@ class ItemSubmitter:
         self._owner.submit(item)
         return item
 
-    def cancel(self, unread: Sequence[Any]) -> None:
+    def cancel(self, unread: Sequence[Any], *, kills: bool) -> None:
         if unread:
-            self._owner.cancel(self._group, [each for each in unread if type(each) is not Item])
+            self._owner.cancel(self._group, [each for each in unread if type(each) is not Item], kills=kills)
 
 
 def _fits_range(request: CallRequest) -> bool:

@@ -70,14 +70,22 @@ class Map:
     ) -> None:
         self._limit_s = None if timeout is None else time.monotonic() + timeout
         self._submit, self._cancel, self._arguments = submitter.submit, submitter.cancel, arguments
-        self._waiting = deque(map(self._submit, itertools.islice(arguments, ahead)))
+        self._waiting: deque[Outcome] = deque()
+        try:
+            self._waiting.extend(map(self._submit, itertools.islice(arguments, ahead)))
+        except KeyboardInterrupt:
+            self._cancel(list(self._waiting), kills=True)
+            raise
         self._input_errors: list[Exception] = []
         self.has_more = len(self._waiting) == ahead  # Whether there may be inputs left to submit.
         self.is_read = False
 
     def results(self) -> Iterator[Any]:
-        """Yield the results in order. Cancel the remaining calls when the script stops iterating."""
-        self.is_read = True
+        """Yield the results in order. Cancel the remaining calls when the script stops iterating.
+
+        An interrupt kills the running calls too, as it does in a process pool, whose workers receive the signal.
+        """
+        self.is_read, is_interrupted = True, False
         self._arguments = _until_error(self._arguments, self._input_errors)
         try:
             while self._waiting:
@@ -86,9 +94,17 @@ class Map:
                     self._submit_next()
             if self._input_errors:
                 raise self._input_errors.pop()
+        except KeyboardInterrupt as error:
+            is_interrupted = not self._is_of_call(error)
+            raise
         finally:
-            self._cancel(list(self._waiting))
+            self._cancel(list(self._waiting), kills=is_interrupted)
             self._waiting.clear()
+
+    def _is_of_call(self, error: BaseException) -> bool:
+        with suppress(IndexError, TimeoutError, CancelledError):
+            return self._waiting[0].exception(0) is error
+        return False
 
     def _take(self) -> Any:
         """Return the next result and drop its future, so that only the script keeps the result alive."""

@@ -92,14 +92,24 @@ class RangeSender:
     def failed(self, name: str, error: Exception) -> Call[Any]:
         return self._open.failed(name, error)
 
-    def cancel(self, group: ItemGroup, calls: Sequence[Call[Any]]) -> None:
-        """Cancel the items and the ordinary `calls` of a map that have not started, without waiting for the cluster."""
+    def cancel(self, group: ItemGroup, calls: Sequence[Call[Any]], *, kills: bool) -> None:
+        """Cancel the items and the ordinary `calls` of a map that have not started, without waiting for the cluster.
+
+        With `kills`, stop those that are running too.
+        """
         if not self._thread.is_forked:
             with self._thread.lock:
                 group.is_cancelled = True
             self._runner.cancellation.cancel_soon([call for call in list(self._sent) if call.group is group])
             self._stop_cancelled()
             self._runner.cancellation.cancel_soon(calls)
+            if kills:
+                self._thread.post(self._kill, group, calls)
+
+    def _kill(self, group: ItemGroup, calls: Sequence[Call[Any]]) -> None:
+        for call in [*calls, *(call for call in self._sent if call.group is group)]:
+            if not call.done():
+                self._runner.kill(call)
 
     def cancel_all(self) -> None:
         """Start no more items. The caller holds the lock."""

@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from tasksprint import limits
-from tasksprint.executor.pickling.pickles import Pickled, Shared
+from tasksprint.executor.pickling.pickles import Pickled, Pickler, Shared
 from tasksprint.executor.pickling.spool import Spool
 from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.job import ExecutorJob
@@ -33,6 +34,7 @@ class StoredData:
         self._job, self._open = job, open_calls
         self.is_local, self.is_temporary = job.is_local, job.backend.is_temporary
         self.spool = Spool(lambda: self._new_file()[1]) if self.is_temporary else None
+        self.cleanups: list[Callable[[], None]] = [self.spool.close] if self.spool else []  # For the session's end.
         # Any thread, without the lock, because finalizers drop futures:
         self.numbers = itertools.count(1)
         self._private: set[int] = set()
@@ -45,6 +47,15 @@ class StoredData:
         self._logged: dict[int, str | int] = {}
 
     # --- Any thread ---
+
+    def initializer_pickler(self) -> Callable[..., Pickler]:
+        """Return a pickler that accepts the objects of `multiprocessing` too, if the workers end with the script."""
+        if not self.is_temporary:
+            return Pickler
+        from tasksprint.executor.pickling.primitives import Lender, LendingPickler
+
+        self.cleanups.append((lender := Lender()).close)
+        return partial(LendingPickler, lender=lender)
 
     def give(self, pickled: Pickled) -> Shared:
         """Upload data to the cluster. It is written to a file immediately, so the caller may modify the original."""
