@@ -1,5 +1,6 @@
 """An Executor on a `Cluster` that its script has started, as with `Cluster.slurm`, and on one that it has not."""
 
+import logging
 import os
 import re
 from pathlib import Path
@@ -64,6 +65,17 @@ def test_the_output_of_calls_reaches_the_script(cluster, capfd):
     out, err = capfd.readouterr()
     assert out.endswith(": with its name\n") and out.count("\n") == 1
     assert sorted(err.splitlines()) == sorted([*map(str, range(300)), "last"])
+
+
+def test_calls_log_at_the_levels_of_the_script(cluster, capfd, caplog):
+    def log():
+        logging.getLogger("study").info("shown")
+        logging.getLogger("study").debug("hidden")
+
+    caplog.set_level(logging.INFO, "study")
+    with Executor(cluster) as ex:
+        ex.submit(log).result()
+    assert capfd.readouterr().err == "shown\n"
 
 
 def test_a_pool_makes_enough_chunks_for_the_machines_that_may_come(cluster):

@@ -32,7 +32,7 @@ COMMANDS = {
         esac
         echo 7""",
     "job": """
-        SLURM_ARRAY_TASK_ID=0 sh -c 'echo $$ > "$QUEUE/7"; exec sh "$QUEUE/../script"'
+        OF_MACHINE=machine SLURM_ARRAY_TASK_ID=0 sh -c 'echo $$ > "$QUEUE/7"; exec sh "$QUEUE/../script"'
         rm "$QUEUE/7" """,
     "squeue": """
         if [ -s "$QUEUE/7" ]; then echo '7 0 RUNNING None|1-0|1-0'
@@ -50,8 +50,10 @@ def work(folder):
         file.write("x")
     while not (folder / "gate").exists():
         time.sleep(0.05)
+    assert (os.environ["OF_SCRIPT"], os.environ["OF_MACHINE"]) == ("secret", "machine")
     return os.environ["WORD"], sorted(name for name in os.environ if name.startswith("SLURM_"))
 
+os.environ.update(OF_SCRIPT="secret", OF_MACHINE="script")
 setup = "export WORD=set SLURM_GTIDS=0 SLURM_CPUS_ON_NODE=1"
 options = {"setup": setup, "scratch": "$QUEUE/../local", "listen": "127.0.0.1", "cluster": "lab"}
 with Cluster.slurm(max=1, slots=1, **options) as cluster, Executor(cluster) as ex:

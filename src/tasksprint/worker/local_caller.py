@@ -10,7 +10,7 @@ import fcntl
 import os
 import pickle
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
@@ -105,12 +105,8 @@ class LocalCaller:
         os.dup2(self._descriptors.stderr, 2)
         sys.stdout = sys.__stdout__
 
-    def forward_logging(
-        self, loggers: Mapping[str, tuple[int, bool, bool]], custom: Sequence[str], disabled: int
-    ) -> None:
-        """Configure the loggers like the caller's, and forward records to the caller if its logger has handlers."""
-        if not loggers and not disabled:
-            return
+    def log_handler(self, logger: Any) -> Any:
+        """Return a handler that forwards records to the caller's logger of the same name."""
         import logging
 
         socket = self._descriptors.log
@@ -129,23 +125,7 @@ class LocalCaller:
                 except Exception:
                     self.handleError(record)
 
-        manager, waiting = logging.Logger.manager, dict(loggers)
-        get_logger = manager.getLogger
-
-        def configured(name: str) -> logging.Logger:
-            logger = logging.root if name == logging.root.name else get_logger(name)
-            if name in waiting:
-                level, logger.propagate, has_handlers = waiting.pop(name)
-                logger.setLevel(level)
-                if has_handlers:
-                    logger.addHandler(Forwarder(logger))
-            return logger
-
-        logging.disable(disabled)
-        for name in loggers.keys() - set(custom):
-            configured(name)
-        if waiting:  # Only its own module can create a logger that has a class of its own.
-            manager.getLogger = configured  # type: ignore[method-assign]
+        return Forwarder(logger)
 
 
 def _datagram(logger: str, record: Any) -> bytes:

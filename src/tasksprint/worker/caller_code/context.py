@@ -34,7 +34,7 @@ class Setup(NamedTuple):
     calls_per_process: int  # The maximum number of calls that one worker process runs, or 0 for no limit.
     warning_filters: Sequence[Filter] | None
     process_settings: Sequence[ProcessSetting]
-    # The remaining fields are used only on a local cluster.
+    # The remaining fields are used only on a cluster that the script has started, and `folder` only on a local one.
     folder: str = ""
     loggers: Mapping[str, tuple[int, bool, bool]] = {}  # Logger name → (level, propagates, has handlers).
     logging_disabled: int = 0
