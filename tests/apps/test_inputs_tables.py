@@ -243,7 +243,8 @@ def test_a_doubtful_type_causes_a_warning_whose_advice_gives_the_whole_table(tmp
     "cells",
     [
         ["1.10", "2.50", "3.00"], ["1.1", "2.25", "3"], ["1.5", "1.50", "1.05"], ["1.459", "1.500"], ["0.125", "12"],
-        ["1e-05", "1e5", "2.5E3"], ["NO", "NA"], ["NA"], ["00501", "NA"],
+        ["1e-05", "1e5", "2.5E3"], ["NO", "NA"], ["10.0.0.1"],
+        ["555-1234", "12"], ["NA"], ["00501", "NA"],
     ],
 )  # fmt: skip
 def test_ordinary_columns_cause_no_warning(tmp_path, cells):
@@ -251,8 +252,16 @@ def test_ordinary_columns_cause_no_warning(tmp_path, cells):
     assert not warnings_at_start(path) and not tables_of(path)[2]
 
 
-@pytest.mark.parametrize("cells", [["1.200", "2.500"], ["1,5", "2"]])
-def test_german_numbers_cause_a_warning(tmp_path, cells):
+@pytest.mark.parametrize(
+    "cells",
+    [
+        ["1.200", "2.500"],
+        *([odd, "2"] for odd in ("1,5", "$5", "(7)", "7-", "\u22127", "1\xa0200", "#DIV/0!")),
+        ["13.01.2024"],
+        ["1/13/24"],
+    ],
+)
+def test_other_notations_cause_a_warning(tmp_path, cells):
     assert repr(cells[0]) in warnings_at_start(column_file(tmp_path, cells, ";"))[0]
 
 
@@ -305,3 +314,27 @@ def test_a_parquet_file_outside_the_sample_fits_or_gets_advice(tmp_path, monkeyp
     assert bool(messages) == (late != "large_string")
     found = table_of(tmp_path / "in", advised_columns(messages[-1]) if messages else None)
     assert found[1:].to_pylist() == second.to_pylist()
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "columns", "advice", "options"),
+    [
+        ("t.txt", "a,b\n1,é\n", None, "name its --input-format", {"input_format": "csv"}),
+        ("t.csv", "a,b\n1,é\n".encode("cp1252"), None, "name the file's --encoding", {"encoding": "cp1252"}),
+        ("t.csv", "a,b\n-,x\n1,é\n", {"a": int, ...: None}, "add --missing='-'", {"missing": "-"}),
+    ],
+)
+def test_an_advised_option_gives_the_whole_table(tmp_path, name, content, columns, advice, options):
+    with pytest.raises((TaskFailed, InputError), match=advice):
+        table_of(path := saved(tmp_path / name, content), columns)
+    tables, *messages = tables_of(path, columns, **options)
+    assert messages == [[], []] and pyarrow.concat_tables(tables).to_pylist()[-1] == {"a": 1, "b": "é"}
+
+
+def test_a_wide_table_gets_advice_that_fits_into_a_warning(tmp_path):
+    names = [f"column number {number}" for number in range(60)]
+    path = saved(tmp_path / "t.csv", "\n".join(map(",".join, [names, ["1"] * 60, ["NA"] * 60])))
+    (warning,) = warnings_at_start(path)
+    assert len(warning) < 900 and "add --missing='NA'" in warning
+    assert not warnings_at_start(path, missing="NA")
+    assert table_of(path, missing="NA").to_pydict() == {name: [1, None] for name in names}

@@ -139,10 +139,12 @@ def test_reduce_by_key_warns_after_a_join_and_ignores_a_group_of_nulls(read, tmp
     paths = saved(tmp_path / "s.csv", SALES), saved(tmp_path / "t.csv", "city,shop,cents\nOslo,a,\n")
     sales = read(*paths, parts=1).map_tables(unchanged, ["city", "cents"])
     assert dict(sales.reduce_by_key(operator.add)) == {"Oslo": 800, "Lima": 450}
-    cities = read(saved(tmp_path / "c.csv", "city,size\nOslo,1\n")).map_tables(unchanged)
+    cities = read(saved(tmp_path / "c.csv", "city,size\nOslo,1\nLima,1\n")).map_tables(unchanged)
     means = sales.join(cities).map_tables(lambda table: table.group_by("size").aggregate([("cents", "mean")]))
     list(means.reduce_by_key(operator.add))
     assert "'size' as the key and 'cents_mean' as the value" in read.warnings[0]
+    means = sales.join(cities).map_tables(lambda table: table.group_by("city").aggregate([("cents", "mean")]))
+    assert dict(means.reduce_by_key(operator.add))["Lima"] == 450 and not read.warnings
 
 
 @in_cluster

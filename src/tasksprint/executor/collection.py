@@ -165,7 +165,7 @@ class OnTables:
             yield from applied(self.function, table)
 
 
-def linked(verbs: Sequence[Verb], following: Gathering | None, is_parquet: bool) -> Sequence[Verb]:
+def linked(verbs: Sequence[Verb], following: Gathering | None, stage: int, is_parquet: bool) -> Sequence[Verb]:
     """Insert the verbs that turn the results of `map_tables` into what the next operation or the output takes."""
     count = sum(isinstance(verb, OnTables) for verb in verbs)
     if not count:
@@ -180,7 +180,7 @@ def linked(verbs: Sequence[Verb], following: Gathering | None, is_parquet: bool)
         if isinstance(following, Aggregate) or (following is None and is_parquet):
             return (*start, *verbs)
         if isinstance(following, ReduceByKey):
-            return (*start, partial(tried, verbs, following.merged), *verbs, as_pairs)
+            return (*start, partial(tried, verbs, following.merged, stage > 0), *verbs, as_pairs)
         if isinstance(following, TableJoin | Join):
             return (*start, *verbs, joinable, *([as_pairs] if isinstance(following, Join) else []))
     return (*start, *verbs[:count], as_rows, *verbs[count:])
@@ -494,9 +494,11 @@ class Collection:
         stages = [SimpleNamespace()] if not self._stages else []
         for number, (gathering, verbs) in enumerate(self._stages, 1):
             more = {name: getattr(gathering, name) for name in ("combine", "sort_outputs") if hasattr(gathering, name)}
-            reduce = partial(reduced, gathering, linked(verbs, gatherings[number], is_parquet), following[number])
+            reduce = partial(
+                reduced, gathering, linked(verbs, gatherings[number], number, is_parquet), following[number]
+            )
             stages.append(SimpleNamespace(reduce=reduce, **more))
-        chains = [(side, linked(verbs, gatherings[0], is_parquet)) for side, verbs in self._sides]
+        chains = [(side, linked(verbs, gatherings[0], 0, is_parquet)) for side, verbs in self._sides]
         stages[0].map = partial(mapped, chains, following[0])
         sides = [(side, reading) for (side, _), reading in zip(self._sides, self._reading, strict=False)]
         return self._mapreduce(self._paths, stages=stages, sides=sides, **self._options | options)

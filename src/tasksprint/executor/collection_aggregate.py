@@ -15,6 +15,11 @@ from pyarrow import compute, types
 
 from tasksprint.executor.collection_buckets import bucket_count, concatenated, packed, split, unpacked
 
+try:  # `Table.group_by` imports `pyarrow.acero`, which imports pandas. That takes half a second in every process.
+    import pyarrow._acero as acero
+except ImportError:
+    from pyarrow import acero
+
 MERGE_ROWS = 1 << 18  # The partial results of a bucket are merged when this many rows have been added.
 # The partial results of each function. pyarrow lets a sum of integers wrap around, which a sum of floats reveals.
 PARTIALS = {"sum": ("sum", "float"), "mean": ("float", "count"), "count": ("count",), "min": ("min",), "max": ("max",)}
@@ -60,9 +65,12 @@ class Aggregate:
         names = list(map(str, range(len(columns))))
         keys, as_they_are = names[: len(self.keys)], ("min", "max", "count") if is_first else ("min", "max")
         functions = [each if each in as_they_are else "sum" for _, each in self._partials()]
-        wanted = list(zip(names[len(keys) :], functions, strict=True))
-        found = pyarrow.Table.from_arrays(columns, names).group_by(keys, use_threads=False).aggregate(wanted)
-        return found.select([*keys, *map("_".join, wanted)]).rename_columns(names)
+        wanted = [(name, f"hash_{each}", None, name) for name, each in zip(names[len(keys) :], functions, strict=True)]
+        steps = [
+            acero.Declaration("table_source", acero.TableSourceNodeOptions(pyarrow.Table.from_arrays(columns, names))),
+            acero.Declaration("aggregate", acero.AggregateNodeOptions(wanted, keys=keys)),
+        ]
+        return acero.Declaration.from_sequence(steps).to_table(use_threads=False).select(names)
 
 
 def _column(table: Any, name: str) -> Any:

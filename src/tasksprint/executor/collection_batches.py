@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 import pyarrow
+from pyarrow import compute
 
 from tasksprint.apps.inputs.notices import warn
 from tasksprint.apps.mapreduce.returned_tables import as_pairs
@@ -23,31 +24,39 @@ Verb = Callable[[Iterable[Any]], Iterable[Any]]
 Merge = Callable[[Any, Any], Any]
 
 
-def tried(verbs: Sequence[Verb], merge: Merge, tables: Iterable[Any]) -> Iterator[Any]:
+def tried(verbs: Sequence[Verb], merge: Merge, is_shuffled: bool, tables: Iterable[Any]) -> Iterator[Any]:
     """Yield the tables, and try `verbs` and `merge` on the task's first one."""
     for table in tables:
         state = task_state()
         if not state.has_tried_batches and type(table) is pyarrow.Table:
             state.has_tried_batches = True
             with suppress(Exception):  # An error that matters also occurs with the whole table.
-                _try(verbs, merge, table.slice(0, TRIAL_ROWS))
+                _try(verbs, merge, *_halves(table.slice(0, TRIAL_ROWS), is_shuffled))
         yield table
 
 
-def _try(verbs: Sequence[Verb], merge: Merge, table: Any) -> None:
+def _halves(table: Any, is_shuffled: bool) -> tuple[Any, Any]:
+    """Cut a table as the job might. After a join, the rows that have one key are always in one table."""
+    if not is_shuffled:
+        return table[: len(table) // 2], table[len(table) // 2 :]
+    is_first = compute.is_in(table.column(0), table.column(0).unique()[::2])
+    return table.filter(is_first), table.filter(compute.invert(is_first))
+
+
+def _try(verbs: Sequence[Verb], merge: Merge, first: Any, second: Any) -> None:
     def results(*batches: Any) -> list[Any]:
         items: Iterable[Any] = batches
         for verb in verbs:
             items = verb(items)
         return list(items)
 
-    returned = results(table)
+    returned = results(table := pyarrow.concat_tables([first, second]))
     names: list[str] = next((each.column_names for each in returned if type(each) is pyarrow.Table), [])
-    whole, middle = _totals(returned, merge), len(table) // 2
+    whole = _totals(returned, merge)
     value = next(iter(whole.values()))
     differs = len(names) > 2 and _same(merge(value, value), value + value)  # The columns are appended to each other.
-    if not differs and middle:
-        cut = _totals(results(table.slice(0, middle), table.slice(middle)), merge)
+    if not differs and len(first) and len(second):
+        cut = _totals(results(first, second), merge)
         differs = not all(_same(whole[key], cut[key]) for key in whole.keys() & cut.keys())
         # A function whose results are random, or cannot be compared, proves nothing.
         differs = differs and _same(list(whole.items()), list(_totals(results(table), merge).items()))

@@ -41,6 +41,7 @@ PARTS_MAX = 64
 MEMORY_MIB = 64  # The default size of a task's buffer for records.
 # By default, a mapper program gets a file of up to this size in one piece. This is the size of a block in Hadoop.
 WHOLE_FILE_BYTES = 128 * MIB
+UNPACKED_FACTOR = 16  # Parquet and compressed files are assumed to be this many times larger in memory.
 SHAPES_MAX = 20  # More inputs than this are assumed to be the files of one table, which a shell wildcard has named.
 SHAPES_BYTES = 16 << 10  # The maximum size of the column names in the arguments of each task.
 READ_OPTIONS = ("input_format", "encoding", "delimiter", "quoting", "header", "missing")
@@ -129,7 +130,8 @@ def arguments(
     }
     if requests := table_inputs.requests(stages, sides, len(paths)):
         reads = table_inputs.with_schemas(requests, inputs, reads, described, warnings.append)
-        described["input_bytes"] = total
+        is_packed = any(cannot_be_cut(path, read.format) for path, read in files)
+        described["input_bytes"] = total * (UNPACKED_FACTOR if is_packed else 1)
     elif any(read.missing for read in reads):
         raise InputError("--missing is an option for tables, which need map_table or map_tables: rows keep their cells")
     is_uniform = all(read == reads[0] for read in reads)

@@ -10,7 +10,7 @@ from tasksprint.apps.mapreduce.join_keys import KeyTypes
 
 @dataclass
 class TaskState:
-    input_bytes: int | None = None  # The size of the job's input. A job from before release 0.5 does not have it.
+    input_bytes: int | None = None  # The estimated size of the job's tables. Jobs before release 0.5 lack it.
     key_types: KeyTypes = field(default_factory=KeyTypes)
     has_tried_batches: bool = False  # Whether the task has tested that the size of a batch does not matter.
 

@@ -86,6 +86,7 @@ def type_of_text(column: Any) -> Any:
         return pyarrow.null()
     for kind in TEXT_TYPES:
         with suppress(Misfit):
+            converted(column[:10], kind, is_text=True)  # A cast is slow for each cell that fails.
             return converted(column, kind, is_text=True).type
     return STRING
 

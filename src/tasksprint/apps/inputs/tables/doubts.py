@@ -11,7 +11,12 @@ import pyarrow
 from tasksprint.apps.inputs.tables.column_types import MISSING, STRING, texts, type_of_text
 
 _GROUPED = re.compile(r"-?(0|[1-9]\d{0,2}(\.\d{3})?)")
-_WITH_COMMA = re.compile(r"-?(\d+(,\d+)?|\d{1,3}(\.\d{3})+(,\d+)?|\d{1,3}(,\d{3})+(\.\d+)?)")
+_PLAIN = re.compile(r"[-+]?[\d.]+", re.ASCII)
+# Numbers, errors and dates as a spreadsheet displays them. As text, they sort in the wrong order.
+_DIGITS = r"(\d+([.,]\d+)?|\d{1,3}([.,'\xa0\u202f]\d{3})+([.,]\d+)?)"
+_AMOUNT = rf"[-\u2212]?([$€£¥]\s?)?-?{_DIGITS}(\s?[$€£¥%])?"
+_DATE = r"(\d\d?/\d\d?/(\d\d)?\d\d|\d\d?[-.]\d\d?[-.]\d{4}|\d\d?[- ][A-Z][a-z]{2}[- ](\d\d)?\d\d)( \d\d?:\d\d.*)?"
+_DISPLAYED = re.compile(rf"{_AMOUNT}-?|\({_AMOUNT}\)|#[A-Z/0]+[!?]|{_DATE}")
 
 
 class Doubt(NamedTuple):
@@ -30,8 +35,9 @@ def doubt_about(cells: Sequence[str], kind: Any, *, has_semicolons: bool = False
     if (better := type_of_text(texts(values))) != STRING:
         odd = next((cell for cell in cells if cell in MISSING or cell != cell.strip()), values[0])
         return Doubt(odd, "is text only because of cells such as {}", better)
-    if all(map(_WITH_COMMA.fullmatch, values)) and (odd := next((each for each in values if "," in each), "")):
-        return Doubt(odd, "is text, because your function must convert numbers with a comma such as {}", STRING)
+    if all(map(_DISPLAYED.fullmatch, values)):
+        odd = next((each for each in values if not _PLAIN.fullmatch(each) or re.fullmatch(_DATE, each)), "")
+        return Doubt(odd, "is text, so your function must convert values such as {}", STRING) if odd else None
     return None
 
 

@@ -181,7 +181,7 @@ class _Reader:
         if type(value) is str and any("\ud800" <= letter <= "\udfff" for letter in value):
             return f"in the column {field.name!r}, which is not UTF-8: name the file's --encoding"
         better = other_type(field.type, value, is_text=self._form in TABLE_TEXT_FORMATS)
-        is_word = better == STRING and type(value) is str and not any(map(str.isdigit, value))
+        is_word = better in (STRING, field.type) and type(value) is str and not any(map(str.isdigit, value))
         return self._misfit(
             field, better, f"if it means a missing value, add --missing={value!r:.60}, or else " * is_word
         )

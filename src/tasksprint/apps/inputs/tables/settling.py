@@ -77,8 +77,10 @@ def settled(groups: Sequence[Sequence[InputFile]], columns: Any, limit: int, war
 def _warning(doubts: list[tuple[str, str, Doubt]], declaration: Declaration) -> str:
     """Return one warning for all doubts, so that one line settles them all."""
     reasons = [f"the column {name!r} {each.reason.format(f'{each.cell!r:.30}')}" for _, name, each in doubts]
-    reasons[DOUBTS_SHOWN:] = [f"{len(more)} more columns are in doubt"] if (more := reasons[DOUBTS_SHOWN:]) else []
+    reasons[DOUBTS_SHOWN:] = [f"{len(doubts)} columns are in doubt"] if reasons[DOUBTS_SHOWN:] else []
     way = advice(declaration, {name: each.better for _, name, each in doubts})
+    if len(doubts) > DOUBTS_SHOWN and len(cells := {each.cell for *_, each in doubts}) == 1 and cells <= set(MISSING):
+        way = f"add --missing={cells.pop()!r}" + f", or {way}" * way.startswith("write")
     return f"{doubts[0][0]}: {'; '.join(reasons)}: {way}. Any declared type turns this warning off"
 
 

@@ -1,0 +1,75 @@
+"""Each message about an input that names an option: with that option, the whole input is read without a message."""
+
+import pytest
+from tests.apps.reading import read, saved
+
+from tasksprint.sdk import TaskFailed
+
+ROWS = [{"a": "1", "b": "x"}, {"a": "2", "b": "y"}]
+UNNAMED = [{"column_1": "1", "column_2": "2"}, {"column_1": "3", "column_2": "4"}]
+MANY = "a,b\n" + "1,x\n" * 20_000  # What follows this is not seen when the layout is detected.
+
+# The files, the advice in the message, the options that follow it, and the items.
+CASES = [
+    ({"t.csv": "a,b;c\n1,2;3\n"}, "name it with --delimiter", {"delimiter": ";"}, [{"a,b": "1,2", "c": "3"}]),
+    ({"t.csv": "a, b\n1, x\n2, y\n"}, "--delimiter ', ' drops it", {"delimiter": ", "}, ROWS),
+    ({"t.csv": "1,2\n3,4\n"}, "use --header none", {"header": "none"}, UNNAMED),
+    ({"t.csv": "1,2\n3,4\n"}, "--header 1 confirms it", {"header": 1}, [{"1": "3", "2": "4"}]),
+    ({"t.csv": "Report\n\na,b\n1,x\n2,y\n"}, "line 3 is taken as the header", {"header": 3}, ROWS),
+    (
+        {"t.csv": "é,b\n1,x\n".encode("cp1252")},
+        "--encoding, such as cp1252",
+        {"encoding": "cp1252"},
+        [{"é": "1", "b": "x"}],
+    ),
+    (
+        {"t.csv": "a,b\n1,é\n".encode("cp1252")},
+        "--encoding, such as cp1252",
+        {"encoding": "cp1252"},
+        [{"a": "1", "b": "é"}],
+    ),
+    ({"t.jsonl": '"é"\n'.encode("cp1252")}, "name the file's --encoding", {"encoding": "cp1252"}, ["é"]),
+    (
+        {"t.csv": MANY + '2,"y\n3,z\n'},
+        "use --quoting none",
+        {"quoting": "none"},
+        [*ROWS[:1] * 20_000, {"a": "2", "b": '"y'}, {"a": "3", "b": "z"}],
+    ),
+    (
+        {"t.csv": MANY + '2,"a\\"b"\n'},
+        "use --quoting backslash",
+        {"quoting": "backslash"},
+        [*ROWS[:1] * 20_000, {"a": "2", "b": 'a"b'}],
+    ),
+    ({"t.jsonl": "[\n1,\n2\n]\n"}, "--input-format json reads one array", {"input_format": "json"}, [1, 2]),
+    ({"t.csv": "a,b\n1,x\n", "_u.csv": "a,b\n2,y\n"}, "--include-hidden", {"include_hidden": True}, ROWS[::-1]),
+]
+
+
+def message_about(path, **options):
+    try:
+        return " ".join(read(path, **options).warnings)
+    except TaskFailed as error:
+        return str(error)
+
+
+@pytest.mark.parametrize(("files", "advice", "options", "items"), CASES, ids=[case[1] for case in CASES])
+def test_the_advised_option_reads_the_whole_input(tmp_path, files, advice, options, items):
+    for name, content in files.items():
+        saved(tmp_path / name, content)
+    assert advice in message_about(tmp_path)
+    assert read(tmp_path, **options)[:2] == (items, [])
+
+
+@pytest.mark.parametrize(
+    ("text", "items"), [('{"a": 1}\n{"a": 2}\n', [{"a": 1}, {"a": 2}]), ("[1]\n[2]\n", [[1], [2]])]
+)
+def test_json_that_is_not_one_array_is_read_as_advised(tmp_path, text, items):
+    assert "use --input-format jsonl" in message_about(path := saved(tmp_path / "t.json", text), input_format="json")
+    assert read(path, input_format="jsonl")[:2] == (items, [])
+
+
+def test_a_long_cell_is_read_with_more_memory(tmp_path):
+    path = saved(tmp_path / "t.txt", "x" * 3_000_000 + "\n")
+    assert "--memory" in message_about(path, limit=1 << 20)
+    assert read(path, limit=4 << 20)[:2] == (["x" * 3_000_000], [])
