@@ -46,6 +46,7 @@ TABLES = {
     "large-data": Table(comparisons.large_data, 180, ("Dask", "distributed", "NumPy")),
     "mapreduce": Table(commands.mapreduce, 150, ("DuckDB",)),
     "arrow-tables": Table(commands.arrow_tables, 150, ("DuckDB", "pyarrow")),
+    "dask-tables": Table(commands.dask_tables, 240, ("Dask", "pandas", "pyarrow")),
     "job-sizes": Table(commands.job_sizes, 90),
     "large-clusters": Table(commands.large_clusters, 180),
 }

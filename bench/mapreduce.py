@@ -7,6 +7,7 @@
     python bench/mapreduce.py --mib 200 sort programs --parallel parallel
     python bench/mapreduce.py --mib 200 index join --duckdb duckdb/bin/python
     python bench/mapreduce.py --mib 500 csv tables table-join --duckdb duckdb/bin/python
+    python bench/mapreduce.py --mib 300 parquet table-join --dask "$(which python)"
     python bench/mapreduce.py --pieces 1000 shuffle --ray ray/bin/python
 
 The workloads and their baselines:
@@ -22,8 +23,11 @@ The workloads and their baselines:
   `csv.DictReader`, which yields the same rows as TaskSprint's map gets, and the other `csv.reader`. The pools split the
   file at line ends, so no cell contains a line break.
 - `tables`: the same sum with `map_table`. The baseline is DuckDB.
-- `table-join`: a join of that table with one of a million products, and a sum per category, with `map_tables`. The
-  baseline is DuckDB.
+- `table-join`: a join of that table with one of a million products, and a sum per category, with `aggregate`. The
+  baselines are DuckDB and Dask.
+- `parquet`: that table converted to Parquet. The baseline is Dask.
+
+Dask runs twice: with two threads in one process, and with a `distributed` cluster of two processes.
 
 A baseline whose option is not given is skipped. The text consists of random words from a fixed vocabulary, a few of
 which are frequent. Each baseline's output is compared with TaskSprint's. CPU time covers all processes that were waited
@@ -245,14 +249,37 @@ def reduce(city, sums):
     yield city, sum(sums)
 """
 TABLE_JOIN = """
-import operator
 from tasksprint import Executor
 
 with Executor() as ex:
     sales = ex.read("sales.csv").map_tables(lambda table: table, columns=["product", "cents"])
     products = ex.read("products.csv").map_tables(lambda table: table, columns=["product", "category"])
-    sums = sales.join(products).map_tables(lambda table: table.group_by("category").aggregate([("cents", "sum")]))
-    sums.reduce_by_key(operator.add).write("ours")
+    sales.join(products).aggregate("category", cents=("cents", "sum")).map(lambda row: (*row.values(),)).write("ours")
+"""
+COPY = """
+def map_table(table):
+    return table
+"""
+OVER_DASK = """
+import contextlib, sys
+import dask.dataframe
+
+def work():
+    if sys.argv[1] == "parquet":
+        return dask.dataframe.read_csv("sales.csv", dtype={"note": "string"}).to_parquet("peer", write_index=False)
+    sales = dask.dataframe.read_csv("sales.csv", usecols=["product", "cents"])
+    products = dask.dataframe.read_csv("products.csv", usecols=["product", "category"])
+    sums = sales.merge(products, on="product").groupby("category").cents.sum()
+    sums.compute().to_csv("peer", sep="\\t", header=False)
+
+if __name__ == "__main__":
+    if sys.argv[2] == "threads":
+        context = dask.config.set(scheduler="threads", num_workers=2)
+    else:
+        from distributed import Client
+        context = Client(n_workers=2, threads_per_worker=1, host="127.0.0.1", dashboard_address=None)
+    with context:
+        work()
 """
 TABLE_JOIN_DUCKDB = """
 import duckdb
@@ -270,6 +297,7 @@ PROGRAMS = {
     "over_ray.py": RAY, "count_over_ray.py": COUNT_OVER_RAY, "count_over_spark.py": COUNT_OVER_SPARK,
     "sales.py": SALES, "sales_pool.py": SALES_POOL, "sales_duckdb.py": SALES_DUCKDB, "sales_tables.py": SALES_TABLES,
     "table_join.py": TABLE_JOIN, "table_join_duckdb.py": TABLE_JOIN_DUCKDB,
+    "copy_table.py": COPY, "over_dask.py": OVER_DASK,
 }  # fmt: skip
 # Run Ray in a loopback-only network namespace, because it detects its address by contacting an external one.
 ISOLATED = ["unshare", "-n", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
@@ -348,12 +376,17 @@ def commands(work: str, folder: Path, options: argparse.Namespace) -> tuple[list
         make_sales(folder / "sales.csv", mib)
         peers = {"DuckDB": [options.duckdb, "sales_duckdb.py"]} if options.duckdb else {}
         return tasksprint_command("sales_tables.py", "sales.csv"), peers
+    schedulers = {"Dask": "threads", "Dask distributed": "distributed"} if options.dask else {}
+    dask = {name: [options.dask, "over_dask.py", work, scheduler] for name, scheduler in schedulers.items()}
+    if work == "parquet":
+        make_sales(folder / "sales.csv", mib)
+        return tasksprint_command("copy_table.py", "sales.csv", "--output-format", "parquet"), dask
     if work == "table-join":
         make_sales(folder / "sales.csv", mib)
         rows = (f"product-{number:05x},category {number % 101},{number % 977}\n" for number in range(1 << 20))
         (folder / "products.csv").write_text("product,category,grams\n" + "".join(rows))
         peers = {"DuckDB": [options.duckdb, "table_join_duckdb.py"]} if options.duckdb else {}
-        return [sys.executable, "table_join.py"], peers
+        return [sys.executable, "table_join.py"], peers | dask
     if work == "join":
         make_table(folder / "a", mib // 2, 1)
         make_table(folder / "b", mib // 2, 2)
@@ -406,6 +439,11 @@ def timed(command: list[str], folder: Path) -> Cost:
 
 def outputs_match(folder: Path) -> bool:
     """Return whether TaskSprint's output files together contain the same lines as the baseline's output."""
+    if (folder / "peer").is_dir():  # Dask leaves the dates as text, and reads an empty note as null.
+        from pyarrow.parquet import read_table
+
+        ours, peer = (read_table(folder / name, columns=["order", "cents"]) for name in ("ours", "peer"))
+        return bool(ours.sort_by("order").equals(peer.sort_by("order")))
     compare = "cat ours/* | cmp - peer || { sort -o peer peer; cat ours/* | sort | cmp - peer; }"
     return subprocess.run(["sh", "-c", compare], cwd=folder, capture_output=True, env=ENVIRONMENT).returncode == 0
 
@@ -448,6 +486,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--parallel", help="the command that runs GNU parallel")
     parser.add_argument("--duckdb", type=os.path.abspath, help="a Python interpreter that has duckdb")
+    parser.add_argument("--dask", type=os.path.abspath, help="a Python interpreter that has dask and distributed")
     parser.add_argument("--ray", type=os.path.abspath, help="a Python interpreter that has ray")
     parser.add_argument("--spark", type=os.path.abspath, help="a Python interpreter that has pyspark")
     parser.add_argument("--json", action="store_true", help="print the times of each workload as a line of JSON")

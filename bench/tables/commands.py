@@ -77,6 +77,21 @@ def arrow_tables(run: Run) -> Rows:
     return rows
 
 
+def dask_tables(run: Run) -> Rows:
+    baselines = ["Dask", "Dask distributed"]
+    rows = [["Workload", "TaskSprint", "TaskSprint's largest process", "Dask with threads", "Dask distributed"]]
+    if not all(map(installed, ("pyarrow", "pandas", "distributed"))):
+        return [*rows, ["not installed", "–", "–", "–", "–"]]
+    for work, label in {"parquet": "CSV to Parquet", "table-join": TABLES["table-join"]}.items():
+        for mib in (30, 300):
+            sizes = ["--mib", run.size(mib, 2), "--rounds", "1"]
+            found = _script(run, "mapreduce.py", work, *sizes, "--dask", sys.executable)
+            ours = [duration(found["processor_s"]), megabytes(found["memory_mib"] * 2**20)]
+            theirs = [duration(found["baselines"][name]["processor_s"]) for name in baselines]
+            rows.append([f"{label}, {mib} MiB", *ours, *theirs])
+    return rows
+
+
 def job_sizes(run: Run) -> Rows:
     sizes = ["--small", run.size(10_000, 100), "--large", run.size(100_000, 200)]
     found = _script(run, "growth.py", "independent", *sizes)
