@@ -262,8 +262,8 @@ def test_a_library_sets_itself_up_and_finishes_its_own_import(tmp_path):
         class Registry:
             is_ready = False
         class Options:
-            def __init__(self): self.registry = registry
-        registry, tables = Registry(), []
+            def __init__(self): self.registry, self.limits = registry, defaults
+        registry, defaults, tables = Registry(), Registry(), []
         def start():
             if not registry.is_ready:
                 tables.append("orders")
@@ -275,7 +275,8 @@ def test_a_library_sets_itself_up_and_finishes_its_own_import(tmp_path):
         "site-packages/tool/__init__.py": "from tool import settings",
         "site-packages/tool/settings.py": "import host\nLEVEL = 1",
         "site-packages/tool/main.py": "from tool.settings import LEVEL\ndef run(): return LEVEL",
-        "models.py": "import framework\noptions = framework.Options()\ndef look(): return framework.tables",
+        "models.py": "import framework\noptions = framework.Options()\n"
+        "def look(): return framework.tables, options.limits.rows",
     }
     for name, content in files.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -284,11 +285,12 @@ def test_a_library_sets_itself_up_and_finishes_its_own_import(tmp_path):
         import framework, models, tasksprint
         from tool.main import run
         framework.start()
+        models.options.limits.rows = 5
         with tasksprint.Executor(1, initializer=framework.start) as ex:
             print(ex.submit(models.look).result(), ex.submit(run).result())
     """
     done = script(tmp_path, text, PYTHONPATH=str(tmp_path / "site-packages"))
-    assert (done.stdout, done.stderr) == ("['orders'] 1\n", "")
+    assert (done.stdout, done.stderr) == ("(['orders'], 5) 1\n", "")
 
 
 def test_a_mapreduce_job_sees_the_changes_to_a_module(cluster, tmp_path):

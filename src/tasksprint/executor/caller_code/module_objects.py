@@ -140,7 +140,8 @@ class ModuleObjects:
         if (known := self.numbers.get(id(value), self.numbers.get(key))) is not None:
             return known
         if holder.place is None and graph.has_identity(kind):
-            is_inside = holder.is_internal or self._is_of_library(holder)
+            # The script may change what an attribute that it names leads to.
+            is_inside = (holder.is_internal or self._is_of_library(holder)) and step not in self.mentioned
             number = self._reference(value, parent, step) if is_inside else self.number_in_library(value)
             if number is not None:
                 return number
