@@ -46,7 +46,9 @@ _SPACE_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 _DISK_ERRNOS = (*_SPACE_ERRNOS, errno.EIO, errno.EROFS)
 _EXHAUSTED_ERRNOS = (errno.ENOMEM, errno.EMFILE, errno.ENFILE)
 _OUTSIDE_SIGNALS = (1, 2, 9, 15)  # SIGHUP, SIGINT, SIGKILL and SIGTERM, which no bug in a program raises.
-CLIENT_SETTING = "the client's --data-dir (on a local cluster: TMPDIR, `run --data-dir` or `Executor(folder=...)`)"
+CLIENT_SETTING = (
+    "the client's --data-dir or --scratch (on a local cluster: TMPDIR, `run --data-dir` or `Executor(folder=...)`)"
+)
 SCRIPT_SETTING = "TMPDIR (or `Executor(folder=...)`, if it is given)"
 
 
