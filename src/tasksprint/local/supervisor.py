@@ -23,7 +23,7 @@ from tasksprint.programs.child import describe_exit
 from tasksprint.programs.processes import Child, SystemProcesses
 
 PAUSE_S, PAUSE_MAX_S = 0.5, 30.0
-KILLED_S = 1.0  # How long to wait for killed processes. They exit immediately unless the machine itself stalls.
+KILLED_S = 10.0  # How long to wait for killed processes. They exit immediately unless a disk stalls.
 
 
 @dataclass(slots=True)

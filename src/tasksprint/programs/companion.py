@@ -9,7 +9,10 @@ from __future__ import annotations
 import contextlib
 import os
 import subprocess
+import threading
 from collections.abc import Callable, Iterable, Sequence
+
+CLOSE_S = 2
 
 
 class Companion:
@@ -38,8 +41,11 @@ class Companion:
             return True
         os.close(self._pipe)
         with contextlib.suppress(subprocess.TimeoutExpired):
-            self.process.wait(2)
+            self.process.wait(CLOSE_S)
         has_ended = self.process.returncode is not None
+        if not has_ended:  # Dropping its `Popen` would cause a ResourceWarning, and leave a zombie.
+            with contextlib.suppress(RuntimeError):  # No thread can start while Python exits.
+                threading.Thread(target=self.process.wait, daemon=True).start()
         self.process, self._pipe = None, -1
         return has_ended
 
