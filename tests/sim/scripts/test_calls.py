@@ -47,10 +47,11 @@ def test_nested_calls_are_distributed_over_the_cluster(simulate):
     def script(ex):
         def outer():
             with tasksprint.Executor() as inner:
-                return list(inner.map(lambda seconds: time.sleep(seconds) or machine(), [0.2] * 4))
+                return list(inner.map(lambda seconds: time.sleep(seconds) or machine(), [2] * 4))
 
+        ex.submit(time.sleep, 5).result()  # The first call of an Executor may keep its nested calls to itself.
         first = ex.submit(outer)
-        assert ex.submit(set, first).result() == set(first.result()) == {"client-1", "client-2"}
+        assert ex.submit(set, first).result() == set(first.result()) == {"client-1", "client-2"}, first.result()
 
     simulate(script, {}, clients=2)
 
