@@ -112,6 +112,7 @@ def test_public_functions_of_the_sdk_and_the_native_wrappers_are_documented():
             assert obvious or ast.get_docstring(node), f"{name_of(path)}: {name} has no docstring"
 
 
+@pytest.mark.integration
 def test_no_file_contains_a_machine_specific_path_or_a_to_do_marker():
     words = ("/" + "work/", "/" + "home/", "pypi" + ".org", "TO" + "DO", "FIX" + "ME", "XX" + "X ")
     for path in tracked():

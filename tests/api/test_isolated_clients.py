@@ -61,6 +61,7 @@ def project(tmp_path, monkeypatch):
     sys.modules.pop("word_splitter", None)
 
 
+@pytest.mark.slow
 def test_executor_mapreduce_sends_its_input_files(isolated):
     with isolated.executor() as executor:
         assert not executor.submit(os.path.exists, os.path.abspath("text")).result()

@@ -72,6 +72,7 @@ def as_nobody() -> Iterator[None]:
 # --- the command line -------------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("words", "message"),
     [

@@ -119,6 +119,7 @@ def test_a_constant_that_many_tasks_use_is_sent_once():
     assert Counted.pickled <= 2  # One of the two is the search for locks in the graph.
 
 
+@pytest.mark.slow
 def test_random_numbers_depend_on_the_seed_and_the_key(cluster):
     graph = {("draw", number): (lambda: random.random(),) for number in range(20)}
 
@@ -229,6 +230,7 @@ def test_options_that_apply_to_a_whole_call_keep_tasks_apart(executor, bundles, 
     assert not any(bundle.stops for bundle, _ in bundles)
 
 
+@pytest.mark.slow
 def test_each_task_runs_once_with_its_own_seed_wherever_bundles_end(cluster, shared, monkeypatch):
     def draw(number, *inputs):
         with open(shared / "runs", "a") as file:
@@ -394,6 +396,7 @@ def in_order(frame):
     return frame.sort_values(list(frame.columns)).reset_index(drop=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SHUFFLES)
 def test_dataframe_shuffles_keep_all_rows(name):
     frame = table(600)
@@ -401,6 +404,7 @@ def test_dataframe_shuffles_keep_all_rows(name):
     pandas.testing.assert_frame_equal(in_order(result), in_order(SHUFFLES[name](frame)), check_dtype=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("inputs", "outputs"), [(1, 1), (1, 9), (3, 2), (8, 8), (9, 9), (2, 65)])
 def test_each_row_reaches_the_partition_that_dask_gives_it(inputs, outputs, monkeypatch):
     monkeypatch.setattr("tasksprint.executor.dask.shuffle.FAN_OUT", 8)
@@ -693,6 +697,7 @@ def test_an_error_or_an_interrupt_stops_the_graph(executor, shared, expected):
 # --- the local cluster ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_get_follows_the_working_directory_and_the_environment(tmp_path, monkeypatch):
     def seen():
         where = dask.delayed(lambda: (os.getpid(), os.getcwd(), os.getenv("SET_LATER")))()

@@ -305,6 +305,7 @@ def test_a_mapreduce_job_sees_the_changes_to_a_module(cluster, tmp_path):
     assert script(tmp_path, text, cluster.address, **cluster.variables).stdout == "[('a', 7)]\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["''", "config.SHARED"])
 def test_the_only_mutable_part_of_a_tuple_stays_shared(tmp_path, first):
     (tmp_path / "config.py").write_text("SHARED = []")

@@ -42,6 +42,7 @@ def folder_of(executor):
     return executor._session.job.cluster.result().folder
 
 
+@pytest.mark.slow
 def test_changing_an_argument_or_a_result_changes_no_other_copy(executor):
     increment = lambda array: numpy.add(array, 1, out=array)  # noqa: E731
     for size in SIZES:

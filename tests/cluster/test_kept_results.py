@@ -132,6 +132,7 @@ def same(first, second):
     return numpy.array_equal(first, second)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["array", "constants", "bag", "dataframe", "delayed"])
 def test_persisted_chunks_are_used_on_the_cluster_and_work_everywhere(dask, executor, fetched, monkeypatch, kind):
     collection, further = collections(dask)[kind]

@@ -120,6 +120,7 @@ with Executor(2, seed=2**63 + 5) as ex:
 """
 
 
+@pytest.mark.slow
 def test_random_numbers_are_those_of_release_0_2(tmp_path):
     (tmp_path / "script.py").write_text(DRAWS)
     expected = Installation(tmp_path, checkout("0.2", tmp_path / "release")).python("script.py").stdout

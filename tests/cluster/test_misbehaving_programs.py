@@ -33,6 +33,7 @@ def on_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OnCluster]:
         yield on_cluster
 
 
+@pytest.mark.slow
 def test_a_misbehaving_program_fails_only_its_own_job_with_a_clear_error(on_cluster: OnCluster, tmp_path: Path) -> None:
     async def scenario(harness: ClusterHarness) -> None:
         path = jobs.text(tmp_path / "text", 200_000)

@@ -96,6 +96,7 @@ def run(*args: str, folder: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run([*TASKSPRINT, *args], cwd=folder, capture_output=True, text=True, timeout=200, check=False)
 
 
+@pytest.mark.slow
 def test_run_roots_prints_progress_and_a_table_and_writes_the_output_file(tmp_path: Path) -> None:
     (tmp_path / "problem.toml").write_text(f'expressions = "{DEMO}"\nbox = [-20, 20]\nbudget = 3000\n')
     from_arguments = run(DEMO, "--box", "-20", "20", "--budget", "3000", "--output", "a.json", folder=tmp_path)

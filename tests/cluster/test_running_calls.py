@@ -119,6 +119,7 @@ def test_threads_may_report_and_forked_children_are_outside_the_call(executor):
     assert [values["thread"] for _, values in executor.as_reported([executor.submit(work)])] == [0, 1, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 3_000, 10_000_000], ids=["in the log", "text", "file"])
 @pytest.mark.parametrize("fault", ["killed worker", "exception"])
 def test_a_retry_resumes_from_the_last_checkpoint_and_repeats_no_report(executor, tmp_path, size, fault):
@@ -228,6 +229,7 @@ def test_nested_calls_and_dask_tasks_refuse_checkpoints(executor, tmp_path):
         dask.delayed(tasksprint.checkpoint)(1).compute(scheduler=executor)
 
 
+@pytest.mark.slow
 def test_a_resumed_call_gives_its_nested_calls_the_same_seeds(tmp_path):
     def draws(is_first):
         found = tasksprint.restored([])

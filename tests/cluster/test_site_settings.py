@@ -49,6 +49,7 @@ def logged_in(site, monkeypatch):
     monkeypatch.setenv("TASKSPRINT_HOME", str(site.folder / "home"))
 
 
+@pytest.mark.slow
 def test_calls_get_the_named_variables_and_only_pip_gets_the_index(site):
     def look():
         import onsite

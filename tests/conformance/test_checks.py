@@ -21,6 +21,7 @@ def failures(findings: list[Finding]) -> list[str]:
     return [str(finding) for finding in findings if not finding.ok]
 
 
+@pytest.mark.integration
 def test_the_sdk_passes() -> None:
     findings = check_node(CLERK, task="add", args={"a": 1, "b": 2})
     assert not failures(findings)

@@ -23,6 +23,7 @@ def first_command(document):
     return shlex.split(found[1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "extra",
     [pytest.param([], marks=pytest.mark.slow), ["--clients", "2", "--slots", "1", "--replicas", "3"]],

@@ -111,6 +111,7 @@ def test_an_unreachable_client_causes_one_warning(cluster, monkeypatch, caplog):
     assert "(train) may be missing, because they could not be fetched from its client" in warning
 
 
+@pytest.mark.integration
 def test_thousands_of_unread_reports_arrive(cluster, caplog):
     call = cluster.run("old", 5_000)
     assert cluster.steps(call) == list(range(5_000))

@@ -32,6 +32,7 @@ def both(call):
     return outputs
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("dtype", [np.uint32, np.uint64])
 @pytest.mark.parametrize("width", [1, 2, 3, 10])
 @pytest.mark.parametrize("probability", [0.0, 0.0001, 0.01, 0.3, 0.5])

@@ -108,6 +108,7 @@ def test_only_the_full_comparison_decides(kernel):
             assert found.hits == ([(block["nonce"], digest)] if hit else [])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("power", [0, 223, 224, 225, 231, 232, 240, 248, 252, 255, 256, 300])
 def test_targets_of_every_size(kernel, power):
     for target in ((1 << power) - 1, 1 << power):
@@ -145,6 +146,7 @@ def test_more_hits_than_fit_in_one_buffer_are_returned(kernel):
     assert limited == (found.hits[:8500], 8500)
 
 
+@pytest.mark.integration
 def test_all_hits_are_returned_unless_max_hits_is_set(kernel):
     found = nonce.search(HEADER, 0, 5000, (1 << 256) - 1, kernel=kernel)
     assert (len(found.hits), found.hashes) == (5000, 5000)

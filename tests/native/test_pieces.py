@@ -64,6 +64,7 @@ def test_counts_match_collections_counter(text):
         assert (counter.words, counter.distinct) == (wanted.total(), len(wanted))
 
 
+@pytest.mark.integration
 @settings(max_examples=100, deadline=None)
 @given(texts, st.lists(st.integers(0, 400), max_size=6))
 def test_counts_do_not_depend_on_block_boundaries(text, cuts):
@@ -161,6 +162,7 @@ def test_the_tables_grow(implementation):
     assert unpacked(piece) == sorted((word, 1) for word in words)
 
 
+@pytest.mark.integration
 @settings(max_examples=100, deadline=None)
 @given(st.lists(texts, max_size=6), st.integers(0, 8), st.sampled_from([1, 40, 1 << 20]))
 def test_merging_adds_up(several, top, limit):
@@ -233,6 +235,7 @@ def outcome(implementation, given_pieces):
         return str(error)
 
 
+@pytest.mark.integration
 @settings(max_examples=300, deadline=None)
 @given(st.binary(max_size=40), st.integers(0, 60), st.integers(0, 60))
 def test_both_implementations_treat_arbitrary_bytes_the_same(noise, place, cut):

@@ -51,6 +51,7 @@ def test_both_implementations_pack_as_msgpack_does(value):
     assert _records.pack(value) == records_plain.pack(value) == msgpack.packb(value, unicode_errors="surrogateescape")
 
 
+@pytest.mark.integration
 @given(values, values, values)
 @settings(max_examples=3 * settings.default.max_examples)
 def test_both_implementations_have_the_same_total_order(a, b, c):
@@ -93,6 +94,7 @@ def test_integers_and_floats_compare_exactly_beyond_the_precision_of_a_float(imp
             assert implementation.compare(real, integer) == -expected, (integer, real)
 
 
+@pytest.mark.integration
 @given(st.lists(st.tuples(simple, simple), max_size=40), st.integers(1, 5), st.booleans())
 @settings(max_examples=150)
 def test_records_are_partitioned_and_sorted(pairs, parts, by_value):

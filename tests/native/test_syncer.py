@@ -78,6 +78,7 @@ def test_wait_returns_when_the_write_has_finished(syncer, file):
     assert os.pread(file, 300, 0) == b"x" * 200
 
 
+@pytest.mark.integration
 def test_no_completion_is_missed_when_results_are_polled(syncer, file):
     """The first write's event may arrive during or after the second write."""
     for i in range(50):

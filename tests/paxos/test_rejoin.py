@@ -348,6 +348,7 @@ def test_two_of_three_voters_continue_after_a_power_failure() -> None:
     assert cluster.leader(within_ms=REJOIN_TIMEOUT_MS)
 
 
+@pytest.mark.integration
 def test_an_old_copy_does_not_vote_until_all_peers_have_answered() -> None:
     cluster = Cluster()
     cluster.start(1, 2, 3)
@@ -418,7 +419,7 @@ def test_a_leader_ignores_late_messages_from_before_the_disk_was_lost() -> None:
     assert leader.decided < index
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, 5])
 @pytest.mark.parametrize("is_copy", [False, True])
 def test_an_entry_that_is_committed_after_an_answer_survives(count: int, is_copy: bool) -> None:

@@ -53,6 +53,7 @@ def test_a_proved_debt_never_expires(restarts):
     finish(cluster, leader)
 
 
+@pytest.mark.integration
 def test_the_proof_survives_a_restart_before_all_peers_have_answered():
     cluster, leader, hit, behind = acknowledged_by_two()
     cluster.stop(behind)
@@ -173,7 +174,7 @@ def grown_from_one(learners_in_copy=0, count=3):
     return cluster
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("trusted", [True, False])
 @pytest.mark.parametrize("learners_in_copy", [0, 1, 2])
 @pytest.mark.parametrize("others", ["start later", "run", "start together"])

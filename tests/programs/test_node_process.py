@@ -330,6 +330,7 @@ def test_unfinished_runs_are_returned_when_a_node_is_closed(play: Play, processe
     play(scenario())
 
 
+@pytest.mark.integration
 def test_only_the_tail_of_a_large_stderr_is_kept(play: Play, processes: Processes, tmp_path: Path) -> None:
     async def scenario() -> None:
         node = await started("head -c 3000000 /dev/zero | tr '\\0' e >&2; echo END >&2; exit 1", tmp_path, processes)

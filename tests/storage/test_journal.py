@@ -209,6 +209,7 @@ def test_another_version_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         Journal.open(tmp_path, cluster="c", replica=1)
 
 
+@pytest.mark.integration
 def test_two_processes_cannot_open_the_same_journal(tmp_path: Path) -> None:
     code = (
         "import sys; from pathlib import Path; from tasksprint.storage import Journal\n"

@@ -107,6 +107,7 @@ def test_appends_during_a_rotation_are_durable_immediately_and_carried_over(
         assert recovered(folder) == ([b"base", b"meanwhile 1", b"meanwhile 2", b"after"], (5, b"state"))
 
 
+@pytest.mark.integration
 def test_a_rotation_survives_a_power_failure_at_each_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     power = Power(monkeypatch)
     seen = set()

@@ -133,6 +133,7 @@ def request_concurrently(addresses, count):
     return [int(answer) for answer in asyncio.run(scenario())]
 
 
+@pytest.mark.integration
 def test_concurrent_requests_share_one_link_and_get_their_own_answers(monkeypatch):
     network = Coordinators(monkeypatch, {"a:1": echo_in_reverse})
     assert request_concurrently(["a:1"], 500) == list(range(500))

@@ -49,6 +49,7 @@ async def relayed():
         await target.close()
 
 
+@pytest.mark.integration
 def test_a_slow_reader_pauses_the_writer_and_loses_nothing():
     async def main():
         async with relayed() as site:

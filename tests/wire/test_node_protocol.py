@@ -114,6 +114,7 @@ def test_long_strings_neither_hide_nor_cause_a_problem(strings: int, content: st
     assert "nested more than" in nested_too_deeply(text("[" * 600 + "]" * 600))
 
 
+@pytest.mark.integration
 def test_a_million_keys_are_refused_before_all_are_read() -> None:
     keys = b",".join(b'"k%d":1' % number for number in range(1_000_000))
     with pytest.raises(NodeError, match="a result has more than 10000 keys"):

@@ -50,6 +50,7 @@ def test_futures_are_arguments_in_both_directions(ex):
     assert counter.get().result() == 41
 
 
+@pytest.mark.slow
 def test_bad_calls_fail_alone(ex):
     counter = ex.actor(Counter)
     with pytest.raises(AttributeError, match="Counter has no method 'total'"):
@@ -124,6 +125,7 @@ def test_a_killed_or_cancelled_call_has_no_effect(ex, journal, gate):
     assert [future.result() for future in (*futures, last)] == [1, 101, 201, 301, 1_301]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("retries", "runs"), [(0, 4), pytest.param(4, 5, marks=pytest.mark.slow)])
 def test_a_call_that_keeps_killing_its_process_has_no_effect(ex, journal, retries, runs):
     counter = ex.options(retries=retries).actor(Counter, journal=journal)
@@ -132,6 +134,7 @@ def test_a_call_that_keeps_killing_its_process_has_no_effect(ex, journal, retrie
     assert (last.result(), notes(journal).count("10")) == (101, runs)
 
 
+@pytest.mark.slow
 def test_no_effect_is_repeated_without_a_fault(ex, shared):
     """The calls span several automatic saves, of a small state, a large one, and one that cannot be pickled."""
     kinds = {"small": (Counter, 0), "large": (Counter, 100_000), "locked": (Locked, 0)}
@@ -154,6 +157,7 @@ def test_no_effect_is_repeated_without_a_fault(ex, shared):
         ex.save(actors["locked"]).result()
 
 
+@pytest.mark.slow
 def test_a_name_finds_its_actor_until_that_is_killed(ex):
     first = ex.named_actor("orders", Counter, 5)
     assert first.add(1).result() == 6

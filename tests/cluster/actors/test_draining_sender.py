@@ -1,9 +1,11 @@
 """A call that holds an actor's handle, on a client that is being drained."""
 
+import pytest
 from tests.cluster.actors.classes import Counter, machine, note, notes, wait_for
 from tests.waiting import wait_until
 
 
+@pytest.mark.slow
 def test_a_call_on_a_draining_client_still_reaches_its_actor(ex, cluster, journal, gate):
     def add_later(counter):
         note(journal, machine())

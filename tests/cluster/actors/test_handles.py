@@ -42,6 +42,7 @@ def test_calls_share_an_actor(ex):
         ex.submit(add_all, counter, [1]).result()
 
 
+@pytest.mark.slow
 def test_a_call_that_runs_again_gets_the_recorded_answers(ex, cluster, journal):
     def crash_once(counter, first, second):
         is_first = not notes(journal)
@@ -60,6 +61,7 @@ def test_a_call_that_runs_again_gets_the_recorded_answers(ex, cluster, journal):
     assert counter.get().result() == 12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_reversed", [False, True])
 def test_actors_that_wait_for_each_other_get_an_error(ex, monkeypatch, is_reversed):
     reports, wait = [], Letters._wait
@@ -110,6 +112,7 @@ def test_named_actors_call_each_other_in_a_later_script(cluster):
         executor.end()
 
 
+@pytest.mark.slow
 def test_an_async_actor_has_one_loop_and_its_reads_overlap(ex):
     service, counter = ex.actor(Service), ex.actor(Counter)
     assert service.is_same_loop().result()

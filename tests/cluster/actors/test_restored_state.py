@@ -283,10 +283,12 @@ def check_output(folder, script, expected):
     assert done.stdout == expected, done.stderr
 
 
+@pytest.mark.slow
 def test_an_actor_is_saved_only_if_its_copy_behaves_like_it(tmp_path):
     check_output(tmp_path, SCRIPT, EXPECTED)
 
 
+@pytest.mark.slow
 def test_restored_data_frames_share_what_they_shared_before(tmp_path):
     pytest.importorskip("pandas")
     check_output(tmp_path, FRAMES, "True\n")

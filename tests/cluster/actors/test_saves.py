@@ -56,6 +56,7 @@ def test_nothing_that_was_answered_is_replayed(ex, cluster, saves, padding):
     assert orders.all().result() == keys
 
 
+@pytest.mark.slow
 def test_a_call_that_ends_but_is_not_saved_runs_again_with_another_result(ex, cluster, journal, gate):
     class Slow(orders_class()):
         def __getstate__(self):
@@ -87,6 +88,7 @@ def test_an_actor_that_outgrows_its_saves_shows_it_and_names_the_option(ex, clus
         ex.options(saves=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("padding", [0, LARGE])
 def test_a_failed_named_actor_stays_failed_until_it_is_restarted(cluster, monkeypatch, padding):
     monkeypatch.setattr("tasksprint.executor.actors.saving.INTERVAL_S", 1_000)
@@ -125,6 +127,7 @@ def test_a_failed_actor_without_a_save_can_only_be_killed(ex, cluster):
         ex.restart(ex.options(cores=0).actor(Counter))
 
 
+@pytest.mark.slow
 def test_a_named_actor_takes_new_code_and_keeps_its_state(cluster, caplog):
     with cluster.executor(name="upgrade") as executor:
         first = executor.named_actor("orders", orders_class()).add().result()

@@ -28,6 +28,7 @@ def status(cluster, *options):
     return subprocess.check_output(command, env=environment, text=True, timeout=TIMEOUT_S)
 
 
+@pytest.mark.slow
 def test_an_actor_without_a_slot_says_so_and_starts_when_one_is_free(ex, cluster, caplog):
     first = ex.options(cores=2).named_actor(NAME, Counter)
     first.get().result()

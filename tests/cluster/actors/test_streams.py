@@ -40,6 +40,7 @@ def made_at_rest(journal, at_least):
     return made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("read", "size", "least", "most"),
     [(0, 0, 4, 4), pytest.param(12_000, 0, 0, 10_000, marks=pytest.mark.slow), (24, 4 << 20, 0, 10)],

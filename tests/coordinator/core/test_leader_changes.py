@@ -38,6 +38,7 @@ def assigned(changes: list[object]) -> list[Assign]:
     return [change for change in changes if isinstance(change, Assign)]
 
 
+@pytest.mark.integration
 def test_a_new_leader_continues_in_the_middle_of_a_long_answer() -> None:
     cluster = CoreHarness(tasks)
     old = cluster.leader()

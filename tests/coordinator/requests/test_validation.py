@@ -152,6 +152,7 @@ def test_no_log_entry_exceeds_a_frame() -> None:
     assert pending.size == 0
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("count", [0, 1, 15, 16, 65_535, 65_536])
 def test_joining_encoded_operations_equals_encoding_the_whole_entry(count: int) -> None:
     from tasksprint import codec

@@ -23,7 +23,7 @@ class Drained(SimulatedCluster):
         return super()._heal()
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_drained_clients_hand_their_results_to_other_clients() -> None:
     """A coordinator that takes snapshots during a drain must reach the same state as the others."""
     assert not run_until(Drained, "client left", "snapshot taken")["task run again"]

@@ -201,6 +201,7 @@ def test_a_connection_keeps_order_over_a_link_that_loses_and_delays():
     assert all_received(machines) == sent
 
 
+@pytest.mark.integration
 def test_a_reset_connection_loses_a_suffix_and_both_ends_notice():
     cut_short = 0
     for seed in range(20):

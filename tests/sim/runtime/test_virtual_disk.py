@@ -327,6 +327,7 @@ def test_corrupting_a_journal_destroys_more_than_its_last_block():
         assert machine.watched.records == before[: len(machine.watched.records)]
 
 
+@pytest.mark.integration
 def test_a_flipped_bit_is_never_mistaken_for_a_torn_write():
     noticed = 0
     for seed in range(SEEDS):

@@ -32,6 +32,7 @@ def session_after(cluster: OneCluster, wait_ms: int) -> int:
     return state.incarnation if state.alive else 0
 
 
+@pytest.mark.integration
 def test_a_client_keeps_its_session_across_a_stall_and_a_leader_change(cluster: OneCluster) -> None:
     before, turns = session_after(cluster, 0), cluster.client.loop.turns
     cluster.client.pause(9_000 * MS_US, threads=False)
@@ -44,6 +45,7 @@ def test_a_client_keeps_its_session_across_a_stall_and_a_leader_change(cluster: 
     cluster.cost(3, 1, "scheduler")
 
 
+@pytest.mark.integration
 def test_the_heartbeat_thread_stops_after_ten_seconds(cluster: OneCluster) -> None:
     cluster.client.pause(20_000 * MS_US, threads=False)
     assert session_after(cluster, 10_000)
@@ -56,6 +58,7 @@ def test_a_stopped_client_is_declared_dead_after_the_normal_timeout(cluster: One
     assert not session_after(cluster, 2_000)
 
 
+@pytest.mark.integration
 def test_a_stall_before_the_first_heartbeat_on_a_connection_is_covered(cluster: OneCluster) -> None:
     agent, before = cluster.client.daemon, session_after(cluster, 0)
     heartbeat_ms = agent.core.session._alive_ms

@@ -94,6 +94,7 @@ def test_no_container_grows_with_jobs_or_with_time(cluster: OneCluster) -> None:
         )
 
 
+@pytest.mark.integration
 def test_old_job_records_expire_even_if_no_job_ends(cluster: OneCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     def kept() -> list[int]:
         records = [machine.daemon.core.ended_jobs["jobs"] for machine in cluster.coordinators]

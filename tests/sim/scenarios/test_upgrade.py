@@ -19,6 +19,7 @@ def test_a_cluster_is_upgraded_under_faults() -> None:
     run_until(UpgradedCluster, "new rules took effect")
 
 
+@pytest.mark.integration
 def test_a_rule_change_without_consensus_is_detected() -> None:
     outcomes = (run_seed(seed, build=lambda world: UpgradedCluster(world, HASTY)) for seed in range(6, 30))
     found = next(outcome for outcome in outcomes if not outcome.ok)

@@ -145,7 +145,7 @@ def test_a_correct_script_with_long_calls_gives_no_alarm(tmp_path):
     assert found.returncode == 0, found.stdout + found.stderr
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_crashes_hit_a_long_call_late_enough_to_reveal_a_wrong_checkpoint(tmp_path):
     (tmp_path / "script.py").write_text(TRAINING.replace("NEXT", "epoch"))
     found = sim(tmp_path / "script.py", "--from-seed", 3, "--seeds", 4)
@@ -182,7 +182,7 @@ def test_a_script_without_any_output_does_not_pass(tmp_path):
     assert (found.returncode, "no output that can be compared" in found.stderr) == (2, True)
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_a_stream_is_reported_as_a_stream(tmp_path):
     (tmp_path / "script.py").write_text("""
 import time, uuid, tasksprint

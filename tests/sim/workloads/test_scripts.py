@@ -7,6 +7,7 @@ import pytest
 from tasksprint.sim.workloads.scripts import ALL_SCRIPTS, undisturbed
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("script", sorted(ALL_SCRIPTS.keys() - {"listener"}))  # `listener` waits for messages.
 def test_the_expected_answer_depends_only_on_the_seed(script: str) -> None:
     answers = [undisturbed(script, {"n": 9}, seed) for seed in (1, 1, 2)]

@@ -142,6 +142,7 @@ def test_a_snapshot_consists_of_small_pieces() -> None:
     assert Machine.restore(pieces).status_jobs() == stage.machine.status_jobs()
 
 
+@pytest.mark.integration
 def test_a_snapshot_reuses_unchanged_pieces() -> None:
     stage = ViewHarness(checked=False)
     stage.join("a", slots=4)

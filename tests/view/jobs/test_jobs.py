@@ -257,6 +257,7 @@ def test_a_failed_output_task_fails_the_job() -> None:
     assert "output 1 (work): error: it broke" in stage.job().error
 
 
+@pytest.mark.integration
 def test_a_job_without_outputs_ends_an_hour_after_it_has_finished() -> None:
     stage = ViewHarness(checked=False)
     job = stage.submit()

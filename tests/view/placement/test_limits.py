@@ -154,6 +154,7 @@ def test_an_invalid_limit_fails_the_job(options: dict[str, Any]) -> None:
     assert "a limit needs a name" in stage.job().error
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("names", [1, 2_000])
 def test_an_entry_reads_few_of_the_waiting_tasks(monkeypatch: pytest.MonkeyPatch, names: int) -> None:
     stage, a = cluster(checked=False)

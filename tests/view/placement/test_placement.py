@@ -321,6 +321,7 @@ def test_a_task_waits_for_a_client() -> None:
     assert "was never started" in stage.machine.why(job, 2)
 
 
+@pytest.mark.integration
 def test_no_operation_visits_all_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
     """The number of tasks that an operation examines does not grow with the number of queued tasks."""
     from tasksprint.view.placement import task_queues

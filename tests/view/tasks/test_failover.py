@@ -66,6 +66,7 @@ def test_one_suitable_client_is_enough(kind, clients, tasks):
     assert failures(stage) == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(5))
 def test_tasks_with_different_needs_each_find_their_client(seed):
     stage = cluster(5, 25)
@@ -73,6 +74,7 @@ def test_tasks_with_different_needs_each_find_their_client(seed):
     assert failures(stage) == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("hiccup", ["disk", "start"])
 def test_a_job_waits_for_its_only_healthy_client_to_recover(hiccup, seed):

@@ -68,6 +68,7 @@ def test_a_task_that_outlasts_its_allocations_is_reported_and_then_fails():
     assert not stage.job().cut_off
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("case", ["preempted", "no limit", "began late", "checkpoints", "old rules"])
 def test_other_interruptions_never_fail_a_task(case):
     stage = two_tasks(rules=6) if case == "old rules" else two_tasks()
