@@ -164,6 +164,7 @@ def test_the_error_names_an_unreadable_input(kind: str, refused: Refused, open_f
 def test_an_unwritable_output_directory_is_reported_before_the_job_starts(refused: Refused, open_folder: Path) -> None:
     (open_folder / "full").write_text("a word")
     (open_folder / "closed").mkdir(mode=0o555)
+    open_folder.chmod(0o555)  # A user other than root owns it.
     find("wordcount").command()
     with as_nobody():
         assert "is not writable" in refused("run", "wordcount", "full"), (

@@ -104,7 +104,8 @@ def test_check_target_detects_an_occupied_temporary_path(tmp_path: Path, name: s
 
 @pytest.mark.parametrize("place", ["/proc/x", "{}/" + "n" * 252])
 def test_check_target_detects_that_the_directory_cannot_be_created(tmp_path: Path, place: str) -> None:
-    with pytest.raises(StorageError, match="^cannot write .*; choose another place for the output$"):
+    # Only root has the permission to write to /proc, and learns by trying that it cannot.
+    with pytest.raises(StorageError, match="^(cannot write .*;|/proc is not writable:) choose another place for the"):
         check_target(Path(place.format(tmp_path)))
     check_target(tmp_path / "out")
     assert list(tmp_path.iterdir()) == [], "the check must leave nothing behind"
