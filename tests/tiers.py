@@ -37,10 +37,13 @@ def tier_of(item):
     return max([tier_of_path(item.path), *marked], key=list(TIERS).index)
 
 
+def names_paths(config):
+    return config.args_source is pytest.Config.ArgsSource.ARGS
+
+
 def selected(config):
     """Return the tiers of this run. Whoever names files or directories also gets their integration tests."""
-    names_paths = config.args_source is pytest.Config.ArgsSource.ARGS
-    return config.getoption("tier") or (["quick", "integration"] if names_paths else ["quick"])
+    return config.getoption("tier") or (["quick", "integration"] if names_paths(config) else ["quick"])
 
 
 def pytest_addoption(parser):
@@ -62,7 +65,8 @@ def pytest_configure(config):
 def pytest_ignore_collect(collection_path, config):
     """Do not import a directory whose tests all belong to later tiers."""
     place = list(TIERS).index
-    return place(tier_of_path(collection_path)) > max(map(place, selected(config))) or None
+    is_later = place(tier_of_path(collection_path)) > max(map(place, selected(config)))
+    return (is_later and not names_paths(config)) or None
 
 
 def pytest_collection_modifyitems(config, items):
@@ -72,6 +76,9 @@ def pytest_collection_modifyitems(config, items):
 
 
 def pytest_terminal_summary(terminalreporter, config):
+    """Say how to run the tests that were left out. With xdist, only the workers know their tiers."""
     tiers = selected(config)
-    others = ", ".join(name for name in TIERS if name not in tiers)
-    terminalreporter.write_line(f"Tiers of this run: {', '.join(tiers)}. Option --tier selects the others: {others}.")
+    left_out = {tier_of(item) for item in terminalreporter.stats.get("deselected", ())} if names_paths(config) else ()
+    others = " or ".join(f"--tier {name}" for name in TIERS if name in (left_out or TIERS) and name not in tiers)
+    if others:
+        terminalreporter.write_line(f"Tiers of this run: {', '.join(tiers)}. Other tests need {others}.")

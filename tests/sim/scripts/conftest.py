@@ -23,15 +23,22 @@ with tasksprint.Executor("simulated:1") as executor:
 def simulate(request, tmp_path, monkeypatch):
     """Return a function that runs `script(executor, **arguments)` in virtual time, and returns the names of its events.
 
+        from tests.sim.scripts.events import event
+        from tests.sim.scripts.planned_faults import crash
+
+        @pytest.mark.integration
         def test_a_call_runs_again(simulate):
             def script(ex):
                 assert ex.submit(lambda: event("started") or 1).result() == 1
 
             assert simulate(script, {"started": crash("started")}) == ["started", "started"]
 
+    `faults` maps an event's name to a fault or a list of faults, which happen the first time that the event does. A
+    fault names a client, such as "client-1", or `LEADER`, or an event, which stands for the client on which it last
+    happened. The script's own machine cannot fail. The test fails if the script does, or if a fault does not happen.
+
     The script is a process of its own, made of the test's module and the function. So the function sees the module's
-    globals, but not the test's variables. `faults` is described in `PlannedFaults`. The test fails if the script does,
-    or if a planned fault does not happen.
+    globals, but not the test's variables.
     """
     monkeypatch.setenv("PYTHONPATH", str(PROJECT))
 

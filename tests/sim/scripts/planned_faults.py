@@ -46,10 +46,7 @@ def drain(machine):
 
 
 class PlannedFaults(UserScriptCluster):
-    """Runs a script on the clients "client-1", "client-2" and so on, each of which has its name as a label.
-
-    `plan` maps the name of an event to a fault or a list of faults, which happen the first time that the event does.
-    """
+    """Runs a script on the clients "client-1", "client-2" and so on, each of which has its name as a label."""
 
     def __init__(self, world, script, plan, coordinators):
         self.plan, self._coordinator_count = dict(plan), coordinators
@@ -61,7 +58,9 @@ class PlannedFaults(UserScriptCluster):
         if name == LEADER:
             return next(host for host in self.coordinators.values() if host.leads)
         name = dict(self.events).get(name, name)
-        return {client.name: client for client in self.clients}[name]
+        clients = {client.name: client for client in self.clients}
+        assert name in clients, f"a fault needs one of the clients {list(clients)}, and not {name!r}"
+        return clients[name]
 
     def add_client(self, *, start=True):
         name = f"client-{len(self.clients) + 1}"
