@@ -1,11 +1,13 @@
 """Files that are read as Arrow tables, compared with the row reader and with pyarrow's own readers."""
 
+import ast
 import csv
 import datetime
 import gzip
 import io
 import json
 import random
+import re
 
 import pytest
 from tests.apps.reading import read, saved
@@ -143,7 +145,7 @@ def test_json_columns_outside_the_sample_are_reported(tmp_path):
     _, bad, warnings = tables_of(path)
     assert "{'y': 1} in the column 'a'" in bad[0] and "is not a row" in bad[1]
     assert "the column 'b' is left out" in warnings[0]
-    with pytest.raises(InputError, match="has no column 'b', but 'a'. If only later rows have it, write columns="):
+    with pytest.raises(InputError, match="has no column 'b', but 'a'. If only later rows have it, .* write columns="):
         tables_of(path, ["b"])
     assert pyarrow.concat_tables(tables_of(path, {"b": int})[0])["b"].drop_null().to_pylist() == [2]
 
@@ -244,7 +246,8 @@ def test_a_doubtful_type_causes_a_warning_whose_advice_gives_the_whole_table(tmp
     [
         ["1.10", "2.50", "3.00"], ["1.1", "2.25", "3"], ["1.5", "1.50", "1.05"], ["1.459", "1.500"], ["0.125", "12"],
         ["1e-05", "1e5", "2.5E3"], ["NO", "NA"], ["10.0.0.1"],
-        ["555-1234", "12"], ["NA"], ["00501", "NA"],
+        ["555-1234", "12"], ["NA"], ["00501", "NA"], ["4.5", "4.50", "2.25"], ["1.1", "1.10", "2.25"], ["4.5", "4.10"],
+        ["1", "2", "X", "Y"], ["a", "b", "-"], ["00501", "-"], ["-"],
     ],
 )  # fmt: skip
 def test_ordinary_columns_cause_no_warning(tmp_path, cells):
@@ -263,6 +266,27 @@ def test_ordinary_columns_cause_no_warning(tmp_path, cells):
 )
 def test_other_notations_cause_a_warning(tmp_path, cells):
     assert repr(cells[0]) in warnings_at_start(column_file(tmp_path, cells, ";"))[0]
+
+
+@pytest.mark.parametrize("words", [["-"], ["."], ["?", "NA"], ["#DIV/0!", "#REF!"], ["unknown", "unknown"]])
+def test_a_word_among_numbers_causes_a_warning_whose_advice_gives_numbers(tmp_path, words):
+    (warning,) = warnings_at_start(path := column_file(tmp_path, ["9", "100", *words]))
+    missing = ast.literal_eval(re.search(r"missing=(\[.*?\])", warning)[1])
+    assert table_of(path, missing=missing)["value"].to_pylist() == [9, 100, *[None] * len(words)]
+    assert f"--missing={words[0]!r}" in warning and not warnings_at_start(path, missing=missing)
+
+
+@pytest.mark.usefixtures("small_sample")
+def test_the_advice_for_late_numbers_names_the_word_among_them(tmp_path):
+    path = saved(tmp_path / "t.csv.gz", gzip.compress(("m,n\n" + "x,\n" * 600 + "x,7\nx,-\n").encode()))
+    (warning,) = tables_of(path, header=1)[2]
+    assert "--missing='-'" in warning
+    assert table_of(path, advised_columns(warning), header=1, missing="-")["n"][600:].to_pylist() == [7, None]
+
+
+def test_a_warning_gives_a_reason_for_each_column_and_says_where_to_declare_it(tmp_path):
+    (warning,) = warnings_at_start(saved(tmp_path / "t.csv", "a,b,c,d\n1,1,1,1.200\nNA,NA,NA,950\n"))
+    assert "(likewise 'b', 'c'); the column 'd' is read as floats" in warning and "read()" in warning
 
 
 def test_named_words_are_missing_except_in_text(tmp_path):

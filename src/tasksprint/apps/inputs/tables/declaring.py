@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import pyarrow
@@ -60,6 +60,11 @@ def advice(declaration: Declaration, changes: Mapping[str, Any]) -> str:
     entries = dict(declaration) | dict(declaration_of(changes))
     line = ", ".join(f"{'...' if name is None else repr(name)}: {kind!r}" for name, kind in entries.items())
     if len(line) <= LINE_CHARS and all(kind is None or _named(kind) is not None for kind in entries.values()):
-        return f"write columns={{{line}}}"
+        return f"in the job, read() or map_tables(), write columns={{{line}}}"
     wanted = ", ".join(f"{name!r} the type {name_of(kind)}" for name, kind in changes.items())
     return f"give {wanted:.{LINE_CHARS}} in `columns`" + ", and keep the others with ...: None" * (None in entries)
+
+
+def missing_advice(words: Sequence[str]) -> str:
+    """Return what to write to make these words missing values."""
+    return f"add {' '.join(f'--missing={word!r}' for word in words)} (in Python, missing={list(words)})"

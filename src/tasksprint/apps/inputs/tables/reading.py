@@ -26,7 +26,7 @@ from tasksprint.apps.inputs.tables.column_types import (
     other_type,
     widened,
 )
-from tasksprint.apps.inputs.tables.declaring import advice
+from tasksprint.apps.inputs.tables.declaring import advice, missing_advice
 from tasksprint.apps.inputs.tables.doubts import doubt_about
 from tasksprint.apps.inputs.tables.parsing import Irregular, Parsed, csv_tables, json_tables
 from tasksprint.sdk import TaskFailed
@@ -143,9 +143,10 @@ class _Reader:
             cells = table[name].unique()[:JUDGED_CELLS].to_pylist()
             if doubt := doubt_about([each for each in cells if each and each not in self._options.missing], STRING):
                 self._unseen = [each for each in self._unseen if each != name]
+                words = f"{missing_advice(doubt.words)}, and " if doubt.words else ""
                 self._warn(
                     f"{self._path}: the column {name!r} is text, because a sample of the input has no value in it: "
-                    f"{advice(self._schema.declaration, {name: doubt.better})}"
+                    f"{words}{advice(self._schema.declaration, {name: doubt.better})}"
                 )
         return table
 

@@ -7,6 +7,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import accumulate, chain
+from textwrap import shorten
 from typing import Any
 
 import pyarrow
@@ -31,14 +32,15 @@ from tasksprint.apps.inputs.tables.column_types import (
     type_of_text,
     widened,
 )
-from tasksprint.apps.inputs.tables.declaring import Declaration, advice, declaration_of, declared
+from tasksprint.apps.inputs.tables.declaring import Declaration, advice, declaration_of, declared, missing_advice
 from tasksprint.apps.inputs.tables.doubts import Doubt, doubt_about
 from tasksprint.sdk import TaskFailed
 
 PLACES = 12  # The sample comes from this many places, which are spread evenly over the input.
 PLACE_BYTES = 64 << 10
 PLACE_CELLS = 70_000  # This limits the sample of a file that cannot be split.
-DOUBTS_SHOWN = 3  # A warning explains this many columns, and its advice covers all.
+MANY_DOUBTS = 3  # For more columns than this, naming one missing word is simpler than declaring them.
+NAMES_CHARS = 100  # The space in a warning for the further columns that have the same reason.
 
 InputFile = tuple[Range, ReadOptions]  # A whole file.
 
@@ -76,12 +78,17 @@ def settled(groups: Sequence[Sequence[InputFile]], columns: Any, limit: int, war
 
 def _warning(doubts: list[tuple[str, str, Doubt]], declaration: Declaration) -> str:
     """Return one warning for all doubts, so that one line settles them all."""
-    reasons = [f"the column {name!r} {each.reason.format(f'{each.cell!r:.30}')}" for _, name, each in doubts]
-    reasons[DOUBTS_SHOWN:] = [f"{len(doubts)} columns are in doubt"] if reasons[DOUBTS_SHOWN:] else []
-    way = advice(declaration, {name: each.better for _, name, each in doubts})
-    if len(doubts) > DOUBTS_SHOWN and len(cells := {each.cell for *_, each in doubts}) == 1 and cells <= set(MISSING):
-        way = f"add --missing={cells.pop()!r}" + f", or {way}" * way.startswith("write")
-    return f"{doubts[0][0]}: {'; '.join(reasons)}: {way}. Any declared type turns this warning off"
+    reasons = []
+    for reason in dict.fromkeys(each.reason for *_, each in doubts):
+        (name, cell), *others = ((name, each.cell) for _, name, each in doubts if each.reason == reason)
+        names = shorten(", ".join(repr(name) for name, _ in others), NAMES_CHARS)
+        reasons.append(f"the column {name!r} {reason.format(f'{cell!r:.30}')}" + f" (likewise {names})" * bool(others))
+    words = list(dict.fromkeys(word for *_, each in doubts for word in each.words))
+    changes = {name: each.better for _, name, each in doubts if not each.words}
+    way = ", and ".join([missing_advice(words)] * bool(words) + [advice(declaration, changes)] * bool(changes))
+    if len(doubts) > MANY_DOUBTS and len(cells := {each.cell for *_, each in doubts}) == 1 and cells <= set(MISSING):
+        way = missing_advice(list(cells))
+    return f"{doubts[0][0]}: {'; '.join(reasons)}: {way}. A column with a declared type causes no such warning"
 
 
 class _Sample:
