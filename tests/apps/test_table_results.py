@@ -1,6 +1,8 @@
 """Tables keep their types and values through Parquet output, joins and aggregates, in a simulated cluster."""
 
 import operator
+import re
+from datetime import date
 from decimal import Decimal
 
 import pytest
@@ -113,6 +115,60 @@ def test_every_join_names_different_key_types_and_its_advice_works(run, read, tm
     assert "--set as_text=true" in run("join", *paths)[0]["warnings"][0]
     values, files = run("join", *paths, options={"as_text": True})
     assert "warnings" not in values and lines_of(files) == ['{"k": 1, "a": 2, "b": 3}']
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
+@pytest.mark.parametrize(
+    ("cells", "stored", "as_pairs"),
+    [
+        (["00501", "10001"], [501, 10001], True),
+        (["2024-01-01 00:00:00"], [date(2024, 1, 1)], True),
+        (["7"], [Decimal("7.00")], False),
+    ],
+)
+def test_the_type_that_a_join_advises_matches_all_rows(read, tmp_path, cells, stored, as_pairs):
+    saved(tmp_path / "a.csv", "id,n\n" + "".join(f"{cell},1\n" for cell in cells))
+    parquet.write_table(pyarrow.table({"id": stored}), tmp_path / "b.parquet")
+
+    def joined(kind=None):
+        sides = (read(path, parts=1, columns={"id": kind, ...: None}) for path in ("a.csv", "b.parquet"))
+        return next(sides).map_tables(unchanged).join(next(sides).map_tables(unchanged))
+
+    with pytest.raises(AssertionError, match="must have one type") as error:
+        list(joined().map_tables(unchanged))
+    advice, kind = re.search("declare both as '(.*?)'", str(error.value)).group(0, 1)
+    assert len(list(joined(kind).map_tables(unchanged))) == len(cells) and not read.warnings
+    if as_pairs:
+        assert not list(joined()) and advice in read.warnings[0]
+        assert len(list(joined(kind))) == len(cells) and not read.warnings
+
+
+@pytest.mark.parametrize("float_side", [0, 1])
+@pytest.mark.parametrize("repeats", [1, 2])
+def test_floats_match_the_integers_that_they_equal(float_side, repeats):
+    from tasksprint.executor.table_join import TableJoin
+
+    equal = [0, 1, 10**15, 2**60]
+    sides = [[*equal, 2, 2**60 + 1, 2**63 - 1] * repeats]
+    sides.insert(float_side, [-0.0, *map(float, equal[1:]), 2.5, 2.0**63, float("nan")] * repeats)
+    buckets = {}
+    for side, keys in enumerate(sides):
+        for number, value in TableJoin().records([pyarrow.table({"id": keys})], side):
+            buckets.setdefault(number, []).append(value)
+    tables = [each for values in buckets.values() for each in TableJoin().items(values) if type(each) is pyarrow.Table]
+    assert sorted(pyarrow.concat_tables(tables)["id"].to_pylist()) == sorted(equal * repeats**2)
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
+def test_the_advice_for_writing_a_join_as_parquet_works(read, tmp_path):
+    paths = saved(tmp_path / "a.csv", "k,n\n1,10\n"), saved(tmp_path / "b.csv", "k,c\n1,x\n")
+    joined = read(paths[0], parts=1).map_tables(unchanged).join(read(paths[1]).map_tables(unchanged))
+    with pytest.raises(AssertionError, match=re.escape("add map_tables(lambda table: table)")):
+        joined.write("out", output_format="parquet")
+    files = joined.map_tables(lambda table: table).write("out", output_format="parquet")
+    assert table_in(files).to_pylist() == [{"k": 1, "n": 10, "c": "x"}]
 
 
 @in_cluster

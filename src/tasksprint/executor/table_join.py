@@ -6,12 +6,15 @@ pyarrow joins the pieces of each bucket (see `collection_buckets`). This module 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 import pyarrow
 from pyarrow import compute, types
 
+from tasksprint.apps.inputs.tables.column_types import Misfit, widened
+from tasksprint.apps.inputs.tables.declaring import name_of
 from tasksprint.apps.mapreduce.join_keys import mismatch
 from tasksprint.executor.collection_buckets import BUCKETS_MAX, bucket_count, concatenated, packed, split, unpacked
 
@@ -30,7 +33,7 @@ class TableJoin:
             if not table.num_columns:
                 continue
             table = table.set_column(0, table.column_names[0], _comparable(table.column(0)))
-            pieces = dict(split(table, table.columns[:1], bucket_count()))
+            pieces = dict(split(table, [_hashable(table.column(0))], bucket_count()))
             pieces.setdefault(0, table.slice(0, 0))  # The sides meet in this bucket even if their key types differ.
             yield from ((number, packed(piece, side + NO_ROWS * (not len(table)))) for number, piece in pieces.items())
 
@@ -42,14 +45,46 @@ class TableJoin:
         if not all(sides):
             return
         left, right = (concatenated(each).combine_chunks() for each in sides)
+        left, right = _for_keys_of(left, right), _for_keys_of(right, left)
         if pieces[0] and pieces[1] and left.field(0).type != right.field(0).type:
-            raise TypeError(mismatch(*(f"{each.field(0).name!r} has {each.field(0).type}" for each in (left, right))))
+            raise TypeError(_mismatch(left.field(0), right.field(0)))
         found = False
         for joined in filter(len, _matches(left, right) if len(left) and len(right) else ()):
             found = True
             yield joined
         if not found:
             yield _side_by_side(left.slice(0, 0), right.slice(0, 0)).schema
+
+
+def _whole(floats: Any) -> Any:
+    """Return the integer that each float equals, or null."""
+    integers = floats.cast(pyarrow.int64(), safe=False)
+    is_equal = compute.equal(integers.cast(floats.type, safe=False), floats)
+    is_equal = compute.and_(is_equal, compute.less(floats, 2.0**63))  # Some processors give the largest integer.
+    return compute.if_else(is_equal, integers, pyarrow.nulls(1, pyarrow.int64())[0])
+
+
+def _hashable(keys: Any) -> Any:
+    """Return keys that put a float into the bucket of the integer that it equals."""
+    if keys.type != pyarrow.float64():
+        return keys
+    return compute.coalesce(_whole(keys).cast(pyarrow.string()), keys.cast(pyarrow.string()))
+
+
+def _for_keys_of(table: Any, other: Any) -> Any:
+    """Turn floats into integers if the other side has those. Floats could not tell large integers apart."""
+    if (table.field(0).type, other.field(0).type) != (pyarrow.float64(), pyarrow.int64()):
+        return table
+    keys = _whole(table.column(0))
+    return table.set_column(0, table.column_names[0], keys).filter(keys.is_valid())
+
+
+def _mismatch(*fields: Any) -> str:
+    kinds, wider = [each.type for each in fields], ""
+    with suppress(Misfit):
+        wider = name_of(widened(kinds))
+    sides = " and ".join(f"{each.name!r} has {name_of(each.type)}" for each in fields)
+    return mismatch(sides, list(map(name_of, kinds)), wider)
 
 
 def _matches(left: Any, right: Any) -> Iterator[Any]:

@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 import numbers
-from collections.abc import Iterable, Iterator
-from datetime import datetime
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import date, datetime
 from itertools import combinations
 from typing import Any
 
 TYPES_MAX = 8  # A task reports at most this many types for a side, and a side with so many is not compared.
-_NAMES = {int: "int64", float: "float64", str: "string"}
+_NAMES = {int: "int64", float: "float64", str: "string", bool: "bool", date: "date32"}
+_TIMESTAMPS = {"timestamp": "timestamp[us]", "timestamp with a time zone": "timestamp[us, tz=UTC]"}
 
-Note = tuple[int, str, str]  # A side, a class of keys that may be equal, and a description of one such key.
+# A side, a class of keys that may be equal, and one such key: the type to declare for it or "", and its `repr`.
+Note = tuple[int, str, str, str]
 
 
 class KeyTypes:
     """The types of the keys on each side of a join."""
 
     def __init__(self) -> None:
-        self._sides: dict[int, dict[str, str]] = {}
+        self._sides: dict[int, dict[str, tuple[str, str]]] = {}
         self._last: tuple[int, type] | None = None
 
     def watching(self, side: int, pairs: Iterable[tuple[Any, Any]]) -> Iterator[tuple[Any, Any]]:
@@ -28,11 +30,11 @@ class KeyTypes:
                 self._last = (side, type(key)) if type(key) in _NAMES else None
                 found, family = self._sides.setdefault(side, {}), _family(key)
                 if family and family not in found and len(found) < TYPES_MAX:
-                    found[family] = f"{_NAMES.get(type(key), family)}, such as {key!r:.40}"
+                    found[family] = _NAMES.get(type(key)) or _TIMESTAMPS.get(family, ""), f"{key!r:.40}"
             yield key, value
 
     def notes(self) -> list[Note]:
-        return [(side, *each) for side, found in self._sides.items() for each in found.items()]
+        return [(side, family, *key) for side, found in self._sides.items() for family, key in found.items()]
 
 
 def _family(key: Any) -> str:
@@ -51,18 +53,30 @@ def _family(key: Any) -> str:
 
 def mismatches(notes: Iterable[Note]) -> list[str]:
     """Return a warning if no key of one side can equal a key of another."""
-    sides: dict[int, dict[str, str]] = {}
-    for side, family, described in notes:
-        sides.setdefault(side, {}).setdefault(family, described)
-    return [
-        mismatch(f"input {one + 1} has {min(left.values())},", f"input {other + 1} has {min(right.values())}")
-        for (one, left), (other, right) in combinations(sorted(sides.items()), 2)
-        if not left.keys() & right.keys() and max(len(left), len(right)) < TYPES_MAX
-    ][:1]
+    sides: dict[int, dict[str, tuple[str, str]]] = {}
+    for side, family, kind, key in notes:
+        described = f"input {side + 1} has {kind or family}, such as {key}"
+        sides.setdefault(side, {}).setdefault(family, (kind, described))
+    for left, right in combinations((sides[side] for side in sorted(sides)), 2):
+        if not left.keys() & right.keys() and max(len(left), len(right)) < TYPES_MAX:
+            kinds, (one, other) = zip(min(left.values()), min(right.values()), strict=True)
+            return [mismatch(f"{one}, and {other}", kinds)]
+    return []
 
 
-def mismatch(left: str, right: str) -> str:
-    return (
-        f"the keys of a join must have one type, or nothing matches, but {left} and {right}: convert them in your "
-        "function, declare both as 'string' in the `columns` of tables, or give the bundled join --set as_text=true"
-    )
+def mismatch(sides: str, kinds: Sequence[str], wider: str = "") -> str:
+    """Return the message about keys of two types. `wider` names a type that holds both, if the caller knows one.
+
+    Text is the last resort, because equal values can be written in several ways.
+    """
+    first, last = sorted(kinds, key=lambda kind: (kind != "string", kind))
+    is_convertible = first == "string" or (first == "date32" and last.startswith("timestamp") and "tz=" not in last)
+    way = "convert one side in your function"
+    if common := wider or (last if is_convertible else ""):
+        way = f"declare both as {common!r} in the `columns` of tables, or {way}"
+    if first == "string":
+        way += (
+            ". If some keys cannot be converted, compare all as text, in which 01 differs from 1: declare them as "
+            "'string', or give the bundled join --set as_text=true"
+        )
+    return f"the keys of a join must have one type, but {sides}: {way}"

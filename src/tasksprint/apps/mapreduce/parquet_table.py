@@ -240,10 +240,13 @@ def _refuse(key: Any, value: Any, field: Any) -> NoReturn:
             "has bytes that are not valid UTF-8, which Parquet does not allow in text: set the input's "
             "--encoding, yield text.encode(errors='surrogateescape'), or choose another --output-format",
         )
+    of_join = ". To write the columns of a join of tables, add map_tables(lambda table: table) after it"
     raise Unwritable(
         key,
         f"has a value that the Parquet column {field.name!r} of type {field.type} cannot hold: give values of one type "
-        "in a column and in a list, or choose another --output-format",
+        "in a column and in a list, or choose another --output-format"
+        + of_join
+        * (field.name == "value" and type(value) is list and len(value) == 2),
     )
 
 
