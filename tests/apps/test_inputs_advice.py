@@ -1,8 +1,14 @@
 """Each message about an input that names an option: with that option, the whole input is read without a message."""
 
+import os
+import re
+
 import pytest
 from tests.apps.reading import read, saved
 
+from tasksprint.apps.inputs import csv_rows, stores
+from tasksprint.apps.inputs.listing import InputError
+from tasksprint.apps.mapreduce import command
 from tasksprint.sdk import TaskFailed
 
 ROWS = [{"a": "1", "b": "x"}, {"a": "2", "b": "y"}]
@@ -43,13 +49,15 @@ CASES = [
     ),
     ({"t.jsonl": "[\n1,\n2\n]\n"}, "--input-format json reads one array", {"input_format": "json"}, [1, 2]),
     ({"t.csv": "a,b\n1,x\n", "_u.csv": "a,b\n2,y\n"}, "--include-hidden", {"include_hidden": True}, ROWS[::-1]),
+    ({"a.txt": "x\n", "b": "\0\2\3\n"}, "--encoding reads such files", {"encoding": "utf-8"}, ["x", "\0\2\3"]),
+    ({"t.csv": "a,b\n1,x\n2,y\n".encode("utf-32-le")}, "name its encoding with", {"encoding": "utf-32-le"}, ROWS),
 ]
 
 
 def message_about(path, **options):
     try:
         return " ".join(read(path, **options).warnings)
-    except TaskFailed as error:
+    except (TaskFailed, InputError) as error:
         return str(error)
 
 
@@ -73,3 +81,58 @@ def test_a_long_cell_is_read_with_more_memory(tmp_path):
     path = saved(tmp_path / "t.txt", "x" * 3_000_000 + "\n")
     assert "--memory" in message_about(path, limit=1 << 20)
     assert read(path, limit=4 << 20)[:2] == (["x" * 3_000_000], [])
+
+
+def test_a_link_to_a_directory_is_read_if_it_is_named(tmp_path):
+    saved(tmp_path / "in" / "a.txt", "x\n")
+    (link := tmp_path / "in" / "more").symlink_to(saved(tmp_path / "other" / "b.txt", "y\n").parent)
+    assert f"{link}, which is a link to a directory: name it as an input" in message_about(link.parent)
+    assert read(link.parent, link)[:2] == (["x", "y"], [])
+    assert read(link, link.parent)[:2] == (["y", "x"], [])
+
+
+def test_a_remote_file_with_a_long_row_is_read_with_the_advised_split(tmp_path, monkeypatch):
+    pytest.importorskip("fsspec")
+    monkeypatch.setattr(csv_rows, "REMOTE_REACH_BYTES", 20_000)
+    path = saved(tmp_path / "t.csv", "a,b\n" + "0,0\n" * 300 + '1,"' + ("x" * 99 + "\n") * 11_000 + '"\n4,5\n')
+    mib = int(re.search(r"use --split (\d+)", message_about(f"file://{path}", split=1 << 20))[1])
+    assert read(f"file://{path}", split=mib << 20)[:2] == (read(path).items, [])
+
+
+@pytest.mark.parametrize("variable", ["AWS_PROFILE", "AWS_ACCESS_KEY_ID"])
+def test_a_store_is_read_with_the_advised_variable(tmp_path, monkeypatch, variable):
+    local = pytest.importorskip("fsspec.implementations.local").LocalFileSystem
+    info = local.info
+
+    def guarded(self, path, **options):
+        if variable not in os.environ:
+            raise type("NoCredentialsError", (Exception,), {})
+        return info(self, path, **options)
+
+    url = f"file://{saved(tmp_path / 't.txt', 'x')}"
+    monkeypatch.setattr(local, "info", guarded)
+    for name in variable, stores.CALLERS_VARIABLES:
+        monkeypatch.delenv(name, raising=False)
+    assert variable in message_about(url)
+    monkeypatch.setenv(variable, "test")
+    assert read(url)[:2] == (["x"], [])
+
+
+def test_mixed_formats_are_read_with_a_pattern_or_one_format(tmp_path):
+    def warnings(path, **options):
+        return command.arguments([str(path)], job=command.find_job("distinct"), **options)["io"]["warnings"]
+
+    saved(tmp_path / "a.csv", "a,b\n1,x\n")
+    saved(tmp_path / "b.txt", "a,b\n2,y\n")
+    assert "choose the files with a pattern, or name one --input-format" in warnings(tmp_path)[0]
+    assert not warnings(tmp_path / "*.csv") and read(tmp_path / "*.csv")[:2] == (ROWS[:1], [])
+    assert not warnings(tmp_path, input_format="csv") and read(tmp_path, input_format="csv")[:2] == (ROWS, [])
+
+
+@pytest.mark.integration
+def test_a_job_reads_mixed_formats_with_one_format(run, tmp_path):
+    saved(tmp_path / "in" / "a.csv", "a,b\n1,x\n")
+    saved(tmp_path / "in" / "b.txt", "a,b\n2,y\n")
+    job = "def map(row):\n    yield row, None\n"
+    assert "give them all one --input-format" in run(job, "in")[0]["warnings"][0]
+    assert run(job, "in", input_format="csv")[0] == {"records": 2, "skipped": 0}

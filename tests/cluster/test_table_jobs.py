@@ -3,6 +3,8 @@
 import csv
 import operator
 import random
+import subprocess
+import sys
 from collections import Counter
 
 import pytest
@@ -87,3 +89,13 @@ def test_null_keys_match_nothing_and_empty_ones_get_a_warning(ex, tmp_path):
     side = ex.read(tmp_path / "t.jsonl").map_tables(lambda table: table)
     with pytest.warns(InputWarning, match="the join's key 'k' has empty strings"):
         assert list(side.join(side)) == [("", (2, 2))]
+
+
+def test_the_command_line_names_missing_words(tmp_path):
+    (tmp_path / "t.csv").write_text("name,n\na,9\nb,-\nc,100\nd,?\n")
+    (tmp_path / "job.py").write_text("def map_table(table):\n    return table\n")
+    words = ["run", "mapreduce", "job.py", "t.csv", "--missing=-", "--missing", "?", "--output-format", "parquet"]
+    command = [sys.executable, "-m", "tasksprint", *words, "--output", "out"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 0 and "warning" not in done.stderr.lower(), done.stderr
+    assert parquet.read_table(tmp_path / "out")["n"].to_pylist() == [9, None, 100, None]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import math
 from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator
 from functools import cached_property
@@ -227,7 +228,8 @@ class _Reader:
                 if size > self._reach:
                     raise TaskFailed(
                         f"{self._content.path}, {self._place(self._window, first)}: a row of several lines has "
-                        f"{size:,} bytes, so this remote file cannot be divided among tasks: set --split to its size"
+                        f"{size:,} bytes, so this remote file cannot be divided among tasks: use --split "
+                        f"{math.ceil(self._content.size / 2**20)}"
                     )
 
     def _rows(self, reader: Any) -> list[list[str]]:

@@ -39,6 +39,8 @@ class Selection:
         self._repeated = 0
         self._notes: list[str] = []
         self._links: dict[str, str] = {}  # The target of each symbolic link to a file.
+        self._linked_folders: list[str] = []  # The symbolic links to directories that a listing has skipped.
+        self._named: set[str] = set()  # The inputs, as absolute paths.
         self._picked: dict[str, list[str]] = {}  # The files of the inputs, by the directory that may be their table's.
         self._partitions: dict[str, None] = {}  # The names of partition directories, in order of appearance.
 
@@ -47,6 +49,7 @@ class Selection:
 
         A file that an earlier input of the same `group` included is omitted.
         """
+        self._named.add(os.path.abspath(path))
         hidden_before = len(self._hidden)
         found = {_path_of(entry): entry for entry in (self._remote(path) if "://" in path else self._local(path))}
         self._check_tables(path, list(found), list(islice(reversed(self._hidden), len(self._hidden) - hidden_before)))
@@ -80,6 +83,11 @@ class Selection:
         for number, (folder, paths) in enumerate(self._picked.items()):
             if number < PROBED_REMOTE_FOLDERS or "://" not in folder:
                 found += lake_tables.table_warnings(folder, paths)
+        found += [
+            f"skipped {path}, which is a link to a directory: name it as an input to read it"
+            for path in self._linked_folders
+            if path not in self._named
+        ]
         return Warnings([*found, *self._notes, *self._link_warnings()]).messages()
 
     def _link_warnings(self) -> Iterator[str]:
@@ -116,7 +124,7 @@ class Selection:
         if os.path.isfile(path):
             self._links[path] = os.path.realpath(path)
         elif os.path.isdir(path):
-            self._notes.append(f"skipped {path}, which is a link to a directory: name it as an input to read it")
+            self._linked_folders.append(path)
         elif os.path.exists(path):
             self._notes.append(f"skipped {path}, which is a pipe, a socket or a device, and not a file")
         else:
