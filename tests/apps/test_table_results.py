@@ -51,6 +51,40 @@ def test_parquet_output_has_the_types_of_the_table(run, read, tmp_path, monkeypa
     assert table_in(read(path).map_tables(lambda it: it[:kept]).write("out", output_format="parquet")).equals(wanted)
 
 
+def stored_table():
+    """Return a table with fields that a function gets in another form."""
+    sizes = pyarrow.DictionaryArray.from_arrays(pyarrow.array([2, 0, None], "int8"), ["S", "M", "L"], ordered=True)
+    columns = {"size": sizes, "nothing": pyarrow.nulls(3), "id": [1, 2, 3]}
+    if int(pyarrow.__version__.partition(".")[0]) >= 21:  # Earlier releases cannot write views.
+        columns["view"] = pyarrow.array(["a", None, "b"], pyarrow.string_view())
+    table = pyarrow.table(columns)
+    return table.cast(table.schema.set(2, table.field("id").with_nullable(False)))
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
+@pytest.mark.parametrize(("stored", "first"), [(3, 0), (3, 1), (0, 0)])
+def test_a_copy_has_the_fields_of_its_source(run, tmp_path, stored, first):
+    parquet.write_table(stored_table()[:stored], path := tmp_path / "t.parquet", row_group_size=2)
+    job = f"def map_table(table):\n    assert table['size'].type == 'string'\n    return table[{first}:]\n"
+    found, wanted = table_in(run(job, path, output_format="parquet")[1]), parquet.read_table(path)[first:]
+    assert (found.schema, found.to_pylist()) == (wanted.schema, wanted.to_pylist())
+    assert not stored or found["size"].chunk(0).dictionary.to_pylist() == ["S", "M", "L"]
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
+def test_changed_and_declared_columns_do_not_get_the_fields_of_their_source(read, tmp_path):
+    parquet.write_table(stored_table(), path := tmp_path / "t.parquet")
+    changed = {"size": ["XL"], "nothing": ["x"], "id": pyarrow.nulls(1, "int64")}
+    both = read(path).map_tables(lambda table: [table, pyarrow.table(changed)], list(changed))
+    found = table_in(both.write("out", output_format="parquet"))
+    assert found.schema == pyarrow.table(changed).schema
+    assert found.to_pydict() == {"size": ["L", "S", None, "XL"], "nothing": [None] * 3 + ["x"], "id": [1, 2, 3, None]}
+    declared = read(path).map_tables(unchanged, {"size": str, "nothing": str})
+    assert table_in(declared.write("out", output_format="parquet")).schema.types == [pyarrow.string()] * 2
+
+
 @in_cluster
 @pytest.mark.usefixtures("compiled")
 def test_tables_and_pairs_with_different_types_share_one_file(run, tmp_path):

@@ -16,6 +16,7 @@ class Block:
     place: Callable[[int], str]  # Describes the location of item n in the file, for messages.
     bad: Iterable[str] = ()  # An error message for each record that could not be parsed.
     is_table: bool = False  # True if the item is an Arrow table, which is too much to skip as a bad record.
+    stored: Any = None  # The `StoredFields` of a table that comes from Parquet, if the output is Parquet too.
 
 
 class JsonLine(NamedTuple):

@@ -284,6 +284,7 @@ class MapReduceNode(Node):
                 skipped += 1
                 self.log(f"skipped {message}")
             function, start, items = mapping(source), 0, block.items
+            task_state().stored = block.stored
             if code.batch and items:
                 items = [items]
             while start < len(items):

@@ -10,11 +10,11 @@ from itertools import repeat
 from typing import Any
 
 import pyarrow
-from pyarrow import compute, types
+from pyarrow import compute
 
 from tasksprint.apps.inputs.notices import warn
 from tasksprint.apps.inputs.parquet import in_microseconds
-from tasksprint.apps.inputs.tables.column_types import is_string, texts
+from tasksprint.apps.inputs.tables.column_types import is_string, texts, without_views
 
 ROWS = 10_000  # How many rows are converted to Python objects at once.
 
@@ -65,21 +65,8 @@ def _as_table(value: Any) -> Any:
         return pyarrow.Table.from_pandas(frame.reset_index(named) if named else frame, preserve_index=False)
     value = value.to_frame() if hasattr(type(value), "to_frame") else value
     table = value if type(value) is pyarrow.Table else pyarrow.table(value)
-    plain = pyarrow.schema([each.with_type(_without_views(each.type)) for each in table.schema], table.schema.metadata)
+    plain = pyarrow.schema([each.with_type(without_views(each.type)) for each in table.schema], table.schema.metadata)
     return table if plain == table.schema else table.cast(plain)
-
-
-def _without_views(kind: Any) -> Any:
-    """Replace the string types of Polars, for which pyarrow lacks many operations."""
-    if types.is_string_view(kind) or types.is_binary_view(kind):
-        return pyarrow.large_string() if types.is_string_view(kind) else pyarrow.large_binary()
-    if types.is_dictionary(kind):
-        return pyarrow.dictionary(kind.index_type, _without_views(kind.value_type), kind.ordered)
-    if types.is_large_list(kind):
-        return pyarrow.large_list(kind.value_field.with_type(_without_views(kind.value_type)))
-    if types.is_struct(kind):
-        return pyarrow.struct([each.with_type(_without_views(each.type)) for each in kind])
-    return kind
 
 
 def joinable(results: Iterable[Any]) -> Iterator[Any]:

@@ -17,6 +17,7 @@ from typing import IO, Any, Protocol
 from tasksprint.apps.inputs.parquet import arrow
 from tasksprint.apps.mapreduce import csv_table, parquet_table
 from tasksprint.apps.mapreduce.functions import Pairs
+from tasksprint.apps.mapreduce.task_state import task_state
 from tasksprint.apps.mapreduce.writing import Batches, Caveats, MessageOutput, Warn, WriteOptions, parsed
 from tasksprint.native.extensions import unpacker
 from tasksprint.native.lines import pairs_of
@@ -65,6 +66,7 @@ class Spool(MessageOutput):
                 and type(key).__module__ == "pyarrow.lib"
                 and (table := parquet_table.table_in(key)) is not None
             ):
+                table = stored.restored(table) if (stored := task_state().stored) else table
                 self._file.writelines(map(pack, parquet_table.streams_of(table)))
                 count += len(table)
             else:

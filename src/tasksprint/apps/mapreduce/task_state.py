@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from typing import Any
 
 from tasksprint.apps.mapreduce.join_keys import KeyTypes
 
@@ -13,6 +14,7 @@ class TaskState:
     input_bytes: int | None = None  # The estimated size of the job's tables. Jobs before release 0.5 lack it.
     key_types: KeyTypes = field(default_factory=KeyTypes)
     has_tried_batches: bool = False  # Whether the task has tested that the size of a batch does not matter.
+    stored: Any = None  # The `Block.stored` of the block that is being mapped.
 
 
 STATE: ContextVar[TaskState] = ContextVar("task_state")

@@ -80,6 +80,19 @@ def _plain(kind: Any) -> Any:
     return STRING if types.is_large_string(kind) or types.is_string_view(kind) else kind
 
 
+def without_views(kind: Any) -> Any:
+    """Replace the string types of Polars, for which pyarrow lacks many operations."""
+    if types.is_string_view(kind) or types.is_binary_view(kind):
+        return pyarrow.large_string() if types.is_string_view(kind) else pyarrow.large_binary()
+    if types.is_dictionary(kind):
+        return pyarrow.dictionary(kind.index_type, without_views(kind.value_type), kind.ordered)
+    if types.is_large_list(kind):
+        return pyarrow.large_list(kind.value_field.with_type(without_views(kind.value_type)))
+    if types.is_struct(kind):
+        return pyarrow.struct([each.with_type(without_views(each.type)) for each in kind])
+    return kind
+
+
 def type_of_text(column: Any) -> Any:
     """Return the first type that holds all cells of a column of strings, in which empty cells are null."""
     if column.null_count == len(column):

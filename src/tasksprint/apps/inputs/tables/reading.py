@@ -13,7 +13,7 @@ from tasksprint.apps.inputs.content import ENDLESS, Content, Warn, open_content
 from tasksprint.apps.inputs.items import format_in, item_blocks
 from tasksprint.apps.inputs.naming import TABLE_TEXT_FORMATS, without_query
 from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.parquet import parquet_tables
+from tasksprint.apps.inputs.parquet import parquet_schema, parquet_tables
 from tasksprint.apps.inputs.partitions import partition_values
 from tasksprint.apps.inputs.plan import Range
 from tasksprint.apps.inputs.ranges import shown_path
@@ -29,6 +29,7 @@ from tasksprint.apps.inputs.tables.column_types import (
 from tasksprint.apps.inputs.tables.declaring import advice, missing_advice
 from tasksprint.apps.inputs.tables.doubts import doubt_about
 from tasksprint.apps.inputs.tables.parsing import Irregular, Parsed, csv_tables, json_tables
+from tasksprint.apps.inputs.tables.stored_fields import StoredFields
 from tasksprint.sdk import TaskFailed
 
 TABLE_BYTES = 8 << 20  # A table is passed on when it has this size. Larger ones leave fewer pairs to combine.
@@ -39,18 +40,25 @@ JUDGED_CELLS = 1_000  # The type of a column that is empty in the sample is judg
 def table_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn, outline: bool = False) -> Iterator[Block]:
     """Yield the rows in a range of a file like `item_blocks`, in blocks whose only item is a table that has rows.
 
-    With `outline`, a file's first range yields the schema if it has no rows (see `returned_tables.applied`).
+    `outline` is for Parquet output. With it, a file's first range yields the schema if it has no rows (see
+    `returned_tables.applied`), and the blocks of a Parquet file have its stored fields.
     """
     pyarrow.set_cpu_count(1)  # A task has one core, and threads would make the order of groups vary between attempts.
     tables: list[Any] = []
     size = read = rows = 0
+    reader = _Reader(listed, options, limit, warn)
+
+    def stored() -> StoredFields | None:
+        pieces, reader.stored = reader.stored, []
+        return StoredFields(reader.schema, pieces) if outline and pieces else None
 
     def block() -> Block:
         place = f"rows {rows + 1:,} to {rows + sum(map(len, tables)):,}"
         place += f" after byte {listed.begin:,}" if listed.begin else ""
-        return Block([pyarrow.concat_tables(tables)] if tables else [], read, lambda _: place, is_table=True)
+        items = [pyarrow.concat_tables(tables)] if tables else []
+        return Block(items, read, lambda _: place, is_table=True, stored=stored())
 
-    for part in _Reader(listed, options, limit, warn).blocks():
+    for part in reader.blocks():
         yield Block([], 0, str, part.bad)
         tables += filter(len, part.items)
         size, read = size + sum(table.nbytes for table in part.items), read + part.read
@@ -59,7 +67,19 @@ def table_blocks(listed: Range, options: ReadOptions, limit: int, warn: Warn, ou
             tables, size, read, rows = [], 0, 0, rows + sum(map(len, tables))
     yield block()
     if outline and not (listed.begin or rows or tables):
-        yield Block([TableSchema.decoded(options.schema).fields], 0, str, is_table=True)
+        with open_content(listed) as content:
+            if format_in(content, options) == "parquet" and content.span[1]:
+                reader.stored = [pyarrow.Table.from_batches([], parquet_schema(content))]
+        yield Block([reader.schema.fields], 0, str, is_table=True, stored=stored())
+
+
+def _without_rows(table: Any) -> Any:
+    """Return a table's fields and dictionaries. Unlike a slice, this does not keep the other columns in memory."""
+    columns = [
+        column[:0] if pyarrow.types.is_dictionary(column.type) else pyarrow.chunked_array([], column.type)
+        for column in table.columns
+    ]
+    return pyarrow.Table.from_arrays(columns, schema=table.schema)
 
 
 class _Reader:
@@ -67,14 +87,17 @@ class _Reader:
 
     def __init__(self, listed: Range, options: ReadOptions, limit: int, warn: Warn) -> None:
         self._listed, self._options, self._limit, self._warn = listed, options, limit, warn
-        self._schema, self._path = TableSchema.decoded(options.schema), shown_path(listed.path)
-        self._form, self._unseen = "", self._schema.unseen
+        self.schema, self._path = TableSchema.decoded(options.schema), shown_path(listed.path)
+        self._form, self._unseen = "", self.schema.unseen
         self._rows = self._read = 0  # What pyarrow has delivered.
+        self.stored: list[Any] = []  # Tables without rows that have the fields and dictionaries of a Parquet file.
 
     def blocks(self) -> Iterator[Block]:
         with suppress(Irregular), open_content(self._listed, self._warn) as content:
             self._form = format_in(content, self._options)
             for table, position in self._parsed(content):
+                if self._form == "parquet":
+                    self.stored.append(_without_rows(table))
                 block = Block([self._conformed(table)], content.progress(position), str)
                 self._rows, self._read = self._rows + len(table), self._read + block.read
                 yield block
@@ -87,7 +110,7 @@ class _Reader:
             yield from self._from_rows(block, rows, len(block.items))
 
     def _parsed(self, content: Content) -> Iterable[Parsed]:
-        schema = self._schema
+        schema = self.schema
         if self._options.shape is not None and self._form != "lines" and content.span[0] == 0:
             self._options.shape.check_format(self._path, self._form, self._warn)
         if self._form == "parquet":
@@ -112,7 +135,7 @@ class _Reader:
                 raise Irregular
         self._check_names(found, table.schema if self._form == "parquet" else ())
         columns = []
-        for field in self._schema.fields:
+        for field in self.schema.fields:
             column = found[field.name] if field.name in found else pyarrow.nulls(len(table))
             try:
                 columns.append(converted(column, field.type, **self._rules(field)))
@@ -121,16 +144,14 @@ class _Reader:
                     raise Irregular from None
                 better = STRING
                 with suppress(Misfit):
-                    better = (
-                        widened([column.type, field.type]) if field.name not in self._schema.unseen else column.type
-                    )
+                    better = widened([column.type, field.type]) if field.name not in self.schema.unseen else column.type
                 raise TaskFailed(
                     f"{self._path} has values of type {column.type} {self._misfit(field, better)}"
                 ) from None
         return self._table(columns)
 
     def _rules(self, field: Any) -> dict[str, Any]:
-        is_declared = field.name in self._schema.declared
+        is_declared = field.name in self.schema.declared
         return {
             "is_text": self._form in TABLE_TEXT_FORMATS,
             "is_declared": is_declared,
@@ -138,7 +159,7 @@ class _Reader:
         }
 
     def _table(self, columns: list[Any]) -> Any:
-        table = pyarrow.Table.from_arrays(columns, schema=self._schema.fields)
+        table = pyarrow.Table.from_arrays(columns, schema=self.schema.fields)
         for name in self._unseen if self._form in TABLE_TEXT_FORMATS else ():
             cells = table[name].unique()[:JUDGED_CELLS].to_pylist()
             if doubt := doubt_about([each for each in cells if each and each not in self._options.missing], STRING):
@@ -146,7 +167,7 @@ class _Reader:
                 words = f"{missing_advice(doubt.words)}, and " if doubt.words else ""
                 self._warn(
                     f"{self._path}: the column {name!r} is text, because a sample of the input has no value in it: "
-                    f"{words}{advice(self._schema.declaration, {name: doubt.better})}"
+                    f"{words}{advice(self.schema.declaration, {name: doubt.better})}"
                 )
         return table
 
@@ -168,7 +189,7 @@ class _Reader:
             raise Misfit("is not a row with named columns")
         columns = []
         self._check_names(set().union(*rows))
-        for field in self._schema.fields:
+        for field in self.schema.fields:
             values = [row.get(field.name) for row in rows]
             try:
                 columns.append(from_values(values, field.type, **self._rules(field)))
@@ -188,17 +209,17 @@ class _Reader:
         )
 
     def _misfit(self, field: Any, better: Any, other_way: str = "") -> str:
-        origin = "as declared" if field.name in self._schema.declared else "judging by a sample of the input"
-        way = advice(self._schema.declaration, {field.name: better})
+        origin = "as declared" if field.name in self.schema.declared else "judging by a sample of the input"
+        way = advice(self.schema.declaration, {field.name: better})
         return f"in the column {field.name!r}, which has the type {field.type} {origin}: {other_way}{way}"
 
     def _check_names(self, found: Iterable[Any], stored: Iterable[Any] = ()) -> None:
-        names, has = self._schema.fields.names, set(found)
+        names, has = self.schema.fields.names, set(found)
         if self._form in (*TABLE_TEXT_FORMATS, "parquet") and (missing := [name for name in names if name not in has]):
             self._warn(f"{self._path} has no column {missing[0]!r}, so it is empty in the rows of that file")
-        if not self._schema.is_selection and (others := sorted(map(str, has.difference(names)))):
+        if not self.schema.is_selection and (others := sorted(map(str, has.difference(names)))):
             kinds = dict.fromkeys(others, STRING) | {each.name: each.type for each in stored if each.name in others}
             self._warn(
                 f"{self._path}: the column {others[0]!r} is left out, because a sample of the input does not have it: "
-                f"{advice(self._schema.declaration, kinds)}"
+                f"{advice(self.schema.declaration, kinds)}"
             )
