@@ -67,6 +67,7 @@ def generated_csv(source, *, is_regular):
     return "one,two,three\n" + "".join(lines).removesuffix(source.choice(["", "\n"]))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_regular", [True, False])
 @pytest.mark.parametrize("seed", range(12))
 def test_csv_tables_hold_the_rows_of_the_row_reader(tmp_path, monkeypatch, seed, is_regular):
@@ -125,6 +126,7 @@ def test_a_value_outside_the_sample_is_a_bad_record_until_its_type_is_declared(t
     assert table_of(path, {"n": str})["n"][5_000].as_py() == late
 
 
+@pytest.mark.integration
 def test_the_sample_includes_the_end_of_a_large_input(tmp_path):
     path = saved(tmp_path / "t.csv", "n,m\n" + "1234,x\n" * ROWS + "0.5,x\n")
     assert table_of(path, split=300_000).schema.types == [pyarrow.float64(), pyarrow.string()]
@@ -157,6 +159,17 @@ def test_parquet_is_divided_by_row_group(tmp_path):
         tables = tables_of(path, ["text", "n"], split)[0]
         assert len(tables) == count
         assert pyarrow.concat_tables(tables).to_pydict() == table.to_pydict()
+
+
+def test_int96_timestamps_cause_a_warning_only_if_they_lose_nanoseconds(tmp_path):
+    last = datetime.datetime(9999, 12, 31)  # pyarrow's nanoseconds overflow at this date.
+    columns = {"late": [last, None], "whole": pyarrow.array([-1_000, 2_000], "timestamp[ns]")}
+    columns["fine"] = pyarrow.array([1_000, 1_001], "timestamp[ns]")
+    parquet.write_table(pyarrow.table(columns), path := tmp_path / "t.parquet", use_deprecated_int96_timestamps=True)
+    (table,), _, warnings = tables_of(path)
+    assert table["late"].to_pylist() == [last, None]
+    assert warnings == [f"{path}: the times in the column 'fine' are cut to whole microseconds"]
+    assert tables_of(path, ["late", "whole"])[2] == []
 
 
 @pytest.mark.parametrize("suffix", ["parquet", "csv"])
@@ -203,6 +216,7 @@ def test_a_cell_that_could_mislead_another_task_of_a_remote_file_is_refused(tmp_
         tables_of(url, {"b": str}, split=200_000)
 
 
+@pytest.mark.integration
 def test_nullable_columns_of_pandas_stay_exact(tmp_path):
     pandas = pytest.importorskip("pandas")
     frame = pandas.DataFrame({"n": pandas.array([2**60 + 1, None], "Int64"), "m": [1, 2]}, index=["a", "b"])

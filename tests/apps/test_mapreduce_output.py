@@ -121,6 +121,7 @@ def test_csv_rows_read_back(names, data):
     assert ours == csv_rows(files) == wanted
 
 
+@pytest.mark.integration
 @given(in_parts(st.tuples(texts, texts)))
 @quick
 def test_csv_pairs_read_back_below_a_header(parts):
@@ -128,6 +129,7 @@ def test_csv_pairs_read_back_below_a_header(parts):
     assert ours == csv_rows(files) == [{"key": key, "value": value} for part in parts for key, value in part]
 
 
+@pytest.mark.integration
 @given(in_parts(st.fixed_dictionaries({"n": st.none()}, optional={**TYPED, "list": st.lists(decimals, max_size=2)})))
 @quick
 def test_parquet_has_one_schema_and_reads_back(parts):

@@ -10,6 +10,7 @@ def pairs_of(value):
     return list(returned.as_pairs(returned.results_of(value)))
 
 
+@pytest.mark.integration
 def test_a_named_index_of_pandas_is_the_key_and_another_is_dropped():
     frame = pytest.importorskip("pandas").DataFrame({"n": [5, 7, 9], "id": [1, 2, 3]})
     wanted = [(1, 5), (2, 7), (3, 9)]

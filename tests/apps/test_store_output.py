@@ -106,6 +106,7 @@ def test_a_step_that_is_repeated_after_a_failure_at_any_request_publishes_the_re
         assert not error and parts(contents(store)) == NEW and len(contents(store)) == len(NEW) + 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("job", ["new", "another"])
 def test_after_a_kill_at_any_request_neither_readers_nor_later_jobs_see_or_leave_less_than_a_whole_result(store, job):
     later, states = [b"later 0", b"later 1"], []

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
+from itertools import islice
+from typing import IO, Any
 
 from tasksprint.apps.inputs.blocks import Block
 from tasksprint.apps.inputs.content import Content, Warn
@@ -14,6 +15,7 @@ from tasksprint.sdk import TaskFailed
 ROWS = 10_000  # The maximum number of rows in a block.
 TABLE_ROWS = 1 << 17  # The same limit for rows that stay in a table.
 BLOCK_BYTES = 16 << 20  # The approximate uncompressed size of a block.
+CUT = "{}: the times in the column {!r} are cut to whole microseconds"
 
 
 def arrow() -> Any:
@@ -27,18 +29,19 @@ def arrow() -> Any:
 
 
 @contextmanager
-def _opened(content: Content, place: Callable[[], str] = str) -> Iterator[Any]:
-    """Open a Parquet file, and turn the errors of reading it into `TaskFailed`."""
+def _opened(content: Content, place: Callable[[], str] = str) -> Iterator[tuple[Any, IO[bytes]]]:
+    """Yield a `ParquetFile` and its source, and turn the errors of reading it into `TaskFailed`."""
     pyarrow = arrow()
     try:
-        yield pyarrow.parquet.ParquetFile(
-            content.seekable_file(),
+        file = pyarrow.parquet.ParquetFile(
+            source := content.seekable_file(),
             page_checksum_verification=True,
             pre_buffer=False,
             # Read INT96 timestamps as microseconds. As nanoseconds, dates such as 9999-12-31 from Spark would silently
             # overflow.
             coerce_int96_timestamp_unit="us",
         )
+        yield file, source
     except MemoryError:
         raise
     except (pyarrow.ArrowException, OSError, ValueError, OverflowError) as error:
@@ -50,10 +53,25 @@ def _batch_rows(file: Any, most: int) -> int:
     return int(max(1, min(most, BLOCK_BYTES * file.metadata.num_rows // max(unpacked, 1))))
 
 
+def _check_int96(file: Any, source: IO[bytes], wanted: list[str], path: str, warn: Warn) -> None:
+    """Warn of the INT96 columns whose first rows have nanoseconds, which reading them as microseconds drops."""
+    leaves = map(file.schema.column, range(len(file.schema)))
+    if names := [each.path for each in leaves if each.physical_type == "INT96" and each.path in wanted]:
+        files = file, arrow().parquet.ParquetFile(source, pre_buffer=False)
+        batches = (each.iter_batches(ROWS, columns=names, use_threads=False) for each in files)
+        for cut, whole in islice(zip(*batches, strict=True), 1):
+            for name in names:
+                pairs = zip(*(each[name].drop_null().cast("int64").to_pylist() for each in (cut, whole)), strict=True)
+                # A larger difference is an overflow of the nanoseconds.
+                if any(0 < abs(nanoseconds - 1_000 * microseconds) < 1_000 for microseconds, nanoseconds in pairs):
+                    warn(CUT.format(path, name))
+
+
 def parquet_blocks(content: Content, size: int, warn: Warn) -> Iterator[Block]:
     """Yield all rows as dicts. The file's `size` is divided among the blocks to report progress."""
     first = 0
-    with _opened(content, lambda: f" after row {first:,}" if first else "") as file:
+    with _opened(content, lambda: f" after row {first:,}" if first else "") as (file, source):
+        _check_int96(file, source, file.schema_arrow.names, content.path, warn)
         for batch in file.iter_batches(_batch_rows(file, ROWS), use_threads=False):
             rows = _rows(in_microseconds(batch, content.path, warn))
             read = size * len(rows) // max(file.metadata.num_rows, 1)
@@ -62,11 +80,11 @@ def parquet_blocks(content: Content, size: int, warn: Warn) -> Iterator[Block]:
 
 
 def parquet_schema(content: Content) -> Any:
-    with _opened(content) as file:
+    with _opened(content) as (file, _):
         return file.schema_arrow
 
 
-def parquet_tables(content: Content, listed: Range, columns: list[str] | None) -> Iterator[tuple[Any, int]]:
+def parquet_tables(content: Content, listed: Range, columns: list[str] | None, warn: Warn) -> Iterator[tuple[Any, int]]:
     """Yield the row groups of this task's range as tables, each with the position that it has reached.
 
     The rows are taken to be spread evenly over the file's bytes, and a group belongs to the range of its first row.
@@ -74,11 +92,13 @@ def parquet_tables(content: Content, listed: Range, columns: list[str] | None) -
     begin, end = content.span
     if not end:
         return
-    with _opened(content) as file:
+    with _opened(content) as (file, source):
         sizes = [file.metadata.row_group(group).num_rows for group in range(file.num_row_groups)]
         names = file.schema_arrow.names
         selected = set(names if columns is None else columns)
         wanted = [name for name in names if name in selected] or names[:1]
+        if not begin:
+            _check_int96(file, source, wanted, content.path, warn)
         rows, total, batch_rows = 0, max(sum(sizes), 1), _batch_rows(file, TABLE_ROWS)
         for group, size in enumerate(sizes):
             if size and begin <= (position := listed.size * rows // total) < end:
@@ -112,7 +132,7 @@ def in_microseconds(batch: Any, path: str, warn: Warn) -> Any:
             try:
                 column = batch.column(number).cast(wanted)
             except pyarrow.ArrowInvalid:
-                warn(f"{path}: the times in the column {field.name!r} are cut to whole microseconds")
+                warn(CUT.format(path, field.name))
                 column = batch.column(number).cast(wanted, safe=False)
             batch = batch.set_column(number, field.with_type(wanted), column)
     return batch

@@ -114,7 +114,8 @@ class _Reader:
         if self._options.shape is not None and self._form != "lines" and content.span[0] == 0:
             self._options.shape.check_format(self._path, self._form, self._warn)
         if self._form == "parquet":
-            return parquet_tables(content, self._listed, schema.fields.names if schema.is_selection else None)
+            columns = schema.fields.names if schema.is_selection else None
+            return parquet_tables(content, self._listed, columns, self._warn)
         if self._form not in (*TABLE_TEXT_FORMATS, "jsonl"):
             raise Irregular
         content.as_text(self._options, self._warn)
