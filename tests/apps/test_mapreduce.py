@@ -19,7 +19,7 @@ from tasksprint.apps.mapreduce import collecting, command, functions, scheduler
 COMBINED = WORDS + "\ncombine = reduce\n"
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("memory", [collecting.VALUE_BYTES * 100, 1 << 26], ids=["spilling", "in memory"])
 @pytest.mark.parametrize("job", [WORDS, COMBINED], ids=["plain", "combined"])
 def test_the_result_does_not_depend_on_splits_parts_or_spilling(run, texts, job, memory, monkeypatch):

@@ -165,7 +165,7 @@ def test_what_release_0_4_left_when_it_was_killed_is_not_read_and_stays_until_it
     assert not publish(URL, "another", OLD, ".csv") and len(contents(store)) == len(OLD) + 1
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize(("text", "written"), [("b\na\n", {"part-00000.txt": b"b\na\n"}), ("", {})])
 def test_a_job_replaces_the_earlier_result(run, store, tmp_path, text, written):
     values, outputs = run("def map(line):\n    yield line, None\n", saved(tmp_path / "x", text), seeds=3)

@@ -55,6 +55,7 @@ def laptop(site, monkeypatch):
     monkeypatch.setenv("TASKSPRINT_HOME", str(site.cluster.folder / "laptop"))
 
 
+@pytest.mark.slow
 def test_an_executor_has_all_its_features(site):
     class Store:
         def echo(self, data):

@@ -17,6 +17,7 @@ def cluster_options():
     return {"clients": 1, "slots": 2}
 
 
+@pytest.mark.slow
 def test_a_later_script_gets_the_calls_but_not_the_steps_of_an_earlier_one(cluster, monkeypatch):
     with cluster.executor(name="shop") as executor:
         executor.submit(abs, -1).result()
