@@ -430,13 +430,14 @@ def test_a_nearly_full_disk_is_reported_before_a_task_starts(tmp_path: Path, mon
         assert is_disk_error(caught.value), "the error must be blamed on the client's disk, not on the task"
 
 
-def test_a_checkpoint_is_logged_immediately(tmp_path: Path) -> None:
-    """A lost result can be recomputed, but a new checkpoint makes other clients drop the previous one."""
+@pytest.mark.parametrize(("attempt", "is_copy"), [(1 << 32 | 1, False), (1, True)], ids=["checkpoint", "copy"])
+def test_a_checkpoint_or_a_copy_is_logged_immediately(tmp_path: Path, attempt: int, is_copy: bool) -> None:
+    """A lost result can be recomputed, but a new checkpoint or saved actor makes the cluster drop the previous one."""
     store = ResultStore(tmp_path / "results", 1_000)
     store.put("job", 7, 1, result(f=made_file(tmp_path, 7, 1, b"result")))
     store.close()  # Close before the batch of log entries is flushed.
     assert recovered_tasks(tmp_path) == {}
     store = ResultStore(tmp_path / "results", 1_000)
-    store.put("job", 7, 1 << 32 | 1, result(f=made_file(tmp_path, 7, 1, b"state")))
+    store.put("job", 7, attempt, result(f=made_file(tmp_path, 7, 1, b"state")), is_copy=is_copy)
     store.close()
     assert list(recovered_tasks(tmp_path)) == ["job"]

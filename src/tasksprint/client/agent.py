@@ -159,7 +159,7 @@ class Agent:
             effects.Serve: lambda effect: self.fetch_server.serve(effect),
             effects.ServeTogether: lambda effect: self.fetch_server.serve_together(effect),
             effects.ServeGone: lambda effect: self.fetch_server.gone(effect),
-            effects.KeepResult: lambda it: self.result_store.put(it.job_id, it.task, it.attempt, it.result, it.packed),
+            effects.KeepResult: self._do_keep,
             effects.DropResult: self._do_drop,
             effects.DropFetched: self._do_drop_fetched,
             effects.DropJob: self._do_drop_job,
@@ -599,6 +599,9 @@ class Agent:
         self.core.restored(effect.job, cached.task, self.cache.get(cached.key, cached.digest, folder), self.now_ms())
 
     # --- Deleting stored data ---
+
+    def _do_keep(self, it: effects.KeepResult) -> None:
+        self.result_store.put(it.job_id, it.task, it.attempt, it.result, it.packed, is_copy=it.is_copy)
 
     def _do_drop(self, effect: effects.DropResult) -> None:
         self.result_store.drop(effect.job_id, effect.task, effect.attempt)

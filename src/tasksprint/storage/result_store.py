@@ -198,7 +198,16 @@ class ResultStore:
             self._recover_log(writer, path)
         self._log = result_log.ResultLog(writer)
 
-    def put(self, job_id: str, task: int, attempt: int, result: Result, packed: bytes | None = None) -> None:
+    def put(
+        self,
+        job_id: str,
+        task: int,
+        attempt: int,
+        result: Result,
+        packed: bytes | None = None,
+        *,
+        is_copy: bool = False,
+    ) -> None:
         """Store a result. The store may then spill its values, and `drop` removes its files.
 
         A small result is passed as `packed`, and is only written to the log.
@@ -213,8 +222,9 @@ class ResultStore:
         logged = _logged(result, self._root)
         if logged is not None:
             self._log.add(job_id, (result_log.LARGE, result_id, logged), result.size)
-            if is_checkpoint(attempt):
-                # Flush now, because the cluster drops the previous checkpoint as soon as two clients have the new one.
+            if is_checkpoint(attempt) or is_copy:
+                # Flush now. As soon as two clients have a checkpoint or an actor's state, the cluster drops the
+                # previous one.
                 self._log.flush()
         if self.memory > self._limit:
             self._spill()

@@ -402,6 +402,14 @@ def test_latest_progress_is_sent_once_with_the_next_heartbeat(
     assert progress_sent() == [[]], "progress from the expired session is discarded"
 
 
+def test_the_store_is_told_which_results_are_copies() -> None:
+    harness = ClientHarness()
+    harness.join(assign(1))
+    harness.finish(*harness.run(), result())
+    harness.client.copied((JOB, 2, 1), result(), harness.now)
+    assert [(each.task, each.is_copy) for each in harness.take(effects.KeepResult)] == [(1, False), (2, True)]
+
+
 def test_a_fetch_of_a_lost_result_is_refused_at_once() -> None:
     """The requester may have asked for the holders before the loss was in the log."""
     harness = ClientHarness()

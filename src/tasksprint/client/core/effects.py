@@ -237,6 +237,7 @@ class KeepResult(BaseEffect, frozen=True, gc=False):
     attempt: int
     result: Result
     packed: bytes | None = None
+    is_copy: bool = False  # Whether another client has computed it.
 
 
 class DropResult(BaseEffect, frozen=True, gc=False):

@@ -125,13 +125,13 @@ class ResultTable:
         held = self._jobs.get(job)
         return held is not None and held.results.get(result_key(task, attempt)) is not None
 
-    def keep(self, attempt_id: AttemptId, result: Result) -> None:
+    def keep(self, attempt_id: AttemptId, result: Result, *, is_copy: bool = False) -> None:
         job, task, attempt = attempt_id
         held, packed = self._jobs[job], pack_small(result)
         held.lost.discard((task, attempt))
         held.results.put(result_key(task, attempt), result if packed is None else packed)
         self._last = _Unpacked(attempt_id, result)
-        self._effects.append(effects.KeepResult(job, held.job_id, task, attempt, result, packed))
+        self._effects.append(effects.KeepResult(job, held.job_id, task, attempt, result, packed, is_copy))
 
     def copied(self, attempt_id: AttemptId, result: Result | str, kind: str = "") -> Copied | NotCopied:
         """Store a result copied from another client, and return the report for the coordinators.
@@ -141,7 +141,7 @@ class ResultTable:
         if isinstance(result, str):
             return NotCopied(*attempt_id, result, kind)
         if not self.has(*attempt_id):
-            self.keep(attempt_id, result)
+            self.keep(attempt_id, result, is_copy=True)
         job, task, attempt = attempt_id
         for pruned_job, wanted in self._to_prune:
             if pruned_job == job:
