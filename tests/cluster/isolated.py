@@ -26,6 +26,7 @@ from typing import Any
 from tests.cluster.token_cluster import NAME, TokenCluster
 
 import tasksprint
+from tasksprint.cli.daemons.coordinator import LONGEST_TIMEOUTS
 
 PROJECT = Path(__file__).resolve().parents[2]
 HIDE_AND_RUN = [sys.executable, "-I", "-S", str(Path(__file__).with_name("hide_and_run.py"))]
@@ -80,7 +81,8 @@ class Isolation:
             (machine / folder).mkdir(parents=True, exist_ok=True)
         (machine / "secret").touch(0o600)
         (machine / "secret").write_text(self.secret_file.read_text())
-        environment = {key: os.environ[key] for key in ("PATH", "LANG", "LD_LIBRARY_PATH") if key in os.environ}
+        passed = ("PATH", "LANG", "LD_LIBRARY_PATH", LONGEST_TIMEOUTS)
+        environment = {key: os.environ[key] for key in passed if key in os.environ}
         environment |= {"HOME": str(machine / "user"), "TMPDIR": str(machine / "temporary"), "TASKSPRINT_LOCAL": "tcp"}
         command = [*_hiding(self._hidden, [machine, self.shared, *_software()]), *command]
         command += ["--data-dir", str(machine / "data"), "--owned", "--sandbox", "none"]

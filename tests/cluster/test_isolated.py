@@ -6,6 +6,8 @@ from pathlib import Path
 
 from tests.cluster.isolated import isolated_cluster
 
+from tasksprint import limits
+
 
 def test_clients_share_only_one_directory(tmp_path, monkeypatch):
     def directories():
@@ -26,3 +28,10 @@ def test_clients_share_only_one_directory(tmp_path, monkeypatch):
             for path in (tmp_path / "script.py", __file__, *of_first):
                 assert os.path.exists(path)
                 assert not second.submit(os.path.exists, path).result(), path
+
+
+def test_a_cluster_without_faults_has_the_longest_timeouts(tmp_path):
+    with isolated_cluster(tmp_path, clients=0) as cluster:
+        status = cluster.status()
+    assert status["client_timeout_ms"] == limits.CLIENT_TIMEOUT_MAX_MS
+    assert status["coordinator"]["election_ms"] == limits.ELECTION_MAX_MS

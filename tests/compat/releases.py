@@ -24,6 +24,7 @@ from tasksprint.local.cluster import free_ports
 RELEASES = {"0.1": "ebbcb8d", "0.2": "364c847", "0.3": "df646b4", "0.4": "7437485"}
 PREVIOUS = list(RELEASES)[-1]
 BUILD_TIMEOUT_S = 280
+LONG_TIMEOUT = ("--client-timeout", "600")  # For a coordinator of release 0.2 or later, in a test without faults.
 HERE = Path(__file__).parent
 GOLDEN, PROGRAMS = HERE / "golden", HERE / "programs"
 
@@ -110,10 +111,10 @@ class Installation(contextlib.ExitStack):
         assert process.poll() is None, self.log(name)
         return process
 
-    def start_coordinator(self) -> subprocess.Popen[bytes]:
-        """Start the only coordinator of a cluster, using only options that every release has."""
+    def start_coordinator(self, *options: str) -> subprocess.Popen[bytes]:
+        """Start the only coordinator of a cluster, with `options` and some that every release has."""
         address = self.environment["TASKSPRINT_COORDINATORS"] = f"127.0.0.1:{free_ports(1)[0]}"
-        return self.start("coordinator", "coordinator", "--id", "1", "--peers", f"1={address}")
+        return self.start("coordinator", "coordinator", "--id", "1", "--peers", f"1={address}", *options)
 
     def log(self, name: str) -> str:
         return self.printed[name].with_suffix(".err").read_text()
@@ -126,7 +127,7 @@ def mixed_cluster(version: str, folder: Path) -> Iterator[tuple[Installation, st
     Yield the current installation and the cluster's address.
     """
     with Installation(folder, checkout(version, folder / "release")) as old, Installation(folder) as new:
-        old.start_coordinator()
+        old.start_coordinator(*LONG_TIMEOUT)
         address = old.environment["TASKSPRINT_COORDINATORS"]
         for name, release in (("old", old), ("new", new)):
             release.start(name, "client", "--coordinators", address, "--slots", 1, "--labels", name, "--data-dir", name)

@@ -8,7 +8,7 @@ import socket
 from pathlib import Path
 
 import pytest
-from tests.compat.releases import GOLDEN, RELEASES, Installation, unpack
+from tests.compat.releases import GOLDEN, LONG_TIMEOUT, RELEASES, Installation, unpack
 
 from tasksprint.local.cluster import free_ports
 from tasksprint.transport import parse_address
@@ -39,11 +39,11 @@ def lines(folder: Path) -> list[str]:
 def test_a_long_running_cluster_resumes_from_its_data_directories(installation, version):
     jobs = json.loads((installation.folder / "jobs.json").read_text())
     if version == "0.1":
-        installation.start_coordinator()
+        installation.start_coordinator(*LONG_TIMEOUT)
         installation.start("client", "client", "--slots", "2")
     else:  # Later releases also store member files and a login.
         address = f"127.0.0.1:{free_ports(1)[0]}"
-        installation.start("coordinator", "coordinator", "--listen", address)
+        installation.start("coordinator", "coordinator", "--listen", address, *LONG_TIMEOUT)
         (installation.folder / "data" / "client" / "coordinators").write_text(json.dumps([address]))
         installation.start("client", "client", "--slots", "2")
         assert json.loads(installation.python("programs/calls.py").stdout) == [version, version]

@@ -1,7 +1,7 @@
 """A script and a cluster of neighbouring releases work together, whichever of them is the later one."""
 
 import pytest
-from tests.compat.releases import PREVIOUS, Installation, checkout
+from tests.compat.releases import LONG_TIMEOUT, PREVIOUS, Installation, checkout
 
 MODULE = """
 FACTOR = 1
@@ -71,7 +71,7 @@ def test_calls_maps_and_actors_work_across_one_release(earlier, release, tmp_pat
     (tmp_path / "script.py").write_text(SCRIPT)
     script = Installation(tmp_path, release if earlier == "script" else None, TASKSPRINT_NO_FALLBACK_WARNING="1")
     with Installation(tmp_path, release if earlier == "cluster" else None) as cluster:
-        cluster.start_coordinator()
+        cluster.start_coordinator(*LONG_TIMEOUT)
         cluster.start("client", "client", "--slots", 1)
         done = script.python("script.py", cluster.environment["TASKSPRINT_COORDINATORS"])
     assert (done.stdout, done.stderr) == (EXPECTED, "")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from tests.compat.releases import Installation
+from tests.compat.releases import LONG_TIMEOUT, Installation
 
 CANCEL = """
 import json, os, sys, time
@@ -92,7 +92,7 @@ print(len(drawn))
 @pytest.fixture(scope="module")
 def remote(tmp_path_factory):
     with Installation(tmp_path_factory.mktemp("cluster")) as installation:
-        installation.start_coordinator()
+        installation.start_coordinator(*LONG_TIMEOUT)
         installation.start("client", "client", "--slots", 1)
         yield installation
 
