@@ -3,7 +3,8 @@
     python -m tests.peers.suites {cpython,cpython-pool,joblib,dask,dask-array,dask-dataframe} [ARGUMENTS FOR PYTEST...]
 
 The last line of output counts the tests that submitted a call to TaskSprint; the others prove nothing about it.
-docs/joblib-dask.md has the results.
+Dask's `assert_eq` computes with the scheduler named "sync" whatever is configured, so the runner takes that name over.
+Dask's tests run on two clients that share only pytest's temporary directories.
 """
 
 from __future__ import annotations

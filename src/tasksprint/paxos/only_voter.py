@@ -7,6 +7,9 @@ replica then writes a second history, with ballots that may be higher than the r
 So such a replica exchanges no Paxos messages with a peer until the peer has answered a Rejoin request. The answer
 *overrules* the replica if it shows a decided change of members, or an acknowledgement, that the disk lacks. Both needed
 this replica's vote, so the disk has gone back in time. The replica then stops for the rest of its run.
+
+Clients that have seen the larger cluster do not use such a copy. It still forms a second cluster for good if its
+members are changed while it is alone, or if it hears only from coordinators that it had removed.
 """
 
 from __future__ import annotations

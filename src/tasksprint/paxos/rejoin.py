@@ -28,7 +28,13 @@ record of it. So a starting voter asks its peers for their state (`peer_answers.
    empty disk that is in this list, or in the membership table, may never have voted, so it is not suspect by itself.
 
 A replica that knows no other voter has nobody to ask, which `only_voter.py` deals with. And one of two voters can
-remove the other, and then decide entries that no peer knows of (`_may_have_been_alone`).
+remove the other, and then decide entries that no peer knows of (`_may_have_been_alone`). With two voters, one whose
+disk is suspect also waits for the members that do not vote yet, because one of them may have become a voter. A removed
+member keeps running until a majority of the others has stored the removal. Otherwise, one of them that lost its disk
+would wait for it forever.
+
+Acknowledgements are recorded with a delay of one write, so a rollback that no answering peer can prove goes unnoticed.
+Old copies of removed members form a second cluster if they were once the whole cluster.
 
 Messages to or from our previous process may still be in flight. So each start draws a random number, its
 *incarnation*. Promises and acceptances carry it, and the leader's initial log (`AcceptSync`) names the incarnation
