@@ -2,7 +2,7 @@
 
 These tests search every ninth problem. `bench/roots.py --problems bench/roots_more.json` searches all of them. Problems
 tagged `hard` usually need more than the tenth of their budget used here, so they must only report no false roots.
-Problems tagged `weak` have known wrong results (see docs/roots.md), so only their reference roots are checked.
+Problems tagged `weak` have known wrong results (see the example's README), so only their reference roots are checked.
 """
 
 import json

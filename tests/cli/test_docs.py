@@ -15,8 +15,9 @@ from tasksprint.cli.setup.manual import every_command
 
 DOCS = Path(__file__).parents[2] / "docs"
 # The pages that explain commands. What map.md says from its differences on is about the options of GNU parallel.
-PAGES = "commands jobs testing debugging monitoring operations kubernetes map roots formats"
+PAGES = "commands jobs testing debugging monitoring operations kubernetes map formats"
 GUIDES = "".join((DOCS / f"{page}.md").read_text().split("## Differences from GNU")[0] for page in PAGES.split())
+GUIDES += (DOCS.parent / "examples/roots/README.md").read_text().split("## Benchmarks")[0]
 ALL_COMMANDS = [*(command for _, command in every_command()), roots, mapreduce]
 
 
