@@ -20,6 +20,7 @@ from tasksprint.local.errors import LocalError
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.transport.background_loop import new_background_loop
+from tasksprint.user_warnings import for_this_line
 
 CLOSED = "the Cluster is closed"
 _T = TypeVar("_T")
@@ -44,7 +45,7 @@ class BlockingConnection:
         self._calls: set[asyncio.Task[Any]] = set()
         self._connection: concurrent.futures.Future[ClusterConnection] = concurrent.futures.Future()
         self._loop = new_background_loop()
-        self._thread = threading.Thread(target=self._run, args=(connect,), name="tasksprint-cluster", daemon=True)
+        self._thread = threading.Thread(None, for_this_line(self._run), "tasksprint-cluster", (connect,), daemon=True)
         self._thread.start()
 
     def call(self, work: Callable[[ClusterConnection], Awaitable[_T]], timeout: float | None = None) -> _T:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import tempfile
-import warnings
 from collections.abc import Awaitable, Callable, Collection
 from numbers import Real
 from pathlib import Path
@@ -30,6 +29,7 @@ from tasksprint.submitter import messages
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_follower import wait_for_end
+from tasksprint.user_warnings import warn_user
 from tasksprint.wire.messages import JobUpdate
 
 _T = TypeVar("_T")
@@ -147,7 +147,7 @@ class Job:
             check_target(target)
             if os.path.realpath(target) in self._unnamed_folders:
                 advice = "fetch into a directory outside the inputs, or name this one as an input"
-                warnings.warn(f"the job's input includes its earlier output in {target}: {advice}", stacklevel=2)
+                warn_user(f"the job's input includes its earlier output in {target}: {advice}", UserWarning)
             with tempfile.TemporaryDirectory(prefix="tasksprint-", ignore_cleanup_errors=True) as temporary:
                 outcome = self._wait(
                     lambda connection: results.download(connection, self.id, Path(temporary)), timeout, keep_waiting

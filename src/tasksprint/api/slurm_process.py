@@ -26,6 +26,7 @@ from tasksprint.api.slurm_options import SlurmOptions
 from tasksprint.programs.child import describe_exit
 from tasksprint.programs.detached import OwnedService
 from tasksprint.submitter.errors import ClusterError
+from tasksprint.user_warnings import for_this_line
 
 MODULE = "tasksprint.deploy.slurm.for_script"
 PAUSE_S, PAUSE_MAX_S = 1.0, 30.0  # The pause before a restart. It doubles while the process fails to become ready.
@@ -58,7 +59,7 @@ class SlurmProcess:
         self._lock = threading.RLock()  # The garbage collector may call `close` in a thread that holds it.
         self._is_closing = False
         self._service: OwnedService | None = None
-        self._thread = threading.Thread(target=self._run, name="tasksprint-slurm", daemon=True)
+        self._thread = threading.Thread(target=for_this_line(self._run), name="tasksprint-slurm", daemon=True)
         self._thread.start()
 
     def address(self) -> ClusterAddress:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import tempfile
-import warnings
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -28,6 +27,7 @@ from tasksprint.native.extensions import unpacker
 from tasksprint.storage.publish import check_target
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_follower import Outcome, new_job_id
+from tasksprint.user_warnings import warn_user
 
 FILE = "job.py"
 TEXT = """
@@ -86,7 +86,7 @@ class MapReduceJob:
                 if outcome.state != "done":
                     raise MapReduceFailed(outcome.error or f"the job was {outcome.state}")
                 for message in result_of(outcome).get("warnings", ()):
-                    warnings.warn(message, InputWarning, stacklevel=1)
+                    warn_user(message, InputWarning)
                 if isinstance(self._output, str):
                     return published_urls(result_of(outcome))
                 return (

@@ -26,7 +26,7 @@ from tasksprint.wire.results import Piece
 UNCONFIRMED_BYTES = 8 * MIB  # Offers bring no data while this much has been sent for uploads that have not ended.
 EARLY_MAX = 64  # The maximum number of uploads per burst that are offered before their tasks are placed.
 
-_logger = logging.getLogger(__name__)
+_logger = logging.getLogger("tasksprint")
 
 
 @dataclass(slots=True, eq=False)

@@ -12,7 +12,6 @@ import pickle
 import sys
 import threading
 import time
-import warnings
 import weakref
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
@@ -28,6 +27,7 @@ from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.pickling import bytecode, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, are_same, plain, travelling
+from tasksprint.user_warnings import warn_user
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.pickling import blobs
 from tasksprint.worker.pickling.unsendable import Unsendable
@@ -339,11 +339,9 @@ class ScriptGlobals:
             return
         self._wasted_s[name] += spent_s
         if self._wasted_s[name] > WASTED_S:
-            warnings.warn(
+            warn_user(
                 f"each call that is submitted takes {spent_s * 1000:.0f} ms to check whether the global {name!r} has "
-                "changed: submit the calls with one map(), or pass the value as an argument from put() or in initargs",
-                RuntimeWarning,
-                stacklevel=1,
+                "changed: submit the calls with one map(), or pass the value as an argument from put() or in initargs"
             )
 
     def _warn_of_loss(self, subject: Subject, parts: Parts) -> None:
@@ -354,11 +352,9 @@ class ScriptGlobals:
         )
         if path is not None:
             self._warned.add(subject.name)
-            warnings.warn(
+            warn_user(
                 f"{subject.name}{path} is not the same in the workers as in the script, because its pickle leaves it "
-                f"out: create the global {subject.name!r} in an initializer, or in a module that the calls import",
-                RuntimeWarning,
-                stacklevel=1,
+                f"out: create the global {subject.name!r} in an initializer, or in a module that the calls import"
             )
 
     def _replace(self, name: str, found: _Global) -> _Global:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import warnings
 from collections.abc import Sequence
 from typing import Any
 
@@ -12,6 +11,7 @@ from tasksprint.executor.caller_code.repeated_imports import Repeated, repeated_
 from tasksprint.executor.caller_code.script_code import fingerprint
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling.module_locations import may_be_user_module
+from tasksprint.user_warnings import warn_user
 from tasksprint.worker.caller_code import library_settings
 from tasksprint.worker.caller_code.imported_modules import Imports
 from tasksprint.worker.pickling import by_value
@@ -88,6 +88,5 @@ def _picklable_part(library: str, settings: dict[Any, Any]) -> bytes:
     """Return a pickle of the settings that can be pickled, and warn about the others."""
     picklable = {key: each for key, each in settings.items() if by_value.small_pickle(each, SETTINGS_BYTES)}
     for key in (key for key in settings if key not in picklable):
-        text = f"the setting {key!r} of {library} cannot be pickled, so it does not reach the workers"
-        warnings.warn(text, RuntimeWarning, stacklevel=1)
+        warn_user(f"the setting {key!r} of {library} cannot be pickled, so it does not reach the workers")
     return by_value.small_pickle(picklable, SETTINGS_BYTES)

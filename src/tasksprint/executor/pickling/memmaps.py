@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import mmap
 import os
-import warnings
 from typing import Any
 
+from tasksprint.user_warnings import warn_user
 from tasksprint.worker.pickling import given
 
 # A read-only view of at most this size is copied into the call, so that the user may delete its file after `submit`.
@@ -32,11 +32,9 @@ def reduce(array: Any, *, is_local: bool, is_cached: bool) -> tuple[Any, ...] | 
         return None
     if is_local and not has_file:  # The file has no name (it is temporary), so the call gets a read-only copy.
         return given.read_only, (array.view(type(root).__base__).copy(order="K"),)
-    warnings.warn(
+    warn_user(
         f"a {'cached' if is_local else 'remote'} call gets a copy of the numpy.memmap of {root.filename}, so its "
-        "writes do not reach the file: open it with mode='r' if the call only reads it",
-        RuntimeWarning,
-        stacklevel=1,
+        "writes do not reach the file: open it with mode='r' if the call only reads it"
     )
     return None
 

@@ -334,7 +334,7 @@ class Pool:
     def __del__(self, warn: Callable[..., None] = warnings.warn) -> None:
         if self._state == "RUN":
             self._dispatcher.close()
-            warn(f"unclosed running multiprocessing pool {self!r}", ResourceWarning, source=self)
+            warn(f"unclosed running multiprocessing pool {self!r}", ResourceWarning, stacklevel=2, source=self)
 
     def __reduce__(self) -> NoReturn:
         raise NotImplementedError("pool objects cannot be passed between processes or pickled")

@@ -7,7 +7,6 @@ import os
 import shutil
 import sys
 import tempfile
-import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
@@ -22,6 +21,7 @@ from tasksprint.sdk import inheritance
 from tasksprint.stored_names import CALLS_NODE
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport.background_loop import new_background_loop
+from tasksprint.user_warnings import warn_user
 from tasksprint.worker.pickling import given
 
 NODE = ["@python", "-m", "tasksprint.sdk", CALLS_NODE, "node"]
@@ -66,7 +66,7 @@ class LocalBackend:
 
     def __init__(self, slots: int, coordinators: int, folder: Path | None, environment: Mapping[str, str]) -> None:
         if warning := fallback_warning():
-            warnings.warn(f"TaskSprint is {warning}", RuntimeWarning, stacklevel=3)
+            warn_user(f"TaskSprint is {warning}")
         self.slots, self.coordinators, self.folder = slots, coordinators, folder
         self.nodes = LocalNodes()
         self.is_temporary = folder is None

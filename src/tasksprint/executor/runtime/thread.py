@@ -14,6 +14,8 @@ from concurrent.futures import CancelledError
 from queue import SimpleQueue
 from typing import Any, TypeVar
 
+from tasksprint.user_warnings import for_this_line
+
 _logger = logging.getLogger("concurrent.futures")
 _T = TypeVar("_T")
 
@@ -45,7 +47,8 @@ class SessionThread:
         """Run `main` in the thread, and `clean_up` when the loop has closed. Posted actions wait for `resume`."""
         # The task is created here, so that it begins before any action that this thread schedules later.
         task = self.loop.create_task(main, context=contextvars.Context())
-        self._thread = threading.Thread(None, self._run, "tasksprint-executor", (task, clean_up), daemon=True)
+        run = for_this_line(self._run)
+        self._thread = threading.Thread(None, run, "tasksprint-executor", (task, clean_up), daemon=True)
         self._thread.start()
 
     @property

@@ -8,9 +8,9 @@ notice on.
 from __future__ import annotations
 
 import sys
-import warnings
 from typing import Any
 
+from tasksprint.user_warnings import warn_user
 from tasksprint.worker.pickling import given
 
 SEEDS_KEPT = 10_000
@@ -112,7 +112,7 @@ def received(value: Any, sender: str, texts: list[str], drawn_seed: int | None) 
             _log(text)
             continue
         try:
-            warnings.warn_explicit(text, RuntimeWarning, "tasksprint", 0, "tasksprint")
+            warn_user(text)
         except RuntimeWarning:
             if text != REPEATED_NUMBERS:  # Repeating them is often intended, as in a suite of tests.
                 raise
