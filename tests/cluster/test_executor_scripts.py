@@ -235,7 +235,7 @@ def test_coverage_measures_the_code_of_calls(tmp_path):
     assert done.stdout == "100\n"
 
 
-def test_a_setter_of_a_library_is_reported_and_a_logger_keeps_its_class(tmp_path):
+def test_a_setter_of_a_library_arrives_or_is_reported_and_a_logger_keeps_its_class(tmp_path):
     (tmp_path / "talk.py").write_text(
         "import logging\n"
         "class Own(logging.Logger): ...\n"
@@ -244,30 +244,34 @@ def test_a_setter_of_a_library_is_reported_and_a_logger_keeps_its_class(tmp_path
         "logging.setLoggerClass(logging.Logger)\n"
     )
     text = """
-        import calendar, operator, talk, tasksprint
+        import calendar, operator, sqlite3, talk, tasksprint
+        sqlite3.register_adapter(complex, str)
         calendar.setfirstweekday(6)
         rows = [0]
         operator.setitem(rows, 0, 1)
         talk.log.setLevel(15)
         with tasksprint.Executor(1) as ex:
-            print(ex.submit(lambda: (type(talk.log).__name__, talk.log.level, calendar.isleap(4))).result())
+            call = ex.submit(lambda: (type(talk.log).__name__, talk.log.level, sqlite3 and calendar.firstweekday()))
+            print(call.result())
     """
     done = script(tmp_path, text)
-    assert done.stdout == "('Own', 15, True)\n"
-    assert done.stderr.count("Warning") == done.stderr.count("calendar.setfirstweekday does not reach the workers") == 1
+    assert done.stdout == "('Own', 15, 6)\n"
+    assert done.stderr.count("Warning") == done.stderr.count("sqlite3.register_adapter does not reach the workers") == 1
 
 
 def test_a_library_sets_itself_up_and_finishes_its_own_import(tmp_path):
     framework = """
         class Registry:
             is_ready = False
+            def fill(self):
+                if not self.is_ready:
+                    tables.append("orders")
+                    self.is_ready = True
         class Options:
             def __init__(self): self.registry, self.limits = registry, defaults
-        registry, defaults, tables = Registry(), Registry(), []
+        registry, defaults, tables = Registry(), Options.__new__(Options), []
         def start():
-            if not registry.is_ready:
-                tables.append("orders")
-                registry.is_ready = True
+            registry.fill()
     """
     files = {
         "site-packages/framework.py": textwrap.dedent(framework),
@@ -275,7 +279,7 @@ def test_a_library_sets_itself_up_and_finishes_its_own_import(tmp_path):
         "site-packages/tool/__init__.py": "from tool import settings",
         "site-packages/tool/settings.py": "import host\nLEVEL = 1",
         "site-packages/tool/main.py": "from tool.settings import LEVEL\ndef run(): return LEVEL",
-        "models.py": "import framework\noptions = framework.Options()\n"
+        "models.py": "import framework\nfrom framework import registry\noptions = framework.Options()\n"
         "def look(): return framework.tables, options.limits.rows",
     }
     for name, content in files.items():

@@ -62,7 +62,7 @@ class Worker:
         # uses release 0.2.
         self._caller: str | None = None
         self._code = UserCode(self._folder)
-        self._imported = ImportedModules(self._code, self._own_variables)
+        self._imported = ImportedModules(self._code, self._scripts_environment)
         self._script = script.Script(given.raw, self._imported.value)
         self._changes = b""  # The digest of the script's changes to modules that are in effect.
         self._context: Blob | None = None
@@ -157,9 +157,11 @@ class Worker:
         has_drawn = seed is not None and self._imported.imports.reports_draws and seeding.has_drawn()
         return notices.attach(value, seed if has_drawn else None)
 
-    def _own_variables(self) -> list[str] | None:
-        """Return the environment variables that differ from the script's, or None if this is another machine."""
-        return list(self._environment) if self.local is not None else None
+    def _scripts_environment(self) -> dict[str, str] | None:
+        """Return the variables with which the script started its local cluster, or None on another cluster."""
+        assigned = {"CUDA_VISIBLE_DEVICES": None} if inheritance.ASSIGNED_GPUS in self._base_environment else {}
+        hidden = dict.fromkeys([inheritance.ENVIRONMENT, inheritance.DESCRIPTORS])
+        return None if self.local is None else _changed(self._base_environment, assigned | hidden)
 
     def _load_table(self, table: Blob, later: Blob = "") -> None:
         """Load the globals in a table. Those in the table `later` are loaded only if a module's state needs them."""

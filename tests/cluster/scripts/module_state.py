@@ -60,6 +60,17 @@ def counter():
     return increase, lambda: count
 
 
+def constant(value):
+    return lambda: value
+
+
+ALLOY = [Element("Cu")]
+
+
+class Recipe:
+    base = constant(ALLOY[0])
+
+
 ELEMENTS = [Element("H"), Element("O")]
 MASS = dict(zip(ELEMENTS, [1, 16], strict=True))
 FIRST_ROW = Table.rows[0]
@@ -84,6 +95,11 @@ def check_class_attributes_views_and_closures_share_their_parts(ex):
     assert ex.submit(lambda: FIRST_ROW is Table.rows[0]).result()
     assert ex.submit(lambda: GRID.fill(2) or EDGE.tolist()).result() == [2, 2, 2]
     assert ex.submit(lambda: increase() or current()).result() == 1
+
+
+def check_a_closure_in_a_class_shares_with_a_global_that_is_sent_later(ex):
+    assert ex.submit(lambda: Recipe.base().symbol).result() == "Cu"
+    assert ex.submit(lambda: Recipe.base() is ALLOY[0]).result()
 
 
 def check_a_part_that_cannot_be_pickled_fails_only_the_calls_that_use_it(ex):
@@ -158,7 +174,7 @@ def check_values_of_the_process_stay_unless_the_script_assigns_them(ex):
     """
     own = module("per_process", text)
     own.SEED, own.RUN["steps"] = 7, 2
-    with warned("per_process.RUN['id'] is not the same in the workers"):
+    with warned():
         *found, number = ex.submit(own.look).result()
     assert found == [True, 7, True, 2] and number != own.look()[-1]
 
@@ -181,12 +197,33 @@ def check_fields_beside_a_value_of_the_process_arrive(ex):
         assert ex.submit(stamped.look).result() == (5, 5, ["fast"], True)
 
 
-def check_a_value_of_the_process_that_a_function_may_have_assigned_is_named(ex):
-    text = "import time\nCHOICE = {'start': time.time_ns()}\ndef load(): CHOICE['start'] = 5\ndef look(): pass"
+def check_a_value_of_the_process_that_a_function_has_assigned_arrives(ex):
+    text = """
+        import time
+        CHOICE, LOADED = {"start": time.time_ns()}, {"seed": time.time_ns()}
+        def load(values):
+            CHOICE["start"] = 5
+            LOADED.update(values)
+        def look(): return [*CHOICE.values(), *LOADED.values()]
+    """
     chosen = module("maybe_assigned", text)
-    chosen.load()
-    with warned("maybe_assigned.CHOICE['start'] is not the same in the workers"):
-        ex.submit(chosen.look).result()
+    chosen.load({"seed": 6})
+    with warned():
+        assert ex.submit(chosen.look).result() == [5, 6]
+
+
+def check_values_of_the_machine_stay_beside_the_scripts_changes(ex):
+    text = """
+        import multiprocessing
+        ROLE = "worker" if multiprocessing.parent_process() else "script"
+        PLACE = {"role": ROLE, "size": 1}
+        def resize(values): PLACE.update(values)
+        def look(): return ROLE, PLACE
+    """
+    placed = module("placed", text)
+    placed.resize({"size": 2})
+    with warned():
+        assert ex.submit(placed.look).result() == ("worker", {"role": "worker", "size": 2})
 
 
 def check_what_cannot_be_sent_to_a_module_is_named(ex):

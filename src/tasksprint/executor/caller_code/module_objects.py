@@ -185,6 +185,11 @@ class ModuleObjects:
         )
         return node.kind == graph.OBJECT and not is_plain and is_library(kind.__module__)
 
+    def _setup_flags(self, node: NumberedObject) -> frozenset[str]:
+        """Return the attributes with which a library's global records that it has been set up."""
+        is_global = node.parent in self.nodes and self.nodes[node.parent].place is not None
+        return _flags_of(type(node.value)) if is_global and self._is_of_library(node) else frozenset()
+
     def _kind(self, node: NumberedObject, holder: NumberedObject) -> int:
         value, kind = node.value, type(node.value)
         if issubclass(kind, ModuleType):
@@ -235,7 +240,10 @@ class ModuleObjects:
         if node.kind == graph.NAMED and not (isinstance(value, type) and may_be_user_module(value.__module__)):
             return {}
         found = graph.fields_of(value)
-        if node.place is not None:
+        if node.kind == graph.OBJECT and (flags := self._setup_flags(node)):
+            # The library sets this object up once in each process. Only what the script names is its own change.
+            found = {step: each for step, each in found.items() if step in self.mentioned and step not in flags}
+        elif node.place is not None:
             found = {step: each for step, each in found.items() if step == node.place.name}
         elif node.kind == graph.FUNCTION and _is_plain_def(value):
             found = {step: each for step, each in found.items() if each is not None and step not in _NAMES}
@@ -277,6 +285,7 @@ class ModuleObjects:
             if (
                 not graph.is_open(type(value))
                 or type(value) is WeakValueDictionary
+                or self._setup_flags(node)
                 or (self._is_of_library(node) and not _can_be_pickled(value))
             ):
                 # It is a live resource, such as a pool. Its private parts must stay consistent with each other.
@@ -328,6 +337,12 @@ class ModuleObjects:
             found.parts.clear()
             return graph.OPAQUE, f"a {type(value).__name__} cannot be pickled: {error}"
         return graph.LEAF, (blobs.checksum(*found.pickled), None)
+
+
+@graph.once_per_class
+def _flags_of(kind: type) -> frozenset[str]:
+    methods = (each for base in kind.__mro__ for each in vars(base).values() if type(each) is FunctionType)
+    return frozenset().union(*(bytecode.flags_set_once(each.__code__) for each in methods))
 
 
 def _length(value: Any) -> int:

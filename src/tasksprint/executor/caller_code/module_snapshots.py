@@ -11,6 +11,7 @@ import os
 import pickle
 import sys
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import Any
 
 from tasksprint.executor.caller_code import script_code, watches
@@ -20,7 +21,7 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Record
-from tasksprint.worker.caller_code.records import Intent, Snapshot
+from tasksprint.worker.caller_code.records import Intent, Records, Route, Snapshot
 from tasksprint.worker.pickling import blobs
 
 # Most leaves are the same in the worker, so it does not need their pickles. Beyond this total, only their digests are
@@ -121,7 +122,12 @@ class ModuleSnapshots:
         snapshot = Snapshot(
             records, Intent(written, mentioned, qualified, in_functions, frozenset(script.passed), taken)
         )
-        return pickle.dumps(snapshot, blobs.PROTOCOL), self._uploads_of(records.values())
+        data = pickle.dumps(snapshot, blobs.PROTOCOL)
+        if not (self._owner and self._owner.is_local) and any(map(_has_data, records.values())):
+            (received := Records()).extend(snapshot)
+            routes = tuple(received.routes())
+            data += _fresh_import(routes, self.generation) if routes else b""
+        return data, self._uploads_of(records.values())
 
     def look_for_changes(self) -> None:
         if changed := self._watches.changed():
@@ -242,6 +248,20 @@ class ModuleSnapshots:
     def _uploads_of(self, records: Iterable[Record]) -> dict[int, Shared]:
         numbers = (each.content[1] for each in records if each.kind == graph.LEAF)
         return {number: self._uploads[number] for number in numbers if isinstance(number, int)}
+
+
+def _has_data(record: Record) -> bool:
+    is_holder = record.kind in (graph.ROOT, graph.NAMED)
+    has_atoms = is_holder and any(type(each) is not list for each in record.fields.values())
+    return not record.is_internal and (has_atoms or record.kind >= graph.OBJECT)
+
+
+@lru_cache(16)
+def _fresh_import(routes: tuple[Route, ...], generation: int) -> bytes:
+    """Return the evidence with which a remote worker tells the script's changes from the values of its machine."""
+    from tasksprint.worker.caller_code import fresh_import
+
+    return pickle.dumps(fresh_import.read(routes, None, os.environ, is_worker=False), blobs.PROTOCOL)
 
 
 def _is_current(sent: Record, new: Record) -> bool:

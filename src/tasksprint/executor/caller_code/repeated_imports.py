@@ -7,6 +7,7 @@ worker repeats it when it imports one of the hosts, so an import that extends no
 from __future__ import annotations
 
 import ast
+import os
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -17,14 +18,12 @@ from typing import Any
 
 from tasksprint.executor.caller_code.imported_code import read_source
 from tasksprint.executor.caller_code.library_objects import is_library
-from tasksprint.executor.caller_code.script_code import Import, ScriptCode
+from tasksprint.executor.caller_code.script_code import REGISTRIES, Import, ScriptCode
 from tasksprint.executor.pickling import bytecode
 from tasksprint.executor.pickling.module_locations import may_be_user_module
 
 USER_MODULES_READ = 50  # The user modules are read breadth first, starting with those that the script imports.
 PLUGIN_MODULES = 40  # A library with more modules is repeated only if the script imports it and never uses its name.
-# The modules of the standard library that have a registry. The others are hosts only if a module assigns to them.
-_REGISTRIES = frozenset(["builtins", "codecs", "copyreg", "encodings", "mimetypes", "sqlite3"])
 # Nearly every library imports these, so that says nothing about it.
 _COMMON = frozenset(["numpy", "packaging", "six", "typing_extensions", "attr", "attrs", "_cython", "cython_runtime"])
 
@@ -77,7 +76,7 @@ def _hosts_of_library(top: str, *, is_for_effect: bool) -> set[str]:
     libraries = {name for name in tops - sys.stdlib_module_names if name in sys.modules}
     if not (is_small and is_for_effect):
         return libraries - _COMMON
-    return libraries | {name for name in tops & _REGISTRIES if name != "builtins" or name in vars(sys.modules[top])}
+    return libraries | {name for name in tops & REGISTRIES if name != "builtins" or name in vars(sys.modules[top])}
 
 
 def _modules_of_values(module: Any) -> Iterator[str]:
@@ -105,7 +104,7 @@ def _read_module(name: str, identity: int) -> tuple[set[str], list[tuple[Import,
     origins = {each.bound: each.module for each in imports}
     functions = {each.name: each for each in statements if isinstance(each, ast.FunctionDef)}
     hosts = set()
-    for target, is_assigned in _targets(statements, functions):
+    for target, is_assigned in _targets(statements, functions, vars(module)):
         if host := _host(origins.get(target, ""), is_assigned=is_assigned):
             hosts.add(host)
     bases = (base for each in statements if isinstance(each, ast.ClassDef) for base in each.bases)
@@ -117,7 +116,7 @@ def _read_module(name: str, identity: int) -> tuple[set[str], list[tuple[Import,
 def _host(module: str, *, is_assigned: bool = False) -> str:
     top = module.partition(".")[0]
     if top in sys.stdlib_module_names:
-        return top if top in _REGISTRIES or (is_assigned and top != "sys") else ""
+        return top if top in REGISTRIES or (is_assigned and top != "sys") else ""
     return top if is_library(module) else module
 
 
@@ -141,7 +140,9 @@ def _imports(statement: ast.stmt, package: str) -> Iterator[Import]:
             yield from (Import(f"{module}.{it.name}", it.asname or it.name, is_renamed=True) for it in statement.names)
 
 
-def _targets(statements: Iterable[ast.stmt], functions: dict[str, ast.FunctionDef]) -> Iterator[tuple[str, bool]]:
+def _targets(
+    statements: Iterable[ast.stmt], functions: dict[str, ast.FunctionDef], namespace: dict[str, Any]
+) -> Iterator[tuple[str, bool]]:
     """Yield the variables whose values the statements call for an effect or assign to, and which of the two."""
     for statement in statements:
         called = list(getattr(statement, "decorator_list", ()))
@@ -152,13 +153,17 @@ def _targets(statements: Iterable[ast.stmt], functions: dict[str, ast.FunctionDe
         elif isinstance(statement, ast.Assign | ast.AugAssign):
             targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
             yield from ((_root(each), True) for each in targets if isinstance(each, ast.Attribute | ast.Subscript))
-            if isinstance(statement.value, ast.Call) and "register" in ast.unparse(statement.value.func).lower():
+            # A call that is handed the module's own code may keep it.
+            given = statement.value.args if isinstance(statement.value, ast.Call) else []
+            homes = {getattr(namespace.get(getattr(each, "id", "")), "__module__", None) for each in given}
+            if namespace["__name__"] in homes or any(isinstance(each, ast.Lambda) for each in given):
                 called.append(statement.value)
         for each in called:
-            yield _root(each), "environ" in ast.unparse(getattr(each, "func", each))
+            first, holder = namespace.get(_root(each)), getattr(getattr(each, "func", None), "value", None)
+            yield _root(each), first is os.environ or (first is os and getattr(holder, "attr", "") == "environ")
             if function := functions.pop(_root(each), None):
                 inside = (node for node in ast.walk(function) if isinstance(node, ast.stmt) and node is not function)
-                yield from _targets(inside, functions)
+                yield from _targets(inside, functions, namespace)
 
 
 def _root(node: ast.expr) -> str:

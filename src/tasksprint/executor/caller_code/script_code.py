@@ -7,34 +7,27 @@ needed for libraries, which are too large to be compared as a whole. Only the pa
 from __future__ import annotations
 
 import ast
-import builtins
 import dis
-import re
 import sys
 import threading
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import pairwise
-from types import CodeType, FunctionType, ModuleType
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.library_objects import Place, is_library, library_objects
 from tasksprint.executor.pickling import bytecode
 from tasksprint.executor.pickling.module_locations import may_be_user_module
+from tasksprint.worker.caller_code import library_settings
 from tasksprint.worker.caller_code.object_graph import has_identity
 
-# A library's function with such a name is taken to change the globals that it uses.
-_SETTERS = ("set", "config", "register", "use", "enable", "disable", "add", "update", "init", "load")
-_is_surely_setter = re.compile(r"register|set(?!attr|diff|xor|up|p$|$)|add_").match
-# These setters concern only the script's own process, or `process_settings` or `library_settings` cover them.
-_is_covered = re.compile(
-    r"(sys|os|gc|signal|atexit|faulthandler|resource|threading|multiprocessing|asyncio|logging|socket|decimal|csv|locale"
-    r"|tkinter|pytest|matplotlib|seaborn|sklearn|xarray|joblib|dask|torch|numba|setproctitle)\.|numpy\.set(err|_printoptions)"
-    r"|pandas\.set_option|scipy\.seterr"
-).match
+# The modules of the standard library that have a registry which is not among the known settings.
+REGISTRIES = frozenset(["builtins", "codecs", "copyreg", "encodings", "mimetypes", "sqlite3"])
+_COVERED = frozenset(name.partition(".")[0] for name in library_settings.MODULES)
+_LOADS_LOCAL = ("LOAD_FAST", "LOAD_DEREF")
 
 
 class Import(NamedTuple):
@@ -52,8 +45,8 @@ class _Chain(NamedTuple):
 
     names: tuple[str, ...]
     is_assigned: bool
-    is_statement: bool = False  # Whether it is called, and the result is dropped.
-    subject: str = ""  # The variable that is the first argument of that call.
+    is_for_effect: bool = False  # Whether it is a decorator, or is called and the result is dropped.
+    has_constants: bool = False  # Whether that call has arguments, all of which are constants.
 
 
 @dataclass(slots=True)
@@ -157,11 +150,7 @@ def _facts(outer: CodeType, package: str) -> _Facts:
         steps = bytecode.steps_of(code)
         chain: tuple[str, ...] = ()
         used: set[str] = set()
-        statements = {
-            _start(call)
-            for call, after in pairwise(steps)
-            if call.opname.startswith("CALL") and after.opname == "POP_TOP"
-        }
+        effects = {each[0].offset: each for each in bytecode.statements(code) if _is_for_effect(each)}
         for place, step in enumerate(steps):
             if chain and step.opname in ("LOAD_ATTR", "LOAD_METHOD"):
                 chain += (step.argval,)
@@ -180,9 +169,10 @@ def _facts(outer: CodeType, package: str) -> _Facts:
             if chain and is_store:
                 facts.chains.add(_Chain((*chain, step.argval), is_assigned=True))
             elif chain:
-                subject = next((it.argval for it in steps[place : place + 2] if it.opname != "PUSH_NULL"), "")
-                is_statement = _start(steps[place - len(chain)]) in statements
-                facts.chains.add(_Chain(chain, False, is_statement, subject if isinstance(subject, str) else ""))
+                statement = effects.get(steps[place - len(chain)].offset, [])
+                arguments = {each.opname for each in statement[len(chain) : -2]}
+                has_constants = bool(arguments) and arguments <= {"LOAD_CONST", "LOAD_SMALL_INT"}
+                facts.chains.add(_Chain(chain, False, bool(statement), has_constants))
             is_variable = step.opname.startswith(("LOAD_GLOBAL", "LOAD_NAME", "LOAD_FAST", "LOAD_DEREF"))
             chain = ((step.argval[-1] if isinstance(step.argval, tuple) else step.argval),) if is_variable else ()
             facts.read.update(chain)
@@ -190,8 +180,10 @@ def _facts(outer: CodeType, package: str) -> _Facts:
     return facts
 
 
-def _start(step: dis.Instruction) -> object:
-    return step.positions and (step.positions.lineno, step.positions.col_offset)
+def _is_for_effect(statement: list[dis.Instruction]) -> bool:
+    operations = [each.opname for each in statement]
+    is_called = len(operations) > 2 and operations[-2].startswith("CALL")
+    return is_called and (operations[-1] == "POP_TOP" or "MAKE_FUNCTION" in operations)
 
 
 def _imports(steps: list[dis.Instruction], place: int, package: str) -> Iterator[Import]:
@@ -229,36 +221,37 @@ def _follow(chain: _Chain, namespace: dict[str, Any], found: ScriptCode) -> None
         is_data = has_identity(type(value)) and not hasattr(type(value), "__get__") and not name.startswith("__")
         if is_library(place.module) and (is_data or (chain.is_assigned and position == len(names))):
             found.places[place] = None
-    is_method = bool(names and place.holder)  # It may be inherited, and so not among the attributes.
-    if (is_method or callable(value)) and not issubclass(type(value), type) and chain.names[-1].startswith(_SETTERS):
-        home = place.module if names else str(getattr(value, "__module__", ""))
-        top, name = home.partition(".")[0], chain.names[-1]
-        if type(value) is FunctionType and (places := list(_changed_by(value))):
-            found.places.update(dict.fromkeys(places))
-        elif is_library(home) and not _is_covered(f"{top}.{name}") and _changes_library(chain, namespace, found.read):
-            found.unrepeated.add((top, f"{top}.{name}"))
-    elif type(value) is ModuleType and not chain.is_assigned:
+    if type(value) is ModuleType and not chain.is_assigned:
         found.passed.add(value.__name__)
+    elif type(value) is MethodType and chain.is_for_effect and (owner := library_objects.place_of(value.__self__)):
+        found.places[owner] = None
+    elif type(value) in (FunctionType, BuiltinFunctionType) and is_library(home := value.__module__ or place.module):
+        top = home.partition(".")[0].lstrip("_")
+        is_standard, is_compiled = top in sys.stdlib_module_names, type(value) is BuiltinFunctionType
+        # Compiled code that gets only constants, and whose result is dropped, can only act on something outside.
+        is_unseen = top in REGISTRIES - {"builtins"} if is_standard else is_compiled and chain.has_constants
+        if is_unseen and chain.is_for_effect and top not in _COVERED:
+            found.unrepeated.add((top, f"{top}.{value.__name__}"))
+        elif not is_compiled:  # The private state of the standard library belongs to the process.
+            places = _changed_by(value, is_for_effect=chain.is_for_effect)
+            found.places.update((it, None) for it in places if not (is_standard and it.name.startswith("_")))
 
 
-def _changes_library(call: _Chain, namespace: dict[str, Any], variables: set[str]) -> bool:
-    """Return False if a library's function only computes a value, or changes the object that it is given."""
-    name = call.names[-1]
-    if name.startswith("register"):  # It may be a decorator, whose result is used.
-        return True
-    if not (_is_surely_setter(name) and call.is_statement):
-        return False
-    for scope in (namespace, vars(builtins)):
-        if call.subject in scope:
-            return callable(scope[call.subject]) or not has_identity(type(scope[call.subject]))
-    return call.subject not in variables  # The value of a local variable is unknown.
-
-
-def _changed_by(function: FunctionType) -> Iterator[Place]:
-    module = function.__globals__.get("__name__", "")
-    if is_library(module) and module.partition(".")[0] not in sys.stdlib_module_names:
-        assigned = bytecode.globals_assigned(function.__code__)
-        for name in sorted(bytecode.globals_used(function.__code__)):
-            value = function.__globals__.get(name)
-            if name in assigned or (has_identity(type(value)) and not callable(value)):
-                yield Place(module, "", name, is_internal=True)
+@lru_cache(4_096)
+def _changed_by(function: FunctionType, *, is_for_effect: bool) -> list[Place]:
+    """Return the globals of a library's function if it stores what it is given, or only stores constants."""
+    code, namespace = function.__code__, function.__globals__
+    assigned, used = bytecode.globals_assigned(code), bytecode.globals_used(code)
+    data = {name for name in used if has_identity(type(namespace.get(name))) and not callable(namespace.get(name))}
+    statements = [statement for each in bytecode.nested(code) for statement in bytecode.statements(each)]
+    read = {step.argval for each in statements for step in each if step.opname == "LOAD_GLOBAL"}
+    is_setter = bool(assigned) and not assigned & read and is_for_effect
+    for *steps, last in statements:
+        has_input = any(step.opname.startswith(_LOADS_LOCAL) for step in steps)
+        if last.opname == "STORE_GLOBAL":
+            is_setter |= has_input and (is_for_effect or (len(steps) == 1 and code.co_argcount > 0))
+        elif last.opname in ("STORE_ATTR", "STORE_SUBSCR", "POP_TOP") and is_for_effect and has_input:
+            targets = steps[:1] if last.opname == "POP_TOP" else steps
+            is_setter |= any(step.opname == "LOAD_GLOBAL" and step.argval in data for step in targets)
+    module = namespace.get("__name__", "")
+    return [Place(module, "", name, True) for name in sorted(assigned | data) if is_setter and is_library(module)]

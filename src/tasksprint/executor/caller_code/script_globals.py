@@ -174,7 +174,8 @@ class ScriptGlobals:
             # The worker has its own value, such as a connection, if the initializer assigns the global.
             if not (known.is_partial and name in self._set_by_initializer):
                 found[name] = known
-                waiting += known.pickled.names
+                # Data comes before the functions and classes that may contain its parts, because those cannot lend.
+                waiting += sorted(known.pickled.names, key=lambda each: (not callable(namespace.get(each)), each))
                 for each, lender in known.lenders.items():
                     checked.setdefault(each, lender)
         return found
@@ -405,9 +406,15 @@ def _inner_candidates(subject: Subject, wanted: set[int]) -> list[str]:
         )
     if issubclass(type(subject.value), type):
         attributes = vars(subject.value).items()
-        data = (key for key, each in attributes if not key.endswith("_") and not hasattr(type(each), "__get__"))
+        data = (key for key, each in attributes if not key.endswith("_") and _is_data(each, subject.value))
         names += [f"{subject.name}.{key}" for key in data if key != "_abc_impl"]
     return names
+
+
+def _is_data(attribute: Any, holder: type) -> bool:
+    if type(attribute) is FunctionType:  # A closure that was made elsewhere may hold the parts of other globals.
+        return bool(attribute.__closure__) and not attribute.__qualname__.startswith(f"{holder.__qualname__}.")
+    return not hasattr(type(attribute), "__get__")
 
 
 def _all_lenders(found: _Global) -> set[str]:

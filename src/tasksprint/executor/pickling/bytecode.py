@@ -73,6 +73,25 @@ def imports(code: CodeType, package: str) -> frozenset[str]:
     return frozenset(filter(None, found))
 
 
+def flags_set_once(code: CodeType) -> set[str]:
+    """Return the attributes that a method tests and sets to True, as in `if not self.ready: self.ready = True`."""
+    steps = [step for step in steps_of(code) if step.opname != "TO_BOOL"]
+    triples = list(zip(steps, steps[1:], steps[2:], strict=False))
+    tested = {it.argval for it, jump, _ in triples if it.opname == "LOAD_ATTR" and jump.opname.startswith("POP_JUMP")}
+    return tested & {it.argval for value, _, it in triples if it.opname == "STORE_ATTR" and value.argval is True}
+
+
+def statements(code: CodeType) -> Iterator[list[dis.Instruction]]:
+    """Split code after each instruction that consumes a value: a store, a jump, a return or a dropped result."""
+    current = []
+    for step in steps_of(code):
+        if step.opname not in ("RESUME", "PUSH_NULL", "NOP", "PRECALL", "KW_NAMES", "NOT_TAKEN"):
+            current.append(step)
+        if step.opname.startswith(("STORE_", "DELETE_", "POP_", "RETURN_", "JUMP_", "FOR_ITER")):
+            yield current
+            current = []
+
+
 def import_at(steps: list[dis.Instruction], place: int, package: str) -> tuple[str, tuple[str, ...]]:
     """Return the module that the IMPORT_NAME at `place` imports, and the names that the statement takes from it."""
     level, taken, name = (step.argval for step in steps[place - 2 : place + 1])

@@ -1,62 +1,76 @@
-"""Imports a module once more in a new process, to learn which of its fields every import gives the same value."""
+"""Imports the user's modules in a new process, to learn what they contain before a script changes them."""
 
 from __future__ import annotations
 
 import os
 import pickle
 import sys
-from collections.abc import Collection, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
 from subprocess import DEVNULL, PIPE, run
 from typing import Any
 
+from xxhash import xxh3_64_intdigest
+
 from tasksprint.worker import lifecycle
 from tasksprint.worker.caller_code import leaves
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.object_graph import Step
+from tasksprint.worker.caller_code.records import Fingerprints, Route
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import given
 
-TIMEOUT_S = 60  # The import may wait for something that the worker's own import holds, such as a lock on a file.
-Route = tuple[Step, ...]  # The steps from a module to one of its objects.
-Fields = dict[Route, dict[Step, bytes]]  # The fingerprints of the fields of some objects.
+TIMEOUT_S = 60  # The import may wait for something that the first import holds, such as a lock on a file.
 _PROGRAM = f"import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); import {__name__} as it; it.answer()"
 
 
-def fingerprint(value: Any) -> bytes:
-    """Return bytes that only equal values have in common, or `b""` if the value cannot be pickled."""
+def fingerprint(value: Any) -> int:
+    """Return a hash of an atom or a leaf, or of the type of an object whose fields are compared one by one."""
+    kind = type(value)
+    if graph.is_atom(value):
+        return xxh3_64_intdigest(pickle.dumps(value) if kind is int else ascii(value).encode())
     if value is graph.MISSING:
-        return b"missing"
-    return ascii(value).encode() if graph.is_atom(value) else leaves.digest(value, lambda _: None)
+        return 0
+    if kind is graph.Record:  # It stands for an object of the script that has not been built.
+        return xxh3_64_intdigest(value.signature.encode())
+    is_leaf = not callable(value) and kind is not tuple and (not graph.is_open(kind) or graph.has_own_pickling(kind))
+    digest = leaves.digest(value, lambda _: None) if is_leaf else b""
+    return xxh3_64_intdigest(digest or graph.signature(value).encode())
 
 
-def read(code: UserCode, module: str, names: Collection[str], routes: Sequence[Route]) -> Fields:
-    """Return the fields of the globals `names` and of the objects at `routes`, or nothing if the import fails."""
+def read(
+    routes: Sequence[Route], code: UserCode | None, environment: Mapping[str, str], *, is_worker: bool
+) -> Fingerprints:
+    """Import the modules at which the routes start, and return the fields of the objects to which they lead."""
     with suppress(Exception):
-        request = pickle.dumps(sys.path) + pickle.dumps((code, sys.argv, module, names, routes))
+        request = pickle.dumps(sys.path) + pickle.dumps((routes, code, sys.argv, is_worker))
         command = [sys.executable, "-P", "-c", _PROGRAM]
-        done = run(command, input=request, stdout=PIPE, stderr=DEVNULL, timeout=TIMEOUT_S, check=True)
-        found: Fields = pickle.loads(done.stdout)
+        # With this seed, equal sets have equal pickles.
+        variables = {**environment, "PYTHONHASHSEED": "0"}
+        done = run(command, input=request, stdout=PIPE, stderr=DEVNULL, env=variables, timeout=TIMEOUT_S, check=True)
+        found: Fingerprints = pickle.loads(done.stdout)
         return found
     return {}
 
 
 def answer() -> None:
     """Do the work of `read` in the new process."""
-    code, sys.argv[:], module, names, routes = pickle.load(sys.stdin.buffer)
+    routes, code, sys.argv[:], is_worker = pickle.load(sys.stdin.buffer)
     output = os.dup(1)
-    os.dup2(2, 1)  # The module may print.
-    given.is_node = True  # The module must see a worker, and so must not start a cluster of its own.
-    lifecycle.become_child(0, is_local=True)
-    sys.meta_path.insert(0, code)
-    objects: dict[Route, dict[Step, Any]] = {(): graph.fields_of(import_module(module))}
-    objects[()] = {name: each for name, each in objects[()].items() if name in names}
-    for route in sorted(routes, key=len):
+    os.dup2(2, 1)  # A module may print.
+    given.is_node = True  # A module must not start a cluster of its own.
+    if is_worker:
+        lifecycle.become_child(0, is_local=True)
+    sys.meta_path[:0] = filter(None, [code])
+    modules = {}
+    for name in (route[0] for route in routes if len(route) == 1):
+        with suppress(Exception, SystemExit):
+            modules[name] = import_module(name)
+    objects: dict[Route, dict[Any, Any]] = {(): modules}
+    for route in routes:
         if route[-1] in objects.get(route[:-1], ()):
             objects[route] = graph.fields_of(objects[route[:-1]][route[-1]])
+    found = {route: {step: fingerprint(it) for step, it in each.items()} for route, each in objects.items() if route}
     with open(output, "wb") as stream:
-        pickle.dump(
-            {route: {step: fingerprint(it) for step, it in each.items()} for route, each in objects.items()}, stream
-        )
-    os._exit(0)  # The module's threads and exit handlers must not act on behalf of a worker.
+        pickle.dump(found, stream)
+    os._exit(0)  # The modules' threads and exit handlers must not act on behalf of another process.

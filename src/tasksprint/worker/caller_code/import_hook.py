@@ -11,11 +11,11 @@ from typing import Any
 
 
 class ImportHook:
-    """Executes each module in `names` or in one of `packages` inside the context that `around` returns for it."""
+    """Executes each module in `names` inside the context that `around` returns for it."""
 
     def __init__(self, around: Callable[[str], AbstractContextManager[None]]) -> None:
         self.names: set[str] = set()
-        self.packages: set[str] = set()
+        self.watches_outermost = False  # Whether it also covers each import that is not part of another.
         self._around = around
 
     def watch(self, names: set[str]) -> None:
@@ -24,7 +24,7 @@ class ImportHook:
         sys.meta_path[:] = [self, *(each for each in sys.meta_path if each is not self)]
 
     def find_spec(self, name: str, path: Any = None, target: ModuleType | None = None) -> ModuleSpec | None:
-        if name not in self.names and name.partition(".")[0] not in self.packages:
+        if name not in self.names and (not self.watches_outermost or being_imported()):
             return None
         later = sys.meta_path[sys.meta_path.index(self) + 1 :]
         found = (each.find_spec(name, path, target) for each in later if hasattr(each, "find_spec"))

@@ -16,13 +16,13 @@ from importlib import import_module
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import library_settings, user_code
-from tasksprint.worker.caller_code.exemptions import Exemptions
 from tasksprint.worker.caller_code.import_hook import ImportHook, being_imported
 from tasksprint.worker.caller_code.module_state import ModuleState
 from tasksprint.worker.caller_code.object_graph import Record
+from tasksprint.worker.caller_code.own_values import Environment, OwnValues
 from tasksprint.worker.caller_code.records import Records
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
-from tasksprint.worker.pickling import given, notices
+from tasksprint.worker.pickling import notices
 
 
 class Imports(NamedTuple):
@@ -44,12 +44,11 @@ class Imports(NamedTuple):
 class ImportedModules:
     """Gives each module that this process imports the state that it has in the script."""
 
-    def __init__(self, code: UserCode, variables: Callable[[], Sequence[str] | None]) -> None:
-        """`variables` returns the environment variables that differ from the script's, or None if all of them may."""
+    def __init__(self, code: UserCode, environment: Environment) -> None:
         self._code = code
         self._hook = ImportHook(self._importing)
         self._records = Records()
-        self._state = ModuleState(Exemptions(self._records, code, variables), given.raw)
+        self._state = ModuleState(OwnValues(self._records, code, environment))
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
         self._repeated: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
@@ -58,11 +57,13 @@ class ImportedModules:
 
     def apply(self, imports: Imports, read: Callable[[int], bytes]) -> None:
         if imports.snapshot and imports.snapshot != self.imports.snapshot:
-            self._state.extend(pickle.load(user_code.joined(imports.snapshot, read)))
+            stream = user_code.joined(imports.snapshot, read)
+            self._state.extend(pickle.load(stream))
+            with suppress(EOFError):
+                self._records.imported_by_script = pickle.load(stream)
         self.imports, self._module_count = imports, 0
-        hosts = {host for _, each in imports.repeated for host in each}
-        self._hook.packages |= {name.partition(".")[0] for name, _ in imports.repeated if "." in name}
-        self._hook.watch({*self._records.roots, *imports.settings, *imports.unrepeated, *hosts})
+        self._hook.watch({*self._records.roots, *imports.settings, *imports.unrepeated})
+        self._hook.watches_outermost = bool(imports.repeated)
 
     def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
         with self._working():
@@ -86,7 +87,8 @@ class ImportedModules:
         with self._working():
             while len(sys.modules) != self._module_count:
                 self._module_count = len(sys.modules)
-                self._repeat_imports(is_ready, just_imported)
+                if being_imported() <= {just_imported}:  # Otherwise the end of the outermost import leads here again.
+                    self._repeat_imports(is_ready)
                 for name in filter(is_ready, self.imports.settings.keys() - self._settings.keys()):
                     self._apply_settings(name)
                 for name in filter(is_ready, list(self._records.roots)):
@@ -106,13 +108,10 @@ class ImportedModules:
         finally:
             self._user_imports -= 1
 
-    def _repeat_imports(self, is_ready: Callable[[str], bool], just_imported: str) -> None:
+    def _repeat_imports(self, is_ready: Callable[[str], bool]) -> None:
         for name, hosts in self.imports.repeated:
             present = [host for host in hosts if host in sys.modules]
             if name in self._repeated or name in sys.modules or not present or not all(map(is_ready, present)):
-                continue
-            # A host may be imported by the very package that extends it. The end of that import leads here again.
-            if name.partition(".")[0] in {each.partition(".")[0] for each in being_imported() - {just_imported}}:
                 continue
             self._repeated.add(name)
             if self._import(name, rewinds=True) is None:

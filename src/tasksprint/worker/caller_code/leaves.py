@@ -15,7 +15,6 @@ from tasksprint.worker.pickling import blobs, by_value
 
 COMPARED_OBJECTS = 1_000_000
 CHECKED_BYTES = 4 << 20  # A larger object is not copied to find out whether its pickle is faithful.
-_GENERATORS = ("Random", "RandomState", "Generator", "SeedSequence")
 
 
 def dumps(value: Any, number_of: Callable[[Any], int | None]) -> tuple[bytes, blobs.Buffers]:
@@ -48,7 +47,8 @@ def lost_by_pickling(value: Any) -> str:
 
 
 def is_generator(value: Any) -> bool:
-    return type(value).__name__ in _GENERATORS
+    kind = type(value)
+    return kind.__name__ in graph.GENERATORS and kind.__module__.partition(".")[0] in ("random", "numpy")
 
 
 def restorer(value: Any) -> Callable[[], object] | None:

@@ -14,18 +14,18 @@ import io
 import marshal
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from importlib import import_module
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from tasksprint.worker.caller_code import leaves, script
+from tasksprint.worker.caller_code import leaves, one_time_setups, script
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.exemptions import Exemptions
 from tasksprint.worker.caller_code.object_graph import KEEP, MISSING, Record, Step
+from tasksprint.worker.caller_code.own_values import OwnValues
 from tasksprint.worker.caller_code.records import Snapshot
-from tasksprint.worker.pickling import blobs, by_value, unpickling
+from tasksprint.worker.pickling import by_value, given, unpickling
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 DEPTH_MAX = 40  # Deeper objects are filled later, so that a long chain does not exhaust the stack.
@@ -38,8 +38,8 @@ class _Unavailable(Exception):
 class ModuleState:
     """The worker's objects that stand for the script's, by the numbers of their records."""
 
-    def __init__(self, exemptions: Exemptions, open_input: Callable[[int], tuple[Any, blobs.Buffers]]) -> None:
-        self._exemptions, self._records, self._open_input = exemptions, exemptions.records, open_input
+    def __init__(self, own_values: OwnValues) -> None:
+        self._own_values, self._records = own_values, own_values.records
         self._unlocated: dict[int, list[int]] = defaultdict(list)  # By root, with parents before their children.
         self._objects: dict[int, Any] = {}
         self._numbers: dict[int, int] = {}  # The inverse of `_objects`, by `id`.
@@ -89,7 +89,7 @@ class ModuleState:
                         self._locate(root)
                         self._obtain(root)
                 except Exception as error:  # A call may not need the part that has failed.
-                    self._exemptions.warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
+                    self._records.warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
 
     def assign_early(self, name: str, steps: set[Step]) -> None:
         """Set some globals of a module for an import that is about to read them.
@@ -99,16 +99,16 @@ class ModuleState:
         root = self._records.roots[name][0]
         if root in self._applied:
             return
-        early = ModuleState(self._exemptions, self._open_input)
+        early = ModuleState(self._own_values)
         changes, record = self._records.changes, self._records[root]
         early._look_for(sorted(self._records.snapshot.records))
         fields = {step: item for step, item in record.fields.items() if step in steps}
         self._records.changes = {**changes, root: record._replace(fields=fields, is_whole=False)}
-        self._exemptions.is_muted = True
+        self._records.is_muted = True
         try:
             early.compare(name)
         finally:
-            self._records.changes, self._exemptions.is_muted = changes, False
+            self._records.changes, self._records.is_muted = changes, False
 
     def import_owner(self, number: int) -> None:
         """Import the module that owns an object, if that is possible."""
@@ -290,8 +290,8 @@ class ModuleState:
         except _Unavailable as error:
             if own is MISSING:
                 raise
-            if not self._keeps_own(record.parent, record.step, own, None, is_first=is_first):
-                self._exemptions.report(number, None, f"it cannot be sent, because {error}")
+            if not self._keeps_own(record.parent, record.step, own, record, is_first=is_first):
+                self._records.report(number, None, f"it cannot be sent, because {error}")
             return own
         if own is MISSING:
             return self._bind(number, copy)
@@ -300,11 +300,11 @@ class ModuleState:
         ):
             return own
         if lost := leaves.lost_by_pickling(own):
-            self._exemptions.report(number, None, f"its pickle leaves out {lost}")
+            self._records.report(number, None, f"its pickle leaves out {lost}")
         if leaves.overwrite(own, copy):
             return own
         if graph.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
-            self._exemptions.report(
+            self._records.report(
                 number, None, "it cannot be changed in place, so its library may keep using the old one"
             )
         return self._bind(number, copy)
@@ -314,7 +314,7 @@ class ModuleState:
 
     def _load(self, data: Any) -> Any:
         try:
-            pickled, buffers = self._open_input(data) if isinstance(data, int) else (data[0], map(bytearray, data[1]))
+            pickled, buffers = given.raw(data) if isinstance(data, int) else (data[0], map(bytearray, data[1]))
             unpickler = unpickling.Unpickler(io.BytesIO(pickled), buffers=buffers)
             unpickler.persistent_load = self._obtain  # type: ignore[method-assign]
             return unpickler.load()
@@ -331,7 +331,7 @@ class ModuleState:
             return
         self._applied[number], before = new, self._objects[number]
         if new.kind == graph.OPAQUE:
-            self._exemptions.report(number, None, f"it cannot be sent, because {new.content}")
+            self._records.report(number, None, f"it cannot be sent, because {new.content}")
         elif new.kind != graph.LEAF:
             self._fill(number, old)
         elif (after := self._leaf(number, is_first=False)) is not before:
@@ -348,7 +348,7 @@ class ModuleState:
         own = graph.fields_of(value)
         if record.kind != graph.FUNCTION and (own or record.parent >= 0):
             self._originals.setdefault(number, own)
-        left = self._left_to_worker(number, own) if old is None else set()
+        left = self._left_to_worker(number) if old is None else set()
         wanted = {step: item for step, item in record.fields.items() if step not in left}
         if old is not None:
             wanted = {step: it for step, it in wanted.items() if not graph.is_same_atom(it, old.fields.get(step, own))}
@@ -414,17 +414,17 @@ class ModuleState:
         if number not in self._objects or self._objects[number] is not own:
             if record.kind == graph.OPAQUE and own is not MISSING and graph.signature(own) == record.signature:
                 return own
-            if self._keeps_own(holder, step, own, None, is_first=is_first):
+            if self._keeps_own(holder, step, own, record, is_first=is_first):
                 return own
         try:
             return self._obtain(number)
         except _Unavailable as error:
-            self._exemptions.report(holder, step, f"the script's value cannot be sent, because {error}")
+            self._records.report(holder, step, f"the script's value cannot be sent, because {error}")
             return own
 
     # --- Values that belong to this process ---
 
-    def _left_to_worker(self, number: int, own: dict[Step, Any]) -> set[str]:
+    def _left_to_worker(self, number: int) -> set[str]:
         record = self._records[number]
 
         def is_sendable(step: str) -> bool:
@@ -433,15 +433,20 @@ class ModuleState:
             self._find(part)
             return part in self._objects or not self._obstacle(part)
 
-        if record.kind not in (graph.ROOT, graph.OBJECT):
+        if record.kind not in (graph.ROOT, graph.OBJECT) or not self._is_original(number):
             return set()
-        if not any(self._exemptions.has_run(number, own, step) for step in record.fields if isinstance(step, str)):
-            return set()
-        module = type(self._objects[number]).__module__ if record.kind == graph.OBJECT else record.content[0]
-        return self._exemptions.left_to_worker(number, module, own, is_sendable) if self._is_original(number) else set()
+        code = self._own_values.code
+        return one_time_setups.left_to_worker(self._records, code, number, self._objects[number], is_sendable)
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
-        return is_first and holder >= 0 and self._exemptions.keeps_own(holder, step, own, other, self._is_original)
+        if not is_first or holder < 0 or not self._is_original(holder):
+            return False
+        # An item that has only moved is no evidence about its old position.
+        has_moved = isinstance(step, int) and any(
+            graph.is_atom(other) and graph.is_same_atom(other, each)
+            for each in self._originals.get(holder, {}).values()
+        )
+        return not has_moved and self._own_values.is_own(holder, step, own, other)
 
     def _is_original(self, number: int) -> bool:
         """Return whether an object was made by this process's import, and not built from its record."""

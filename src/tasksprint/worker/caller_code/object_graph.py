@@ -45,6 +45,7 @@ CONTENTS = "$contents"  # The step to the value of a context variable, or to the
 _REGISTERED = "$registered "  # The start of the step to a virtual subclass of an abstract class.
 ANY = ""  # The signature for which any object can stand.
 MISSING: Any = object()
+GENERATORS = ("Random", "RandomState", "Generator", "SeedSequence")  # The types of `random` and numpy.
 _HEAP_TYPE, _IMMUTABLE_TYPE = 1 << 9, 1 << 8
 _BASES = frozenset([object, dict, list, OrderedDict, defaultdict, SimpleNamespace, CellType])
 _FUNCTION_ATTRIBUTES = ("__defaults__", "__kwdefaults__", "__name__", "__qualname__", "__module__")

@@ -1,171 +1,108 @@
-"""Finds the globals of a module that legitimately differ between processes, such as `START = time.time()`.
+"""Decides whether a field that differs between a worker's module and the script's is the worker's own.
 
-When a worker's module differs from the script's, the script has usually changed it, and the worker follows. But nothing
-records what the module looked like when the script imported it. So for a value that the module derives from its process
-or its machine, a difference proves nothing. The module's source is read only to recognize these values, and only after
-a difference has been found. `fresh_import` then tells which fields of such a value really depend on the process.
+The script's value wins, as after a `fork`, unless there is evidence that the script has not caused the difference. The
+evidence is two fresh imports (`fresh_import`), one under the script's conditions and one under the worker's:
+
+1. If they agree, the field does not depend on where the import runs. The script has changed it.
+2. If the second gives the worker's value again, the field depends on the machine or the environment. It is the worker's
+   own if the first gives the script's value.
+3. Otherwise it differs in each process, as `time.time()` does. It is the worker's own unless some code may assign it.
+
+A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
+remote cluster, unless it is of release 0.4.
 """
 
 from __future__ import annotations
 
 import ast
+import os
 import sys
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
-from importlib.util import resolve_name
-from inspect import getattr_static
-from types import FunctionType, ModuleType, SimpleNamespace
-from typing import Any, NamedTuple
+from collections.abc import Callable, Mapping
+from typing import Any
 
-# The names through which code learns something that is different in each process.
-OF_PROCESS = frozenset(
-    """getpid getppid get_ident id hash time time_ns monotonic monotonic_ns perf_counter
-    perf_counter_ns process_time now utcnow today strftime localtime gmtime ctime urandom uuid1 uuid4 token_hex
-    token_bytes token_urlsafe mkdtemp mkstemp TemporaryDirectory NamedTemporaryFile""".split()  # noqa: SIM905
-)
-# These tell what a worker is, or what it has been given, so that each of its imports learns the same.
-OF_SLOT = frozenset(
-    ["cuda", "CUDA_VISIBLE_DEVICES", "sched_getaffinity", "isatty", "current_process", "parent_process"]
-)
-# These give another result in each process unless they get a seed.
-OF_CHANCE = frozenset(["default_rng", "Random", "RandomState", "SeedSequence", "SystemRandom"])
-OF_MACHINE = frozenset(
-    """environ getenv home expanduser expandvars cwd getcwd abspath realpath absolute gethostname getfqdn gethostbyname
-    uname platform cpu_count virtual_memory exists isdir is_dir isfile is_file which getuser getlogin getuid gettempdir
-    executable prefix find_spec ImportError ModuleNotFoundError""".split()  # noqa: SIM905
-)
-_DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
+from tasksprint.worker.caller_code import leaves
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.object_graph import Step
+from tasksprint.worker.caller_code.records import Fingerprints, Records, Route
+from tasksprint.worker.caller_code.user_code import UserCode
 
-
-class _Names(NamedTuple):
-    sources: set[str]  # The globals and functions that pass on what a source tells.
-    values: set[str]
-    assigned: set[str]
+Environment = Callable[[], Mapping[str, str] | None]  # It returns the script's variables, or None on another machine.
 
 
 class OwnValues:
-    """Analyses each user module once. `sources` are the names through which code learns about this process."""
+    def __init__(self, records: Records, code: UserCode, environment: Environment) -> None:
+        self.records, self.code, self._environment = records, code, environment
+        self._imports: dict[tuple[int, bool], Fingerprints] = {}  # By the snapshot's size, and whether as a worker.
 
-    def __init__(
-        self, sources: frozenset[str], parse: Callable[[str], ast.Module], is_users: Callable[[str], bool]
-    ) -> None:
-        self.sources, self._parse, self._is_users = sources, parse, is_users
-        self._modules: dict[str, _Names] = {}
+    def is_own(self, holder: int, step: Step, own: Any, other: Any) -> bool:
+        """Return whether the worker keeps `own` in a field of an object that its import has made."""
+        from tasksprint.worker.caller_code.fresh_import import fingerprint
 
-    def derived(self, module: str) -> set[str]:
-        """Return the globals of a module whose values depend on a source."""
-        return self._names(module).values
-
-    def assigned(self, module: str) -> set[str]:
-        """Return the globals that the functions of a module assign."""
-        return self._names(module).assigned
-
-    def _names(self, module: str) -> _Names:
-        if module not in self._modules:
-            tree = self._parse(module)
-            assigned = {name for node in ast.walk(tree) if isinstance(node, ast.Global) for name in node.names}
-            names = self._modules[module] = _Names(set(), set(), assigned)
-            for _ in range(2):  # A function may use one that is defined after it.
-                self._read(tree.body, getattr(sys.modules.get(module), "__dict__", {}), names)
-        return self._modules[module]
-
-    def _read(self, body: list[ast.stmt], namespace: dict[str, Any], names: _Names) -> None:
-        def has_source(parts: Iterable[ast.AST]) -> bool:
-            return any(self._is_source(node, names.sources, namespace) for part in parts for node in ast.walk(part))
-
-        for statement in body:
-            executed: list[ast.AST] = [statement]  # The parts that run on import.
-            if isinstance(statement, ast.Import | ast.ImportFrom):
-                imported = self._imported(statement, namespace.get("__package__", ""))
-                names.sources.update(imported)
-                names.values.update(imported.intersection(_bound(statement)))
-                continue
-            if isinstance(statement, ast.ClassDef):
-                executed = [each for each in statement.body if not isinstance(each, _DEFINITIONS)]
-                # Creating an instance runs only the special methods.
-                if has_source(it for it in statement.body if isinstance(it, _DEFINITIONS) and it.name.startswith("__")):
-                    names.sources.add(statement.name)
-            elif isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef):
-                executed = [statement.args]
-                if has_source(statement.body):
-                    names.sources.add(statement.name)
-            if has_source(executed):
-                bound = [statement.name] if isinstance(statement, _DEFINITIONS) else list(_bound(statement))
-                names.sources.update(bound)
-                names.values.update(bound)
-
-    def _imported(self, statement: ast.Import | ast.ImportFrom, package: str) -> set[str]:
-        names = [each.name for each in statement.names]
-        if isinstance(statement, ast.ImportFrom):
-            with suppress(ImportError):
-                module = resolve_name("." * statement.level + (statement.module or ""), package)
-                names = [module, *(f"{module}.{name}" for name in names)]
-        found: set[str] = set().union(*(self._names(name).sources for name in names))
-        return found | {it.asname or it.name for it in statement.names if it.name in found}
-
-    def _is_source(self, node: ast.AST, found: set[str], namespace: dict[str, Any]) -> bool:
-        match node:
-            case ast.Call(ast.Name(word) | ast.Attribute(_, word) as named) | (ast.Attribute(_, word) as named) if (
-                word in self.sources and self._is_named_by_user(named, namespace)
-            ):
-                return word in found
-            case ast.Call(ast.Name(word) | ast.Attribute(_, word), arguments, keywords) if word in OF_CHANCE:
-                return not arguments and not keywords and word in self.sources
-            case ast.Call(ast.Attribute(ast.Name("random") | ast.Attribute(_, "random"))):
-                return self.sources >= OF_CHANCE
-            case ast.Call(ast.Name(word)) | ast.Attribute(_, word, ast.Load()):
-                return word in self.sources or word in found
-            case ast.Name(word, ast.Load()):
-                return word in found or (word in self.sources and word.endswith(("Error", "environ")))
-            case ast.Constant(str() as word):  # The name of an environment variable.
-                return word.isupper() and word in self.sources
-        return False
-
-    def _is_named_by_user(self, node: ast.expr, namespace: dict[str, Any]) -> bool:
-        """Return whether a name or an attribute is one that the user has chosen, so that its spelling means nothing."""
-        value = _resolved(node, namespace)
-        if issubclass(type(value), FunctionType | type):
-            return self._is_users(value.__module__)
-        if not isinstance(node, ast.Attribute) or callable(value):
+        if self.code.is_moved_path(own, other):
+            return True
+        records, intent = self.records, self.records.snapshot.intent
+        root, steps = records.path(holder)
+        if records[root].kind != graph.ROOT:
             return False
-        holder = _resolved(node.value, namespace)
-        if type(holder) is ModuleType:
-            return self._is_users(holder.__name__)
-        return type(holder) is SimpleNamespace or self._is_users(type(holder).__module__)
+        module, top, name = records[root].content[0], [*steps, step][0], step[0] if isinstance(step, tuple) else step
+        is_assigned = name in intent.written or top in intent.written or records.part(root, top) in intent.taken
+        if is_assigned or not self.code.is_pinned(module):
+            return False
+        route, present = (module, *steps), fingerprint(own)
+        there = self._imported(route, step, is_worker=False)
+        if there == present or (here := self._imported(route, step, is_worker=True)) in (None, there):
+            return False
+        is_constant = not steps and not graph.has_identity(type(own))
+        may_be_changed = module in intent.passed or self._may_assign(top, name)
+        if here == present:
+            if there is None and is_constant and not may_be_changed:
+                records.report(holder, step, "it may depend on the machine, so each worker keeps its own value")
+                return True
+            return there == fingerprint(other)
+        if leaves.is_generator(own):  # With copies, all workers would draw the same numbers.
+            if may_be_changed or top in intent.mentioned - intent.in_functions:
+                records.report(holder, step, "it is created without a seed, so each worker keeps its own")
+            return True
+        is_alike = type(own) is type(other) and not graph.has_identity(type(own))
+        return is_alike and not may_be_changed and (is_constant or intent.mentioned.isdisjoint([top, name]))
+
+    def _imported(self, route: Route, step: Step, *, is_worker: bool) -> int | None:
+        """Return the fingerprint of a field after a fresh import, or None if it is unknown."""
+        from tasksprint.worker.caller_code import fresh_import
+
+        key = len(self.records.snapshot.records), is_worker
+        if (environment := os.environ if is_worker else self._environment()) is None:
+            self._imports[key] = self.records.imported_by_script
+        elif key not in self._imports:
+            self._imports[key] = fresh_import.read(self.records.routes(), self.code, environment, is_worker=is_worker)
+        return self._imports[key][route].get(step, 0) if route in self._imports[key] else None
+
+    def _may_assign(self, top: Step, name: object) -> bool:
+        """Return whether a function that is in use, other than a constructor, may assign a field inside a global."""
+        mentioned = self.records.snapshot.intent.mentioned
+        return any(
+            _assigns(node, top, name)
+            for module in self.code.names & sys.modules.keys()
+            for function in self.code.functions(module)
+            if function.name in mentioned or self.code.is_used_by_a_function(function.name)
+            for node in ast.walk(function)
+            if not function.name.startswith("__")
+        )
 
 
-def _resolved(node: ast.expr, namespace: dict[str, Any]) -> Any:
-    """Return the value of an expression such as `a.b.c` without running any code, or None."""
-    if isinstance(node, ast.Attribute):
-        return getattr_static(_resolved(node.value, namespace), node.attr, None)
-    return namespace.get(node.id) if isinstance(node, ast.Name) else None
-
-
-def may_assign(tree: ast.Module, field: object) -> bool:
-    """Return whether a function, other than a constructor, may assign an attribute or a key with this name."""
-    functions = (each for each in ast.walk(tree) if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef))
-    for node in (it for each in functions if each.name not in ("__init__", "__post_init__") for it in ast.walk(each)):
-        match node:
-            case ast.Attribute(_, name, ast.Store()) | ast.keyword(str() as name) if name == field:
-                return True
-            case ast.Subscript(_, key, ast.Store()) if not isinstance(key, ast.Constant) or key.value == field:
-                return True
-            case ast.Call(ast.Name("setattr")) | ast.AugAssign(op=ast.BitOr()) | ast.keyword(None):
-                return True
-            case ast.Call(ast.Attribute(_, "update"), [_, *_]):
-                return True
+def _assigns(node: ast.AST, top: Step, name: object) -> bool:
+    match node:
+        case ast.Global(names):
+            return top in names
+        case ast.Attribute(_, key, ast.Store()) | ast.Subscript(_, ast.Constant(key), ast.Store()):
+            return bool(key == name)
+        case ast.Expr(ast.Call(_, [], keywords)) if all(each.arg for each in keywords):
+            return any(each.arg == name for each in keywords)
+        case (
+            ast.Subscript(target, _, ast.Store())
+            | ast.AugAssign(target)
+            | ast.Expr(ast.Call(ast.Name("setattr"), [target, *_]) | ast.Call(ast.Attribute(target)))
+        ):  # The key is computed, so it may be any in the object. A method of a generator only draws or seeds.
+            inside = {getattr(each, "id", None) or getattr(each, "attr", None) for each in ast.walk(target)}
+            return "globals" in inside or (top in inside and top != name)
     return False
-
-
-def _bound(statement: ast.stmt) -> Iterator[str]:
-    """Yield the globals that a statement assigns, or whose attributes or items it assigns."""
-    for each in ast.walk(statement):
-        if isinstance(each, ast.alias):
-            yield (each.asname or each.name).partition(".")[0]
-        elif isinstance(each, _DEFINITIONS):
-            yield each.name
-        elif isinstance(getattr(each, "ctx", None), ast.Store):
-            while isinstance(each, ast.Attribute | ast.Subscript):
-                each = each.value
-            if isinstance(each, ast.Name):
-                yield each.id

@@ -7,6 +7,10 @@ from typing import NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Record, Step
+from tasksprint.worker.pickling import notices
+
+Route = tuple[Step, ...]  # The name of a module, and the steps to one of its objects.
+Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after a fresh import.
 
 
 class Intent(NamedTuple):
@@ -34,6 +38,8 @@ class Records:
         self.snapshot = Snapshot({}, Intent())
         self.changes: Mapping[int, Record] = {}
         self.roots: dict[str, list[int]] = {}  # The records of each module's namespace, or of its parts.
+        self.imported_by_script: Fingerprints = {}  # It is pickled after the snapshot, where release 0.4 ignores it.
+        self.is_muted = False
 
     def __getitem__(self, number: int) -> Record:
         return self.changes.get(number) or self.snapshot.records[number]
@@ -60,6 +66,31 @@ class Records:
             number = record.parent
             steps.append(record.step)
         return number, steps[::-1]
+
+    def routes(self) -> list[Route]:
+        """Return the routes to the objects of the user's modules, parents before children."""
+        found: dict[int, Route] = {}
+        for number, record in sorted(self.snapshot.records.items()):
+            if record.kind == graph.ROOT and record.is_whole:
+                found[number] = (record.content[0],)
+            elif record.parent in found and record.fields:
+                found[number] = (*found[record.parent], record.step)
+        return list(found.values())
+
+    def is_plain_value(self, number: int, step: Step) -> bool:
+        """Return whether a field holds an atom or a random generator."""
+        part = self.part(number, step)
+        return part is None or self[part].signature.rpartition(".")[2] in graph.GENERATORS
+
+    def report(self, number: int, step: Step | None, reason: str) -> None:
+        """Warn that an object, or one of its fields, stays different."""
+        if not self[number].is_internal:
+            path = self.describe(number) + ("" if step is None else graph.step_text(step))
+            self.warn(f"{path} is not the same in the workers as in the script: {reason}. Set it in an initializer")
+
+    def warn(self, text: str) -> None:
+        if not self.is_muted:
+            notices.warn(text)
 
     def describe(self, number: int) -> str:
         root, steps = self.path(number)

@@ -10,13 +10,15 @@ The names of the classes in this module are part of stored pickles.
 from __future__ import annotations
 
 import _imp
+import ast
 import io
 import marshal
 import math
 import os
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
+from functools import cache
 from importlib import invalidate_caches
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from pathlib import PurePath
@@ -28,7 +30,7 @@ from tasksprint.limits import FILE_FRESH_MS, MIB, REHASHED_BYTES_PER_MS
 from tasksprint.sdk.machine_faults import is_disk_error
 
 UNPACKED = ".tasksprint-code"  # The directory for unpacked archives, relative to the job's working directory.
-_OF_FUNCTION = 1  # CO_OPTIMIZED, the flag that tells the code of a function from that of a class.
+Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
 class Module(NamedTuple):
@@ -101,16 +103,18 @@ class UserCode:
         return name in self._modules
 
     @property
-    def names(self) -> Iterable[str]:
+    def names(self) -> Set[str]:
         return self._modules.keys()
 
+    def functions(self, module: str) -> list[Function]:
+        """Return the functions and methods in the source of a module."""
+        return _functions_in(self._local_path(self._modules[module].file)) if module in self._modules else []
+
     def is_used_by_a_function(self, name: str) -> bool:
-        """Return whether the code of a function in one of the modules has this name in it."""
-        waiting = [marshal.loads(each.code) for each in self._modules.values() if name.encode() in each.code]
-        top_level = len(waiting)
-        for code in waiting:
-            waiting += (each for each in code.co_consts if isinstance(each, CodeType))
-        return any(name in code.co_names and code.co_flags & _OF_FUNCTION for code in waiting[top_level:])
+        """Return whether a function in one of the modules has this name in it."""
+        modules = (module for module, each in self._modules.items() if name.encode() in each.code)
+        nodes = (node for module in modules for each in self.functions(module) for node in ast.walk(each))
+        return any(name in (getattr(node, "id", None), getattr(node, "attr", None)) for node in nodes)
 
     def is_moved_path(self, own: Any, original: Any) -> bool:
         """Return whether a value is a path among the unpacked files, and the script's value is the same path there."""
@@ -235,6 +239,13 @@ class UserCode:
             if path == origin or path.startswith(origin + os.sep):
                 return moved + path[len(origin) :]
         return path
+
+
+@cache
+def _functions_in(path: str) -> list[Function]:
+    with suppress(OSError, SyntaxError, ValueError), open(path, "rb") as file:
+        return [node for node in ast.walk(ast.parse(file.read())) if isinstance(node, Function)]
+    return []
 
 
 def install(modules: Mapping[str, Module], archives: Sequence[Archive]) -> UserCode | None:
