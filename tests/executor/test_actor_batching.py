@@ -68,12 +68,29 @@ def test_an_actor_that_calls_actors_gets_one_call_at_a_time():
 @pytest.mark.parametrize(("mode", "holds"), [("auto", [1, 0, 1, 1, 0, 1]), ("always", [1] * 6), ("periodic", [0] * 6)])
 def test_answers_wait_for_saves_that_are_small_and_quick(mode, holds):
     schedule, found = SaveSchedule(mode), []
-    for is_logged, cpu_s in [(True, 0), (False, 0), (True, 1), (True, 1), (True, 1), (True, 0)]:
+    for size, cpu_s in [(80_000, 0), (8 << 20, 0), (100, 1), (100, 1), (100, 1), (100, 0)]:
         schedule.sent()
-        schedule.saved(0.0, 100, is_logged=is_logged, cpu_s=cpu_s)
+        schedule.saved(0.0, size, is_logged=size == 100, cpu_s=cpu_s)
         schedule.changed(0.0, 0.0)
         found.append(schedule.due_s() < 0)
     assert found == holds
+
+
+@pytest.mark.parametrize(
+    ("size", "cpu_s", "calls_s", "holds", "awaits_copies"),
+    [
+        (80_000, 0, 0, True, False),
+        (10**8, 0.5, 10, True, True),
+        (10**8, 0.5, 2, False, True),
+        (100, 0, 10, True, False),
+    ],
+)
+def test_a_save_and_its_copy_may_be_cheap_beside_the_calls(size, cpu_s, calls_s, holds, awaits_copies):
+    schedule = SaveSchedule("auto")
+    for _ in range(saving.SLOW_SAVES):
+        schedule.sent()
+        schedule.saved(cpu_s, size, is_logged=size == 100, cpu_s=cpu_s, calls_s=calls_s)
+    assert (schedule.holds_answers, schedule.awaits_copies) == (holds, awaits_copies)
 
 
 def test_a_save_is_due_a_second_after_the_first_change():

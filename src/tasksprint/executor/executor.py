@@ -527,7 +527,7 @@ class Executor(futures.ProcessPoolExecutor):
 
         Raises:
             PicklingError: The class or an argument cannot be pickled.
-            ValueError: An option does not apply to actors, or a local Executor has too few slots.
+            ValueError: An option does not apply to actors, or `cores` exceeds the slots of a local Executor.
             RuntimeError: The Executor has been shut down.
         """
         return self._actors.create(self, cls, (args, kwargs), self._submission.options)

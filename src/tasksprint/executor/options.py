@@ -21,6 +21,7 @@ Options = Mapping[str, Any]  # A value for every key of `CallOptions`.
 # The default options. As in `ProcessPoolExecutor`, a call that raises is not retried unless the user asks for retries.
 DEFAULTS: Options = {**task_options.DEFAULTS, "retries": 0, "prints": None, "fetch": True, "saves": "auto"}
 _FLAGS = ("prints", "fetch", "saves")  # The options that only calls have.
+HAS_CORES = "has_cores"  # A further key of the options, if the user has chosen `cores`.
 
 
 def keeps_results(options: Options) -> bool:
@@ -43,6 +44,8 @@ def updated(options: Options, changes: Mapping[str, Any]) -> Options:
     result = task_options.updated(options, {name: value for name, value in changes.items() if name not in _FLAGS})
     prints, fetch, saves = (changes.get(name, options[name]) for name in _FLAGS)
     result |= {"prints": None if prints is None else bool(prints), "fetch": bool(fetch), "saves": saves}
+    if "cores" in changes:
+        result[HAS_CORES] = True
     if saves not in ("auto", "always", "periodic"):
         raise ValueError(f"saves={saves!r} must be 'auto', 'always' or 'periodic'")
     if result["quorum"] > 1 and result["side_effects"]:

@@ -3,19 +3,24 @@
 The generators must be seeded before every task. Seeding takes several microseconds, which would be wasted in a node
 that never imports these modules. So only modules that are already imported are seeded, and an import hook seeds a
 module that is first imported in the middle of a task.
+
+A generator that an actor or an initializer has seeded belongs to the user, and continues its sequence from task to
+task. torch tells its seed. The other two do not, so their functions that set the state are wrapped.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import wraps
+from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
-from types import ModuleType
+from types import MethodType, ModuleType
 from typing import Any
 
 _SEED_SALT = 0x9E3779B97F4A7C15  # Mixed into the seed, so that `random` and `self.random` give different numbers.
 _WATCHED = ("random", "numpy.random", "torch")
+_SETTERS = {"random": "setstate", "numpy.random": "set_state"}
 _BLOCK_WORDS = 624  # The number of words that a Mersenne Twister generates at a time.
 
 
@@ -34,6 +39,10 @@ class TorchSeeds:
     def is_users(self) -> bool:
         return self.module is not None and self.module.initial_seed() not in self._ours
 
+    @property
+    def seeds_tasks(self) -> bool:
+        return (self.is_lent or (self.for_each_task and self._only_seed is None)) and not self.is_users
+
     def seed_once(self, seed: int) -> None:
         """Use one sequence for all tasks. It starts from this seed, whenever torch is imported."""
         if self._only_seed is None:
@@ -48,7 +57,7 @@ class TorchSeeds:
         self._ours, self.first_state = {module.initial_seed()}, module.get_rng_state()
 
     def on_task(self, seed: int) -> None:
-        if (self.is_lent or (self.for_each_task and self._only_seed is None)) and not self.is_users:
+        if self.seeds_tasks:
             self.module.default_generator.manual_seed(seed)
             self._ours = {seed} if self._only_seed is None else {seed, self._only_seed}
 
@@ -63,7 +72,36 @@ class TorchSeeds:
         return restore
 
 
-torch_seeds = TorchSeeds()
+class UsersSeeds:
+    """The generators of `random` and numpy that are not seeded for each task, because the user's code has seeded them.
+
+    Only a seed that is set inside a `with` block of this object counts. Any other lasts until the end of its task.
+    """
+
+    def __init__(self) -> None:
+        self.modules: set[str] = set()
+        self.is_watching = False
+
+    def __enter__(self) -> None:
+        self.is_watching = True
+
+    def __exit__(self, *error: object) -> None:
+        self.is_watching = False
+
+    def states(self) -> dict[str, bytes]:
+        import pickle
+
+        return {name: pickle.dumps(_state_of(name)) for name in sorted(self.modules)}
+
+    def restore(self, states: Mapping[str, bytes]) -> None:
+        import pickle
+
+        for name, state in states.items():
+            getattr(import_module(name), _SETTERS[name])(pickle.loads(state))
+            self.modules.add(name)
+
+
+torch_seeds, users_seeds = TorchSeeds(), UsersSeeds()
 
 
 def watch(current: Callable[[], int]) -> list[Callable[[int], None]]:
@@ -77,7 +115,9 @@ def watch(current: Callable[[], int]) -> list[Callable[[int], None]]:
 
 
 def has_drawn() -> bool:
-    """Return whether a global generator has been used since it was seeded."""
+    """Return whether a global generator has been used since it was seeded for the task."""
+    if users_seeds.modules:
+        return False
     random, numpy = sys.modules.get("random"), sys.modules.get("numpy.random")
     # Seeding puts a Mersenne Twister at the end of its block of numbers.
     if random is not None and random.getstate()[1][-1] != _BLOCK_WORDS:
@@ -87,23 +127,27 @@ def has_drawn() -> bool:
 
 
 def save_states() -> Callable[[], None]:
-    """Record the states of the generators imported so far, and return a function that restores them."""
-    random, numpy, _ = (sys.modules.get(name) for name in _WATCHED)
-    states: list[tuple[Callable[[Any], None], Any]] = []
-    if random is not None:
-        states.append((random.setstate, random.getstate()))
-    if numpy is not None:
-        states.append((numpy.set_state, numpy.get_state()))
+    """Lend the generators imported so far to a nested call, and return a function that restores their states."""
+    states: list[tuple[Callable[[Any], None], Any]] = [(vars(users_seeds).update, dict(vars(users_seeds)))]
+    users_seeds.modules, users_seeds.is_watching = set(), False
+    states += [
+        (getattr(sys.modules[name], _SETTERS[name]), _state_of(name)) for name in _SETTERS if name in sys.modules
+    ]
+    if (numpy := sys.modules.get("numpy.random")) is not None:
         made = numpy.default_rng.made
         states.append((lambda before: made.__setitem__(slice(None), before), list(made)))
-    if torch_seeds.for_each_task and torch_seeds.module is not None:
+    if torch_seeds.module is not None and torch_seeds.seeds_tasks:
         states.append((lambda restore: restore(), torch_seeds.restorer()))
 
     def restore_all() -> None:
-        for restore, state in states:
+        for restore, state in reversed(states):
             restore(state)
 
     return restore_all
+
+
+def _state_of(name: str) -> Any:
+    return sys.modules[name].getstate() if name == "random" else sys.modules[name].get_state(legacy=False)
 
 
 def _seeder(name: str, module: ModuleType) -> Callable[[int], None]:
@@ -113,15 +157,46 @@ def _seeder(name: str, module: ModuleType) -> Callable[[int], None]:
         torch_seeds.on_import(module)
         return torch_seeds.on_task
     seed: Callable[[Any], None] = module.seed
+    for function in ("seed", _SETTERS[name]):
+        _notice_calls(module, function)
     if name == "random":
-        return lambda number: seed(number ^ _SEED_SALT)
+        return lambda number: None if name in users_seeds.modules else seed(number ^ _SEED_SALT)
     generators = _seeded_generators(module)
 
     def seeder(number: int) -> None:
-        seed([number & 0xFFFFFFFF, number >> 32])
+        if name not in users_seeds.modules:
+            seed([number & 0xFFFFFFFF, number >> 32])
         generators[:] = number, 0
 
     return seeder
+
+
+def _notice_calls(module: ModuleType, function: str) -> None:
+    """Wrap a function that sets the state of the module's generator. Seeding without a seed asks for no sequence."""
+    name, original = module.__name__, getattr(module, function)
+    generator = original.__self__ if isinstance(original, MethodType) and name == "random" else None
+    called = original if generator is None else original.__func__
+
+    @wraps(called)
+    def noticing(*args: Any, **kwargs: Any) -> None:
+        called(*args, **kwargs)
+        if users_seeds.is_watching and (generator is None or args[0] is generator):
+            given = (*args[generator is not None :], *kwargs.values())
+            if any(each is not None for each in given):
+                users_seeds.modules.add(name)
+
+    if generator is None:
+        noticing.__module__, noticing.__qualname__ = name, function
+        _replace(module, function, noticing)
+    else:  # A pickle of the script binds the function of the class to the generator again.
+        setattr(type(generator), function, noticing)
+        setattr(module, function, getattr(generator, function))
+
+
+def _replace(module: ModuleType, function: str, wrapper: Any) -> None:
+    """Replace a function of a module, and also in the module that defines it, where pickle looks it up."""
+    for owner in (sys.modules.get(getattr(getattr(module, function), "__module__", ""), module), module):
+        setattr(owner, function, wrapper)
 
 
 def _seeded_generators(module: Any) -> list[int]:
@@ -140,12 +215,7 @@ def _seeded_generators(module: Any) -> list[int]:
         return original(seed)
 
     default_rng.made = state  # type: ignore[attr-defined]
-    module.default_rng = default_rng
-    defining_module = sys.modules.get(
-        original.__module__
-    )  # Pickle looks the function up in this module, so patch it there too.
-    if defining_module is not None:
-        defining_module.default_rng = default_rng  # type: ignore[attr-defined]
+    _replace(module, "default_rng", default_rng)
     return state
 
 

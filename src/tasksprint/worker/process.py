@@ -299,7 +299,8 @@ class Worker:
     def _call_initializer(self, blob: Blob, table: Blob, of_call: Blob) -> None:
         self._load_table(table, of_call)
         initializer, arguments = self.load(blob)
-        initializer(*arguments)
+        with seeding.users_seeds:
+            initializer(*arguments)
 
     def _initialize(self, call: Callable[[], None]) -> None:
         try:

@@ -166,18 +166,6 @@ def count(end, journal=None, size=0):
             note(journal, "closed")
 
 
-def pausing(make, gate):
-    """Yield three items, wait until the file `gate` exists, and yield three more."""
-    for number in range(6):
-        if number == 3:
-            wait_for(gate)
-        yield make()
-
-
-def draw():
-    return random.random()
-
-
 def failing():
     yield from "ab"
     raise KeyError("c")

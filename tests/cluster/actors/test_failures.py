@@ -71,6 +71,7 @@ def test_an_actor_that_has_lost_every_copy_waits_for_one_and_then_fails(ex, clus
     if comes_back:
         cluster.restart("client-2")
         assert future.result() == 8
+        assert caplog.text.count("waits for a client that has its saved state") == 1
     else:
         for name in ("client-1", "client-2"):
             for results in list((cluster.folder / name / "data").glob("**/results")):

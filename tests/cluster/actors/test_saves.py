@@ -11,7 +11,7 @@ from tests.waiting import wait_until
 
 from tasksprint import ActorFailed, CallFailed, read_only
 
-LARGE = 100_000
+LARGE, HUGE = 100_000, 20_000_000
 
 
 def orders_class(prefix=""):
@@ -74,13 +74,14 @@ def test_a_call_that_ends_but_is_not_saved_runs_again_with_another_result(ex, cl
     assert orders.all().result() == [future.result()] != [first]
 
 
-def test_an_actor_that_outgrows_its_saves_shows_it_and_names_the_option(ex, cluster, monkeypatch):
+def test_an_actor_that_outgrows_its_saves_shows_it_and_names_the_option(ex, cluster, monkeypatch, caplog):
     monkeypatch.setattr("tasksprint.executor.actors.saving.INTERVAL_S", 1_000)
     orders = ex.actor(orders_class())
-    for padding, expected in [(LARGE, "replay"), (0, "saved"), (LARGE, "replay")]:
+    for padding, expected in [(HUGE, "replay"), (LARGE, "saved"), (HUGE, "replay")]:
         orders.grow(padding), ex.save(orders).result()
         wait_until(lambda expected=expected: recovery(cluster) == [expected], f"the status is not {expected}")
     orders.add().result()
+    assert caplog.text.count("answers calls before they are safely saved") == 1
     kill_workers(cluster)
     with pytest.raises(ActorFailed, match=r"add gave a different result .* options\(saves='always'\)"):
         orders.all().result()

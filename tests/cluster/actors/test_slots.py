@@ -100,19 +100,32 @@ def test_a_pool_works_with_the_actors_that_have_a_slot(ex):
     assert found == {"0", "1"}
 
 
+@pytest.mark.slow
 def test_an_actor_of_a_local_cluster_fails_instead_of_waiting_forever(monkeypatch, capfd):
     monkeypatch.setattr(watcher, "DEADLOCK_S", 0.5)
     with Executor(1) as ex:
         with pytest.raises(ValueError, match="the actors need 2 slots, but this Executor has 1"):
-            ex.actor_pool(2, Counter)
+            ex.options(cores=1).actor_pool(2, Counter)
         first = ex.actor(Counter)
         assert first.run(print, "printed by a method").result() is None
-        futures = ex.actor(Counter).get(), ex.options(labels=["moon"]).actor(Counter).get()
+        futures = ex.options(cores=1).actor(Counter).get(), ex.options(labels=["moon"]).actor(Counter).get()
         for future, reason in zip(futures, ("or raise max_workers", "the label moon"), strict=True):
             with pytest.raises(ActorFailed, match=f"cannot get a slot.*{reason}"):
                 future.result()
         assert ex.options(cores=0).actor(Counter).add(first.add(1)).result() == 1
     assert capfd.readouterr().out.count("printed by a method") == 1
+
+
+@pytest.mark.slow
+def test_local_actors_share_the_cores_only_if_no_slot_will_be_free(journal):
+    with Executor(1) as ex:
+        futures = [ex.actor(Counter, journal=journal).add(number) for number in range(3)]
+        assert [future.result() for future in futures] == [0, 1, 2]
+        assert notes(journal) == ["created", "0", "created", "1", "created", "2"]
+        late = ex.actor(Counter, 5)
+        early = ex.options(cores=1).actor(Counter)
+        assert ex.actor(Counter).add(ex.actor(Counter).add(late.get())).result(TIMEOUT_S) == 5
+        ex.kill(early)
 
 
 def test_the_prints_of_methods_reach_the_script(ex, capfd):

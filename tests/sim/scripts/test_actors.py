@@ -1,5 +1,6 @@
 """What happens to actors, pools and handles when their node or machine dies, or is drained."""
 
+import asyncio
 import os
 import time
 
@@ -103,6 +104,39 @@ def test_a_large_state_gets_a_new_copy_when_one_is_lost(simulate):
         "copied": crash("client-2"),
     }
     assert simulate(script, faults) == ["began", "created", "saved", "copied", "1"]
+
+
+def test_a_slow_call_is_answered_once_its_large_state_has_a_copy(simulate):
+    def script(ex):
+        counter = ex.actor(Counter, padding=LARGE)
+        counter.run(lambda: event("slow") or time.sleep(60) or time.time_ns()).result()
+        event("answered")
+        assert counter.add(1).result() == 1
+
+    assert simulate(script, {"answered": crash("created")}) == ["created", "slow", "answered", "1"]
+
+
+def test_calls_that_wait_for_later_ones_survive_their_machine(simulate):
+    def script(ex):
+        class Mailbox:
+            def __init__(self):
+                self.queue = asyncio.Queue()
+                event("created")
+
+            async def get(self):
+                return await self.queue.get()
+
+            def put(self, item):
+                event(item)
+                self.queue.put_nowait(item)
+
+        mailbox = ex.actor(Mailbox)
+        futures = [mailbox.get() for _ in range(3)]
+        for item in "abc":
+            mailbox.put(item).result()
+        assert [future.result() for future in futures] == ["a", "b", "c"]
+
+    assert simulate(script, {"b": crash("b")}) == ["created", "a", "b", "a", "b", "c"]
 
 
 def test_a_large_state_can_be_saved_on_a_single_client(simulate):

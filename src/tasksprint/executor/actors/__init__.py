@@ -4,7 +4,8 @@
 - `chain` turns the calls of one actor into steps, `pool` spreads calls over several actors, and `stream` fetches the
   items of a stream. They build on `resident`, and run in the session's thread.
 - `step_tasks` builds the tasks, `batching` decides which calls share one, and `saving` when to save an actor.
-- `method_call` has the future of a call, and `answers` gives it its outcome.
+- `method_call` has the future of a call, and `answers` gives it its outcome. `suspended` has the `async`
+  calls that wait for later ones.
 - `future_arguments` and `held_outcome` pass futures as arguments.
 - `definition` describes an actor's class, also for a later Executor.
 - `remote` is the handle that other calls get. `post_office` carries their calls, and `letters` makes each once.

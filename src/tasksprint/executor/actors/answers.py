@@ -6,7 +6,8 @@ stands for itself, and any other outcome is a tuple that is decoded separately, 
 
 from __future__ import annotations
 
-from collections.abc import Container
+import asyncio
+from collections.abc import Sequence
 from typing import Any
 
 from tasksprint.executor import outcomes
@@ -16,16 +17,16 @@ from tasksprint.executor.actors.resident import Resident, SentStep, Services
 from tasksprint.worker.pickling import blobs
 
 
-def give(actor: Resident, step: SentStep, unfinished: Container[MethodCall]) -> None:
-    """End the calls of a step that has succeeded, except those that continue in a later step."""
-    residents, calls = actor.residents, step.calls
+def give(actor: Resident, step: SentStep, calls: Sequence[MethodCall | None]) -> None:
+    """End the calls whose outcomes a step has. None stands for an outcome that no call is to get."""
+    residents = actor.residents
     if len(calls) == 1:
-        if calls[0] not in unfinished:
+        if calls[0] is not None:
             _resolve(residents, step, calls[0], step.value)
         return
     kind, found = decode(step, step.value, actor)
     for call, outcome in zip(calls, found if kind == blobs.VALUE else [None] * len(calls), strict=True):
-        if call in unfinished:
+        if call is None:
             continue
         if kind != blobs.VALUE:
             residents.reject(call, found)
@@ -37,6 +38,9 @@ def give(actor: Resident, step: SentStep, unfinished: Container[MethodCall]) -> 
 
 def _resolve(residents: Services, step: SentStep, call: MethodCall, encoded: Encoded | None) -> None:
     kind, value = decode(step, encoded, call)
+    if call.is_killed and isinstance(value, asyncio.CancelledError):  # It was killed while it was suspended.
+        residents.reject(call, outcomes.CallKilled(f"{call} was killed"))
+        return
     if kind != blobs.VALUE or type(value) not in blobs.SIMPLE:
         call.encoded = encoded
     (residents.open_calls.resolve if kind == blobs.VALUE else residents.reject)(call, value)

@@ -13,10 +13,11 @@ import json
 import logging
 import math
 from collections import deque
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 from concurrent.futures import CancelledError
+from dataclasses import replace
 from functools import partial
-from itertools import takewhile
+from itertools import islice, takewhile
 from pickle import PicklingError
 from typing import Any, NamedTuple, Protocol
 
@@ -28,7 +29,9 @@ from tasksprint.executor.actors.method_call import MethodCall, Restart
 from tasksprint.executor.actors.resident import Resident, SentStep, Services
 from tasksprint.executor.actors.saving import SavedStates, SaveSchedule
 from tasksprint.executor.actors.step_tasks import Inputs, Setups
+from tasksprint.executor.actors.suspended import BLOCKED_S, SuspendedCalls
 from tasksprint.executor.futures import CallRequest
+from tasksprint.executor.options import HAS_CORES
 from tasksprint.submitter.caller_job import End
 from tasksprint.view.operations import ACTOR_FAILED
 from tasksprint.view.vocabulary import ActorState, split_failure
@@ -44,6 +47,16 @@ UNSAVED_ADVICE = (
     "methods that do not change the object with @tasksprint.read_only, or keep all state in what __getstate__ returns."
 )
 REPLAY_ADVICE = "To replay no call that has been answered, create it with options(saves='always')"
+REPLAYS = (
+    "answers calls before they are safely saved, because {}. A failure may repeat those calls, so they must be "
+    "deterministic. {}"
+)
+SAVES_ADVICE = "Create it with options(saves='always') to wait for each save, or with saves='periodic' to accept this"
+BLOCKS = (
+    "cannot start {}, because {} has not ended after {:.0f} s. An async call lets later calls run only while it waits "
+    "for an event, queue, lock or semaphore of asyncio, and while its actor has no timer, connection or thread. It "
+    "never does in a pool or with timeout_s"
+)
 NAMED_ADVICE = "Executor.restart continues from its last save, and Executor.kill discards it"
 POLL_S, POLL_MAX_S = 0.02, 0.25  # The time for which a step waits for overlapping calls doubles from the first value.
 _logger = logging.getLogger("tasksprint")
@@ -84,7 +97,7 @@ class ActorChain(Resident):
         self._is_adopting = False  # Whether the steps of an earlier Executor must end first.
         self._tail = self._confirmed = Link(0, False)  # The latest step that was sent, and the latest that succeeded.
         self._schedule, self._states = SaveSchedule(definition.options["saves"]), SavedStates()
-        self._warned: set[str] = set()
+        self._suspended = SuspendedCalls(self, self._poll_suspended, lambda: not self.is_dropped or self._is_busy)
 
     def __str__(self) -> str:
         return f"actor {self.name!r} ({self.tasks.kind})" if self.name else f"actor {self.tasks.kind}"
@@ -96,6 +109,10 @@ class ActorChain(Resident):
 
     @property
     def has_calls(self) -> bool:
+        return bool(self._suspended.calls) or self._is_busy
+
+    @property
+    def _is_busy(self) -> bool:
         return bool(self.queue or self._states.awaited or self._states.held) or any(step.calls for step in self.flight)
 
     @property
@@ -127,12 +144,14 @@ class ActorChain(Resident):
     def kill(self, call: MethodCall) -> bool:
         """Kill the step that has the call. Return False if the call is in no step."""
         step = next((step for step in self.flight if any(each is call for each in step.calls)), None)
+        call.is_killed |= step is not None or call.is_suspended
         if step is not None:
-            call.is_killed = True
             self.calls.kill(step.task)
+        elif call.is_suspended:
+            self._poll_suspended()
         # It is too late to kill a call whose answer waits for a save, or a restart.
         is_held = any(each is call for step in self._states.held for each in step.calls)
-        return step is not None or is_held or isinstance(call, Restart)
+        return call.is_killed or is_held or isinstance(call, Restart)
 
     def drop(self) -> None:
         """Stop the actor once its calls have ended."""
@@ -180,18 +199,21 @@ class ActorChain(Resident):
                 self._send_calls(calls, self._tail, overlaps=calls[0].overlaps and not ahead)
                 self._save_if_due()
         self._save_if_due()
+        if self.is_dropped and not self.flight:  # Its calls may be waiting for an actor that waits for its slot.
+            self.residents.offer_slots()
 
     def _must_wait(self, call: MethodCall) -> bool:
         """Return whether the steps on the cluster must end, or their state be safe, before the call is sent."""
         if (self.flight and self.flight[-1].overlaps) or (call.overlaps and (self.flight or self._states.held)):
             return True
         # A large state that is not safe yet may be replaced by a different one, so no answer may depend on it.
-        return self._awaits_copies and self._schedule.mode == "always" and bool(self.flight or not self._states.is_safe)
+        return self._awaits_copies and bool(self.flight or not self._states.is_safe)
 
     @property
     def _awaits_copies(self) -> bool:
         """Whether answers wait until a large state is safe. A temporary cluster has no second client to copy it to."""
-        return self._schedule.holds_answers and not self.residents.job.backend.is_temporary
+        schedule = self._schedule
+        return schedule.holds_answers and schedule.awaits_copies and not self.residents.job.backend.is_temporary
 
     def _is_plain(self, call: MethodCall) -> bool:
         """Return whether the call can be sent without looking at its arguments again."""
@@ -215,7 +237,7 @@ class ActorChain(Resident):
         return False
 
     def _send_constructor(self, request: CallRequest, seed: int) -> bool:
-        if self.residents.arguments.awaits(request, self.send_soon):
+        if self.residents.arguments.awaits(request, self.send_soon) or self._awaits_slot():
             return False
         if reason := self.residents.arguments.missing(request):
             self.fail(reason)
@@ -236,6 +258,23 @@ class ActorChain(Resident):
         if self._schedule.holds_answers:
             self._send_save([], is_automatic=True)
         return True
+
+    def _awaits_slot(self) -> bool:
+        """Return whether the actor waits for a slot of a local cluster. If none will be free, it shares the cores."""
+        residents = self.residents
+        if not residents.job.is_local or HAS_CORES in self.definition.options:
+            return False
+        started = (each for each in residents.live if isinstance(each, ActorChain) and each.number)
+        holders = list(islice((each for each in started if each.definition.options["cores"]), residents.job.workers))
+        if sum(each.definition.options["cores"] for each in holders) < residents.job.workers:
+            return False
+        may_wait = not (self.is_persistent or self.pool or residents.is_shared(self))
+        is_leaving = any(each.is_dropped and (each.flight or not each.has_calls) for each in holders)
+        if may_wait and (is_leaving or not self.has_calls):
+            return True
+        self.tasks.share_cores()
+        self.definition = replace(self.definition, options=self.tasks.options)
+        return False
 
     def note_handles(self) -> None:
         """Record for later scripts that the actor may hold handles, whose calls they must carry."""
@@ -281,24 +320,39 @@ class ActorChain(Resident):
         step = steps.Step(op=op, calls=rows)
         if any(map(may_differ, requests)):
             step["may_differ"] = True
+        if op == steps.CHANGE and self._may_suspend:
+            step["may_suspend"] = True
         if overlaps:
             step["overlap_s"] = min(POLL_S * 2 ** min(10, *(call.polls for call in calls)), POLL_MAX_S)
         self._start(sent, calls[0].method if calls else "", step, inputs, after, is_oldest)
         if op == steps.CHANGE:
             self._tail, sent.is_held = Link(sent.task, False), self._schedule.holds_answers
-            self._schedule.was_called = True
             self._schedule.changed(self.now_s, self.batcher.seconds(calls))
+
+    @property
+    def _may_suspend(self) -> bool:
+        """The call that would wake a call of a pool may go to another actor, and a time limit ends with its step."""
+        definition = self.definition
+        may_be_async = definition.methods is None or bool(definition.coroutines)
+        return may_be_async and self.pool is None and not definition.options["timeout_s"]
+
+    def _poll_suspended(self) -> None:
+        if not (self.flight or self._states.held) and self.error is None:
+            self._send_empty(steps.Step(op=steps.CHANGE, calls=[], may_suspend=True, cancels=self._suspended.killed()))
+
+    def _send_empty(self, step: steps.Step) -> None:
+        self._store_code(self._tail)
+        sent = SentStep(self.calls.next_task, steps.CHANGE)
+        self._start(sent, "", step, Inputs(), self._tail, False)
+        self._tail = Link(sent.task, False)
 
     def _send_save(self, calls: list[MethodCall], *, is_automatic: bool = False) -> None:
         if self._tail.may_have_state:
             # The step after a save has the actor's code among its inputs, but a step that saves must have only one.
-            self._store_code(self._tail)
-            empty = SentStep(self.calls.next_task, steps.CHANGE)
-            self._start(empty, "", steps.Step(op=steps.CHANGE, calls=[]), Inputs(), self._tail, False)
-            self._tail = Link(empty.task, False)
-        if_small = is_automatic and self._schedule.holds_answers and self._schedule.mode == "auto"
-        sent = SentStep(self.calls.next_task, steps.SAVE, calls, if_small=if_small)
-        step = steps.Step(op=steps.SAVE, if_small=if_small)
+            self._send_empty(steps.Step(op=steps.CHANGE, calls=[]))
+        if_cheap = is_automatic and self._schedule.holds_answers and self._schedule.mode == "auto"
+        sent = SentStep(self.calls.next_task, steps.SAVE, calls, if_cheap=if_cheap)
+        step = steps.Step(op=steps.SAVE, if_small=if_cheap, if_cheap=if_cheap)
         if calls:
             step["requested"] = True
         self._start(sent, "(save)", step, Inputs(), self._tail, False)
@@ -367,7 +421,7 @@ class ActorChain(Resident):
             self.residents.reject(call, outcomes.failure(f"the restart of {self}", end.error))
             return
         self._confirm(step)
-        self._tail, self._schedule.was_called, self._states.answered = self._confirmed, True, step.task
+        self._tail, self._states.answered = self._confirmed, step.task
         self._schedule.changed(self.now_s, 0.0)
         self._describe()
         self.residents.open_calls.resolve(call, None)
@@ -381,7 +435,7 @@ class ActorChain(Resident):
         for task in {*states.tasks, self._confirmed.task} - {states.safe}:
             self.residents.release(task)
         self._states, self._schedule = SavedStates(), SaveSchedule(self._schedule.mode)
-        self._states.tasks, self._states.safe, self._schedule.was_called = [states.safe], states.safe, True
+        self._states.tasks, self._states.safe = [states.safe], states.safe
         self._tail = self._confirmed = Link(states.safe, True)
         self._describe(resumes=states.safe)
         return calls
@@ -418,15 +472,10 @@ class ActorChain(Resident):
             self._confirm(step)
             if "doubt" in end.values:
                 subject = f"doubt of {step.op}" if step.calls else "doubt"
-                self._warn(subject, f"{self} may differ after a failure: {json.loads(end.values['doubt'])}")
+                self.warn(subject, f"may differ after a failure: {json.loads(end.values['doubt'])}")
             {steps.CREATE: self._created, steps.SAVE: self._saved}.get(step.op, self._returned)(step, end)
         if self.pool is not None:
             self.pool.send_soon()
-
-    def _warn(self, subject: str, text: str) -> None:
-        if self._warned.isdisjoint((subject, text)):
-            self._warned.update((subject, text))
-            _logger.warning("%s", text)
 
     def _confirm(self, step: SentStep) -> None:
         """Make a step that has succeeded the one that a repair builds on, and release what it replaces."""
@@ -446,49 +495,78 @@ class ActorChain(Resident):
             self.fail(f"its constructor raised {type(value).__name__}: {value}", value)
 
     def _returned(self, step: SentStep, end: End) -> None:
-        calls = step.calls
-        if calls:
-            self.batcher.measure(json.loads(end.values["took_s"]), end.size / len(calls))
-        unfinished = [calls[position] for position in json.loads(end.values.get("unfinished", b"[]"))]
-        for call in unfinished:
-            call.polls += 1
-        self.put_back(unfinished)
+        if step.calls:
+            self.batcher.measure(json.loads(end.values["took_s"]), end.size / len(step.calls))
+        if step.overlaps and (positions := json.loads(end.values.get("unfinished", b"[]"))):
+            self._continue([step.calls[position] for position in positions], is_stuck="woken" in end.values)
         if step.is_held or self._states.held:
             self._states.held.append(step)
         else:
-            self._answer(step, set(unfinished))
+            self._answer(step)
 
-    def _answer(self, step: SentStep, unfinished: Container[MethodCall] = ()) -> None:
-        if step.op == steps.CHANGE and step.calls:
+    def _continue(self, calls: list[MethodCall], *, is_stuck: bool) -> None:
+        """Send overlapping calls again. If they wait for a call that they hold up, they start over to be suspended."""
+        behind = self.queue[0] if self.queue and not self.queue[0].overlaps else None
+        for call in calls:
+            call.polls += 1
+            if behind is not None and is_stuck and self._may_suspend:
+                call.op = steps.CHANGE
+        if behind is not None and calls[0].polls * POLL_MAX_S > BLOCKED_S and calls[0].overlaps:
+            self.warn("blocked", BLOCKS.format(behind, calls[0], BLOCKED_S))
+        self.put_back(calls)
+
+    def _answer(self, step: SentStep) -> None:
+        calls = self._suspended.ended_in(step)
+        if step.op == steps.CHANGE and calls:
             self._states.answered = step.task
-            if self._states.problem:
-                self._warn("unsaved", f"{self} cannot be saved: {self._states.problem}. {UNSAVED_ADVICE}")
-        answers.give(self, step, unfinished)
+            if any(calls) and step.task > self._states.safe:
+                self._warn_of_replays()
+        answers.give(self, step, calls)
+
+    def _warn_of_replays(self) -> None:
+        """Say once why an answer is given although its call may run again."""
+        schedule = self._schedule
+        if self._suspended.calls and schedule.mode != "periodic":
+            advice = "Create it with options(saves='periodic') to accept this"
+            self.warn("replays", REPLAYS.format("it cannot be saved while a call waits for a later one", advice))
+        elif self._states.problem:
+            self.warn("unsaved", f"cannot be saved: {self._states.problem}. {UNSAVED_ADVICE}")
+        elif schedule.mode == "auto" and not schedule.holds_answers:
+            self.warn("replays", REPLAYS.format("its state is too large or too slow to save each time", SAVES_ADVICE))
+        elif schedule.mode == "auto" and not (self._states.is_safe or self.residents.job.backend.is_temporary):
+            self.warn("replays", REPLAYS.format("copying its state to a second client takes too long", SAVES_ADVICE))
 
     def _saved(self, step: SentStep, end: End) -> None:
-        times, held_answers = json.loads(end.values["took_s"]), self._schedule.holds_answers
-        took_s, self._states.problem = times[""], json.loads(end.values.get("unsaved", b'""'))
+        schedule, states = self._schedule, self._states
+        times, held_answers = json.loads(end.values["took_s"]), schedule.holds_answers
+        took_s, problem = times[""], json.loads(end.values.get("unsaved", b'""'))
+        is_suspended = "unfinished" in end.values
+        states.problem = "" if is_suspended else problem
         if "saved" in end.values:
             is_logged = json.loads(end.values["saved"]) == "logged"
-            self._schedule.saved(took_s, end.size, is_logged=is_logged, cpu_s=times.get("cpu", 0.0))
-            self._states.tasks.append(step.task)
-            self._states.awaited += [(step.task, call) for call in step.calls]
+            cpu_s, calls_s = times.get("cpu", 0.0), times.get("calls", 0.0)
+            schedule.saved(took_s, end.size, is_logged=is_logged, cpu_s=cpu_s, calls_s=calls_s)
+            states.unsafe_s = self.now_s if states.is_safe else states.unsafe_s
+            states.tasks.append(step.task)
+            states.awaited += [(step.task, call) for call in step.calls]
             if is_logged:
                 self._mark_safe(step.task)
             else:
                 self.residents.request_report()
-        elif step.if_small:
-            self._schedule.outgrown(self.now_s)
+        elif is_suspended or (step.if_cheap and not (states.held or states.answered)):
+            schedule.skipped()  # A large state of the constructor may still be cheap beside the calls.
+        elif step.if_cheap:
+            schedule.outgrown(self.now_s)
         else:
-            self._schedule.failed(took_s)
-            problem = f"{self} cannot be saved: {self._states.problem}"
-            for call in step.calls:
-                self.residents.reject(call, PicklingError(problem))
+            schedule.failed(took_s)
             if not step.calls:
-                self._warn("unsaved", f"{problem}. {UNSAVED_ADVICE}")
-        if not self._awaits_copies:
+                self.warn("unsaved", f"cannot be saved: {problem}. {UNSAVED_ADVICE}")
+        if "saved" not in end.values:
+            for call in step.calls:
+                self.residents.reject(call, PicklingError(f"{self} cannot be saved: {problem}"))
+        if is_suspended or not self._awaits_copies:
             self._give_answers(step.task)
-        if self._schedule.holds_answers != held_answers:
+        if schedule.holds_answers != held_answers:
             self._describe()
 
     def _give_answers(self, before: int) -> None:
@@ -496,8 +574,8 @@ class ActorChain(Resident):
             self._answer(step)
 
     def _mark_safe(self, task: int) -> None:
-        self._give_answers(task)
         older, calls = self._states.mark_safe(task)
+        self._give_answers(task)
         for each in older:
             self.residents.release(each)
         for call in calls:
@@ -548,8 +626,11 @@ class ActorChain(Resident):
     def awaits_report(self) -> bool:
         return self._is_adopting or not self._states.is_safe
 
-    def on_report(self, row: dict[str, Any]) -> None:
+    def on_report(self, row: dict[str, Any], stalled_s: float) -> None:
+        if stalled_s >= BLOCKED_S and row["state"] == ActorState.BUSY:
+            self._warn_if_blocked(stalled_s)
         if row["safe"] > self._states.safe and row["safe"] in self._states.tasks:
+            self._schedule.copy_s, self._states.unsafe_s = self.now_s - self._states.unsafe_s, self.now_s
             self._mark_safe(row["safe"])
             self.send_soon()
         if self._is_adopting and (not row["steps"] or row["state"] == ActorState.FAILED):
@@ -565,6 +646,15 @@ class ActorChain(Resident):
             # The state may have been lost before it was copied. The cluster recomputes it only if a step needs it.
             self._send_calls([], self._tail)
 
+    def _warn_if_blocked(self, stalled_s: float) -> None:
+        """Warn if an `async` call has the oldest step, and holds up another call."""
+        running = self.flight[0].calls if self.flight and self.is_ready else []
+        calls = [*self._suspended.calls.values(), *(call for step in self.flight for call in step.calls), *self.queue]
+        blocker = next((call for call in running if call.method in self.definition.coroutines), None)
+        blocker = blocker or (next(iter(self._suspended.calls.values()), None) if running else None)
+        if blocker is not None and blocker is not calls[-1]:
+            self.warn("blocked", BLOCKS.format(calls[-1], blocker, stalled_s))
+
     def _finish_adoption(self, row: dict[str, Any]) -> None:
         self._is_adopting, self.is_ready = False, bool(row["last"])
         if not row["last"]:
@@ -579,7 +669,6 @@ class ActorChain(Resident):
         self._states.tasks, self._states.safe = row["saves"], row["safe"]
         self._tail = self._confirmed = Link(row["last"], row["last"] in self._states.tasks)
         self._states.answered = 0 if row["last"] == row["safe"] else row["last"]
-        self._schedule.was_called = row["last"] != self.number
         self._schedule.holds_answers &= row.get("recovery") == "saved" or self._schedule.mode == "always"
         if not self._tail.may_have_state and row["last"] != self.number:
             self._schedule.changed(self.now_s, 0.0)
@@ -608,7 +697,9 @@ class ActorChain(Resident):
             if step.end is None:
                 self.calls.kill(step.task)
         advice = NAMED_ADVICE if self._states.safe else "It has no saved state, so replace it with Executor.kill"
-        self.halt(outcomes.ActorFailed(f"{self} has failed: {reason}. {advice}"))
+        error = outcomes.ActorFailed(f"{self} has failed: {reason}. {advice}")
+        self.residents.failures[id(error)] = error
+        self.halt(error)
         for call in queue[count:]:
             self.enqueue(call)
 
@@ -623,7 +714,8 @@ class ActorChain(Resident):
 
     def on_stopped(self, error: BaseException) -> None:
         calls = [*(call for step in (*self._states.held, *self.flight) for call in step.calls), *self.queue]
-        waiting = [call for _, call in self._states.awaited]
+        waiting = [*self._suspended.calls.values(), *(call for _, call in self._states.awaited)]
+        self._suspended.calls.clear()
         self._constructor, self._states.awaited = None, []
         self.queue.clear()
         self._states.held.clear()

@@ -19,7 +19,7 @@ from tasksprint.executor.actors.step_tasks import check_options
 from tasksprint.executor.actors.stream import StreamFeed
 from tasksprint.executor.caller_code.script_globals import Checked
 from tasksprint.executor.futures import Call, CallRequest
-from tasksprint.executor.options import Options
+from tasksprint.executor.options import HAS_CORES, Options
 from tasksprint.executor.outcomes import ActorFailed
 from tasksprint.executor.requests import Requests, name_of
 from tasksprint.sdk.task_options import whole_number
@@ -82,7 +82,7 @@ class Actors:
         if not callable(function):
             raise TypeError(f"{what} need a class or a function, not an object of type {type(function).__name__}")
         check_options(options, what)
-        if residents.job.is_local and count * options["cores"] > residents.job.workers:
+        if residents.job.is_local and HAS_CORES in options and count * options["cores"] > residents.job.workers:
             raise ValueError(
                 f"the {what} need {count * options['cores']} slots, but this Executor has {residents.job.workers}: "
                 "raise max_workers, or use options(cores=0) for work that needs little CPU time"
@@ -190,7 +190,7 @@ class Actors:
 
 
 def _definition(factory: Any, options: Options, request: CallRequest, checked: Checked) -> definitions.Definition:
-    methods, read_only = definitions.methods_of(factory)
+    methods, read_only, coroutines = definitions.methods_of(factory)
     needs = request.modules, request.table.classes, checked
-    overlapping, digest = definitions.overlapping(factory, read_only, options), definitions.code_digest(factory)
-    return definitions.Definition(name_of(factory), options, methods, read_only, *needs, overlapping, digest)
+    digest = definitions.code_digest(factory)
+    return definitions.Definition(name_of(factory), options, methods, read_only, *needs, digest, coroutines)

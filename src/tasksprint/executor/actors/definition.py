@@ -32,8 +32,13 @@ class Definition:
     names: set[str] = field(default_factory=set)
     # The script's globals as the actor has first got them. Every call uses these, so that a replay sees the same.
     globals: Checked = field(default_factory=dict)
-    overlapping: frozenset[str] = frozenset()  # The read-only methods that are `async`.
     digest: str = ""  # The digest of the class's code, or "" if it is unknown.
+    coroutines: frozenset[str] = frozenset()  # The methods that are `async`.
+
+    @property
+    def overlapping(self) -> frozenset[str]:
+        """The methods whose calls may overlap. A call with a time limit or its own output needs its own step."""
+        return frozenset() if self.options["timeout_s"] or self.options["prints"] else self.coroutines & self.read_only
 
     def description(self, setups: Setups) -> bytes:
         """Return the JSON text from which `from_description` rebuilds this definition and the setups."""
@@ -45,6 +50,7 @@ class Definition:
             "methods": None if self.methods is None else sorted(self.methods),
             "read_only": sorted(self.read_only),
             "overlapping": sorted(self.overlapping),
+            "coroutines": sorted(self.coroutines),
             "digest": self.digest,
             "setups": setups.to_json(),
         }
@@ -61,15 +67,18 @@ def from_description(kind: str, description: str) -> tuple[Definition, Setups]:
     found = json.loads(description)
     options = {**DEFAULTS, **found["options"], "prints": found["options"]["prints"] or found.get("prints")}
     methods = None if found["methods"] is None else frozenset(found["methods"])
-    read_only, overlapping = frozenset(found["read_only"]), frozenset(found.get("overlapping", ()))
-    definition = Definition(kind, options, methods, read_only, overlapping=overlapping, digest=found.get("digest", ""))
+    read_only, coroutines = (
+        frozenset(found["read_only"]),
+        frozenset(found.get("coroutines", found.get("overlapping", ()))),
+    )
+    definition = Definition(kind, options, methods, read_only, coroutines=coroutines, digest=found.get("digest", ""))
     return definition, Setups.from_json(found["setups"])
 
 
-def methods_of(factory: Any) -> tuple[frozenset[str] | None, frozenset[str]]:
-    """Return the names of the methods of a class, or None if they are unknown, and the names of the read-only ones."""
+def methods_of(factory: Any) -> tuple[frozenset[str] | None, frozenset[str], frozenset[str]]:
+    """Return the names of a class's methods (None if they are unknown), of its read-only and of its `async` ones."""
     if not isinstance(factory, type):
-        return None, frozenset()
+        return None, frozenset(), frozenset()
     found = {name: inspect.getattr_static(factory, name, None) for name in dir(factory)}
     methods = {
         name: getattr(each, "__func__", each)
@@ -77,14 +86,8 @@ def methods_of(factory: Any) -> tuple[frozenset[str] | None, frozenset[str]]:
         if callable(each) or inspect.ismethoddescriptor(each)
     }
     read_only = frozenset(name for name, each in methods.items() if getattr(each, READ_ONLY, False) is True)
-    return None if "__getattr__" in found else frozenset(methods), read_only
-
-
-def overlapping(factory: Any, read_only: frozenset[str], options: Options) -> frozenset[str]:
-    """Return the methods whose calls may overlap. A call with a time limit or its own output needs its own step."""
-    if options["timeout_s"] or options["prints"]:
-        return frozenset()
-    return frozenset(name for name in read_only if inspect.iscoroutinefunction(getattr(factory, name)))
+    coroutines = frozenset(name for name, each in methods.items() if inspect.iscoroutinefunction(each))
+    return None if "__getattr__" in found else frozenset(methods), read_only, coroutines
 
 
 def code_digest(factory: Any) -> str:

@@ -14,6 +14,7 @@ from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import decoded
 from tasksprint.executor.actors.letters import Address
+from tasksprint.executor.actors.method_call import MethodCall
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.residents import Relayed, Residents
 from tasksprint.executor.actors.stream import StreamFeed
@@ -136,10 +137,17 @@ def _call(
                 "create a new actor, or rename the class"
             )
     except PicklingError as error:
-        return residents.open_calls.failed(function.name, error)
+        return _failed(target, method, error)
     return residents.submit_method(
         target, steps.READ if method in definition.read_only else steps.CHANGE, method, request, relayed
     )
+
+
+def _failed(target: ActorChain | PoolQueue, method: str, error: Exception) -> MethodCall:
+    call = MethodCall(target.residents.open_calls.owner, 0, target, steps.CHANGE, method, None)
+    call.log_unless_read(error)
+    call.set_exception(error)
+    return call
 
 
 class Stream(Iterator[_T], Generic[_T]):

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from tasksprint import codec
 from tasksprint.executor.actors import remote
 from tasksprint.executor.actors.chain import ActorChain
-from tasksprint.executor.actors.method_call import FIRST_NUMBER, MethodCall
+from tasksprint.executor.actors.method_call import FIRST_NUMBER, MethodCall, log_unread
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.remote import Letter
 from tasksprint.executor.actors.resident import SentStep, Services
@@ -50,6 +50,8 @@ class _Record:
     call: Call[Any] | None = None  # The call, until it has an answer.
     answer: bytes | None = None
     replies: list[Reply] | None = field(default_factory=list)  # The runs that wait, or None once there is an answer.
+    error: BaseException | None = None  # The exception in the answer.
+    is_unread: bool = False  # Whether the sender has ended without reading the answer.
 
 
 class Letters:
@@ -82,6 +84,8 @@ class Letters:
             record = self._records[place] = _Record(content, len(self._records), replies=replies)
             if letter.kind == remote.CALL:
                 self._make(letter, record)
+            elif letter.arguments:
+                self._note_unread(letter.sender, pickle.loads(letter.arguments))
         elif record.content != content:
             return CallFailed(self._difference(record.content, content))
         elif record.replies is not None:
@@ -89,6 +93,15 @@ class Letters:
         elif letter.kind == remote.CALL:
             reply(record.answer or _pickled(True, CallFailed(f"{self._name(content)} is not repeated: {FORGOTTEN}")))
         return None
+
+    def _note_unread(self, sender: int, positions: list[int]) -> None:
+        for record in filter(None, (self._records.get((sender, position)) for position in positions)):
+            record.is_unread = True
+            self._log_if_unread(record)
+
+    def _log_if_unread(self, record: _Record) -> None:
+        if record.is_unread and record.error is not None:
+            log_unread(f"a call of {self._name(record.content)} through a handle", record.error)
 
     def _name(self, content: tuple[str, str, bytes]) -> str:
         return f"{self.addresses[content[0]].target.definition.kind}.{content[1]}"
@@ -125,6 +138,8 @@ class Letters:
             return
         replies, answer = record.replies, _pickled(is_error, value)
         record.call, record.answer, record.replies = None, answer, None
+        record.error = value if is_error else None
+        self._log_if_unread(record)
         self._waits.pop(record, None)
         for reply in replies:
             reply(answer)
@@ -133,7 +148,7 @@ class Letters:
         while self._answered_bytes > ANSWERS_BYTES:
             oldest = self._answered.popleft()
             self._answered_bytes -= len(oldest.answer or b"")
-            oldest.answer = None
+            oldest.answer = oldest.error = None
 
     # --- Cycles ---
 

@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
+import logging
+import weakref
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol
 
 from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.futures import CallOwner, CallRequest
+from tasksprint.worker.actors import steps
 
 # The numbers of method calls start above this, so that they do not affect the numbers and seeds of ordinary calls.
 FIRST_NUMBER = 1 << 48
 RESTART = "restart"  # The operation of `Executor.restart`. The others are those of steps.
+_logger = logging.getLogger("tasksprint")
 
 
 class CallTarget(Protocol):
     """An actor or a pool, as its calls see it."""
 
     definition: Definition
+    error: BaseException | None
 
     def enqueue(self, call: MethodCall) -> None: ...
 
@@ -31,7 +36,9 @@ class MethodCall(HeldOutcome):
 
     is_alone = False  # Whether the call needs a step of its own.
     is_killed = False
+    is_suspended = False  # Whether the call has outlasted its step, to wait for a later call.
     polls = 0  # For a call that overlaps with others: in how many steps it has not ended.
+    _unread: weakref.finalize[Any, Any] | None = None
 
     def __init__(
         self,
@@ -50,12 +57,41 @@ class MethodCall(HeldOutcome):
     @property
     def overlaps(self) -> bool:
         """Whether the call may run at the same time as the calls next to it that do too."""
-        return self.method in self.target.definition.overlapping and not self.is_alone
+        return self.op == steps.READ and self.method in self.target.definition.overlapping and not self.is_alone
+
+    def log_unless_read(self, error: BaseException) -> None:
+        """Log the exception that the future is about to get, if it is dropped or the script exits before it is read."""
+        if self.number < 2 * FIRST_NUMBER:  # Otherwise the future that counts is the sender's (see `letters`).
+            self._unread = weakref.finalize(self, log_unread, str(self), error)
+
+    def mark_read(self) -> None:
+        if self._unread is not None:
+            self._unread.detach()
+
+    def result(self, timeout: float | None = None) -> Any:
+        try:
+            return super().result(timeout)
+        finally:
+            self.mark_read()
+            del self  # The traceback of the call's exception would otherwise form a reference cycle with the future.
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        error = super().exception(timeout)
+        self.mark_read()
+        return error
+
+    def as_text(self) -> str:
+        self.mark_read()  # The call that gets this future as an argument raises its exception.
+        return super().as_text()
 
     def __str__(self) -> str:
-        if self.number >= 2 * FIRST_NUMBER:  # Another call has made it.
+        if not FIRST_NUMBER < self.number < 2 * FIRST_NUMBER:  # It could not be pickled, or another call has made it.
             return f"an actor call ({self.name})"
         return f"actor call {self.number - FIRST_NUMBER} ({self.name})"
+
+
+def log_unread(call: str, error: BaseException) -> None:
+    _logger.error("%s raised an exception, and its future was never read", call, exc_info=error)
 
 
 class Restart(MethodCall):

@@ -48,7 +48,7 @@ class Letter(NamedTuple):
     actor: str = ""
     method: str = ""
     digest: bytes = b""  # Equal arguments may have different pickles, but have the same digest.
-    arguments: bytes = b""
+    arguments: bytes = b""  # For END, the positions of the calls whose futures the sender has not read.
 
 
 def handle(key: str, kind: str, methods: tuple[str, ...] | None) -> Any:
@@ -112,12 +112,14 @@ class RemoteCall(Future[Any]):
         return self._is_awaited or bool(self._waiters or self._done_callbacks)  # type: ignore[attr-defined]
 
     def result(self, timeout: float | None = None) -> Any:
-        self._is_awaited |= timeout is None
-        return super().result(timeout)
+        self.exception(timeout)
+        return super().result()
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         self._is_awaited |= timeout is None
-        return super().exception(timeout)
+        error = super().exception(timeout)
+        _unread.discard((self.letter.sender, self.letter.position))
+        return error
 
     def __reduce__(self) -> Any:
         return result_itself, (self.result(),)
@@ -141,6 +143,7 @@ def _call(actor: RemoteActor, method: str, /, *args: Any, **kwargs: Any) -> Futu
         name, future = _send(letter), RemoteCall(letter)
         if mailbox.overlapping_sender.get() is None:
             inner.current_calls().at_end = _end
+            _unread.add((letter.sender, letter.position))
     _answers.expect(name, future)
     return future
 
@@ -148,7 +151,10 @@ def _call(actor: RemoteActor, method: str, /, *args: Any, **kwargs: Any) -> Futu
 def _end() -> None:
     """Tell the script that the running call has made all its calls, so that a run that makes fewer is noticed."""
     with _sending:
-        _send(Letter(END, *_next_place(), given.work.task))
+        sender, position = _next_place()
+        unread = {place for place in _unread.copy() if place[0] == sender}
+        _unread.difference_update(unread)
+        _send(Letter(END, sender, position, given.work.task, arguments=pickle.dumps(sorted(it for _, it in unread))))
 
 
 def _next_place() -> tuple[int, int]:
@@ -246,3 +252,4 @@ class _Answers:
 
 
 _sending, _answers = threading.RLock(), _Answers()
+_unread: set[tuple[int, int]] = set()  # The sender and the position of each call whose future has not been read.

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import logging
+import sys
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import MutableMapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -24,6 +26,8 @@ from tasksprint.view.operations import EndActor, StartTask
 from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
+_logger = logging.getLogger("tasksprint")
+
 
 @dataclass(slots=True, eq=False)
 class SentStep:
@@ -38,7 +42,7 @@ class SentStep:
     value: Encoded | None = None
     fetch_error: str = ""
     is_held: bool = False  # Whether its answers wait until the state after it is saved.
-    if_small: bool = False  # Whether it saves the object only if that is small.
+    if_cheap: bool = False  # Whether it saves the object only if that is cheap.
     overlaps: bool = False  # Whether its calls overlap, and may outlast it.
 
 
@@ -50,15 +54,19 @@ class Services(Protocol):
     open_calls: OpenCalls
     arguments: FutureArguments
     live: dict[Resident, None]
+    warned: set[tuple[str, str]]
+    failures: MutableMapping[int, BaseException]
 
     @property
     def has_handles(self) -> bool: ...
+    def is_shared(self, target: object) -> bool: ...
     def can_have_actors(self) -> bool: ...
     def request_report(self) -> None: ...
     def start_step(self, resident: Resident, step: SentStep, task: StartTask) -> None: ...
     def task_without_slot(self, task: int) -> int: ...
     def release(self, task: int) -> None: ...
     def remove(self, resident: Resident) -> None: ...
+    def offer_slots(self) -> None: ...
     def seed_of(self, number: int) -> int: ...
     def begin(self, calls: list[MethodCall]) -> list[MethodCall]: ...
     def without_killed(self, calls: Sequence[MethodCall]) -> list[MethodCall]: ...
@@ -76,6 +84,7 @@ class Resident:
         self.number = 0  # The actor's number on the cluster, or 0 until it is defined there.
         self.error: BaseException | None = None  # Why no more steps can be sent.
         self.flight: deque[SentStep] = deque()  # The steps whose ends have not been handled, in order.
+        self._origin = _users_line()
 
     @property
     def calls(self) -> CallerJob:
@@ -84,6 +93,13 @@ class Resident:
     @property
     def now_s(self) -> float:
         return self.residents.thread.loop.time()
+
+    def warn(self, cause: str, text: str) -> None:
+        """Log a warning that names the line which has created the actor, once for that line and cause."""
+        subject = f"{self._origin}: {self}"
+        if self.residents.warned.isdisjoint(keys := [(subject, cause), (subject, text)]):
+            self.residents.warned.update(keys)
+            _logger.warning("%s %s", subject, text)
 
     # --- For subclasses ---
 
@@ -95,7 +111,7 @@ class Resident:
         """Handle the end of the oldest step."""
         raise NotImplementedError
 
-    def on_report(self, row: dict[str, Any]) -> None:
+    def on_report(self, row: dict[str, Any], stalled_s: float) -> None:
         """Handle the cluster's description of this actor, which has stalled or awaits a report."""
 
     @property
@@ -160,6 +176,7 @@ class Resident:
     def fail(self, reason: str, cause: BaseException | None = None) -> None:
         error = ActorFailed(f"{self} has failed: {reason}")
         error.__cause__ = cause
+        self.residents.failures[id(error)] = error
         self.stop(error)
 
     def stop(self, error: BaseException) -> None:
@@ -180,3 +197,11 @@ class Resident:
 
     def on_stopped(self, error: BaseException) -> None:
         """Fail the unfinished calls or reads with `error`."""
+
+
+def _users_line() -> str:
+    """Return the file and the line of the innermost frame outside TaskSprint."""
+    frame = sys._getframe()
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("tasksprint."):
+        frame = frame.f_back
+    return f"{frame.f_code.co_filename}:{frame.f_lineno}"

@@ -7,10 +7,12 @@ import contextlib
 import copy
 import itertools
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, MutableMapping, Sequence
+from concurrent.futures import CancelledError
 from concurrent.futures.process import BrokenProcessPool
 from functools import partial
 from typing import Any
+from weakref import WeakValueDictionary
 
 from tasksprint import codec
 from tasksprint.executor import outcomes
@@ -37,6 +39,7 @@ LAST_SAVE_S = 30.0  # Shutdown waits for the named actors to be saved for `grace
 RELEASE_S = 0.2  # Releases wait this long for a step that they can share a log entry with.
 Relayed = tuple[int, Callable[[Any], None]]  # The number of a call that another has made, and what gets it at its end.
 OLD_CLUSTER = "actors and streams need a cluster whose coordinators all have TaskSprint 0.3 or later"
+_ASKED_FOR = (outcomes.CallKilled, CancelledError)
 
 
 class Residents:
@@ -53,6 +56,9 @@ class Residents:
         self.post_office = PostOffice(self)
         self._earlier: asyncio.Task[dict[str, int]] | None = None  # The named actors of earlier Executors.
         self._has_actor_rules: bool | None = False  # None while the cluster is being asked.
+        # The errors of the failed actors, by `id`, until a call raises one.
+        self.failures: MutableMapping[int, BaseException] = WeakValueDictionary()
+        self.warned: set[tuple[str, str]] = set()
         self._releases: list[int] = []
         self._is_release_scheduled = False
 
@@ -91,13 +97,17 @@ class Residents:
 
     def drop(self, target: ActorChain | PoolQueue) -> None:
         """Stop an actor or pool once its calls have ended, unless other calls may hold a handle to it."""
-        if not self.post_office.has(target):
+        if not self.is_shared(target):
             target.drop()
 
     @property
     def has_handles(self) -> bool:
         """Whether the handle of any actor has been pickled."""
         return self.post_office.is_open
+
+    def is_shared(self, target: object) -> bool:
+        """Return whether other calls may hold a handle to the actor or pool."""
+        return self.post_office.has(target)
 
     def next_seed(self) -> int:
         return self.seed_of(next(self._method_numbers))
@@ -182,7 +192,14 @@ class Residents:
     def remove(self, resident: Resident) -> None:
         with self.thread.lock:
             self.live = {each: None for each in self.live if each is not resident}
+        self.offer_slots()
         self.thread.notify()
+
+    def offer_slots(self) -> None:
+        """Let the actors that have not started check again whether they must wait for a slot."""
+        for each in self.live:
+            if not each.number:
+                each.send_soon()
 
     # --- The session's thread: the calls of methods ---
 
@@ -201,9 +218,14 @@ class Residents:
         return [call for call in calls if not call.is_killed]
 
     def reject(self, call: MethodCall, error: BaseException) -> None:
+        is_news = not (call.is_killed or call.withdrawn or self.open_calls.broken or isinstance(error, _ASKED_FOR))
+        if error is call.target.error:  # A failed actor is logged once, and one that was stopped not at all.
+            is_news = is_news and self.failures.pop(id(error), None) is not None
         if isinstance(error, outcomes.ActorFailed):  # Each future needs its own, because raising adds to a traceback.
             cause, error = error.__cause__, copy.copy(error)
             error.__cause__ = cause
+        if is_news and not call.done():
+            call.log_unless_read(error)
         self.open_calls.reject(call, error)
 
     def kill(self, call: MethodCall) -> None:

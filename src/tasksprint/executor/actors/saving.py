@@ -1,7 +1,9 @@
 """Decides when an actor is saved, and what its saved states replace. This module does no I/O.
 
-While its state is small and quick to pickle, an actor is saved after each step that changes it, and the step's answers
-are held back until then. Nothing that was answered is ever replayed, so its methods need not be deterministic.
+While saving is cheap, in itself or beside the time of its calls, an actor is saved after each step that changes it, and
+the step's answers are held back until then. Nothing that was answered is replayed, so its methods need not be
+deterministic. A state that is too large for the log survives its machine only once it has been copied, and the answers
+wait for that too if it is cheap.
 
 Otherwise it is saved INTERVAL_S after a change, or less often if saving would take more than a tenth of its time. That
 bounds both the time of a replay and the number of steps that the cluster must remember.
@@ -15,13 +17,13 @@ from collections import deque
 from tasksprint.executor.actors.method_call import MethodCall
 from tasksprint.executor.actors.resident import SentStep
 from tasksprint.executor.futures import CallRequest
+from tasksprint.worker.actors.steps import COST_FACTOR, STORED_BYTES_PER_S, cheap_bytes
 
 INTERVAL_S = 1.0
 INTERVAL_MAX_S = 3_600.0
-COST_FACTOR = 10
 # A state is not quick to save if SLOW_SAVES in a row exceed one of these times. A busy machine alone should not count.
 QUICK_CPU_S, QUICK_S, SLOW_SAVES = 0.025, 0.25, 3
-STORED_BYTES_PER_S = 200e6  # The assumed rate at which a saved state is hashed and copied.
+COPY_S = 0.1  # The assumed time until a large state is safe, before it has been measured.
 
 
 class SaveSchedule:
@@ -30,7 +32,8 @@ class SaveSchedule:
     def __init__(self, mode: str) -> None:
         self.mode = mode  # The option `saves`.
         self.holds_answers = mode != "periodic"
-        self.was_called = False  # Whether a call has changed the object. Otherwise its constructor can rebuild it.
+        self.awaits_copies = mode == "always"  # Whether answers also wait until a large state is safe.
+        self.copy_s = COPY_S
         self._slow_saves = 0
         self.interval_s = INTERVAL_S
         self.in_flight = 0  # The number of saves that were sent and have not ended.
@@ -57,11 +60,15 @@ class SaveSchedule:
         self.in_flight += 1
         self._changed_s, self._work_s = math.inf, 0.0
 
-    def saved(self, took_s: float, size: int, *, is_logged: bool, cpu_s: float = 0.0) -> None:
+    def saved(self, took_s: float, size: int, *, is_logged: bool, cpu_s: float = 0.0, calls_s: float = 0.0) -> None:
+        """Record a save. `calls_s` is the duration of the actor's latest steps."""
         self.in_flight -= 1
-        self._slow_saves = self._slow_saves + 1 if took_s > QUICK_S or cpu_s > QUICK_CPU_S else 0
-        is_cheap = is_logged and self._slow_saves < SLOW_SAVES
+        share_s = calls_s / COST_FACTOR
+        is_slow = took_s > max(QUICK_S, share_s) or cpu_s > max(QUICK_CPU_S, share_s)
+        self._slow_saves = self._slow_saves + 1 if is_slow else 0
+        is_cheap = size <= cheap_bytes(calls_s) and self._slow_saves < SLOW_SAVES
         self.holds_answers = self.mode == "always" or (self.mode == "auto" and is_cheap)
+        self.awaits_copies = self.mode == "always" or (not is_logged and self.copy_s <= share_s)
         self.interval_s = max(INTERVAL_S, COST_FACTOR * (took_s + size / STORED_BYTES_PER_S))
 
     def failed(self, took_s: float) -> None:
@@ -70,10 +77,13 @@ class SaveSchedule:
         self.interval_s = min(max(2 * self.interval_s, COST_FACTOR * took_s), INTERVAL_MAX_S)
 
     def outgrown(self, now_s: float) -> None:
-        """Record that a save was given up, because the state is not small. A whole save follows at the usual time."""
+        """Record that a save was given up, because it is not cheap. A whole save follows at the usual time."""
         self.in_flight, self.holds_answers = self.in_flight - 1, False
-        if self.was_called:
-            self.changed(now_s, 0.0)
+        self.changed(now_s, 0.0)
+
+    def skipped(self) -> None:
+        """Record that a save was given up for a reason that says nothing about the next."""
+        self.in_flight -= 1
 
 
 class SavedStates:
@@ -84,6 +94,7 @@ class SavedStates:
         self.safe = 0  # The latest step whose state is safe.
         self.awaited: list[tuple[int, MethodCall]] = []  # The user's requests to save, whose states are not safe yet.
         self.history: deque[tuple[int, list[CallRequest]]] = deque()  # The steps that a replay may need.
+        self.unsafe_s = 0.0  # Since when a state has been waiting for its copy.
         self.confirmed_s = 0.0  # When the latest step succeeded.
         self.held: deque[SentStep] = deque()  # The steps that have ended, and whose answers wait for a save.
         self.problem = ""  # Why the latest attempt to save has failed, unless it was only for the size.

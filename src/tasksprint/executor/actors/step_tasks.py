@@ -23,7 +23,7 @@ from tasksprint.worker.pickling import blobs
 
 CRASH_RETRIES = 3  # How often a step is retried at least, if its process dies.
 INLINE_CHARS = 200  # A longer part of an actor's code is stored in a task of its own, and not repeated in steps.
-KEYS = ["value", "check", "took_s", "saved", "unsaved", "stale", "broken", "diverged", "doubt", "unfinished"]
+KEYS = ["value", "check", "took_s", "saved", "unsaved", "stale", "broken", "diverged", "doubt", "unfinished", "woken"]
 # The options that apply to actors and streams. The others are refused.
 OPTIONS = ("cores", "memory", "gpus", "labels", "retries", "timeout_s", "side_effects", "prints", "saves")
 
@@ -69,6 +69,7 @@ class Setups:
         self.code = 0  # A number that each restart changes. A process that has loaded other code must be replaced.
         # The seed of torch if the Executor has a seed of the user's, and otherwise. A replay needs the same one.
         self.torch_seeds = [0, secrets.randbits(52)]
+        self.keeps_seeds = True  # An actor that release 0.4 has created must be replayed as it has run there.
 
     def add(self, request: CallRequest, task_for: Callable[[int], int] = int) -> bool:
         """Add the code of a call. Return whether it was new."""
@@ -99,7 +100,7 @@ class Setups:
         """Return the setups of a restart, with the code of the request if there is one."""
         setups = copy.copy(self) if request is None else Setups()
         setups.code, setups.torch_seeds = code, self.torch_seeds
-        setups.may_have_handles = self.may_have_handles
+        setups.may_have_handles, setups.keeps_seeds = self.may_have_handles, self.keeps_seeds
         if request is not None:
             setups.add(request, task_for)
         return setups
@@ -113,6 +114,7 @@ class Setups:
             "code": self.code,
             "handles": self.may_have_handles,
             "torch_seeds": self.torch_seeds,
+            "keeps_seeds": self.keeps_seeds,
         }
 
     @classmethod
@@ -121,7 +123,7 @@ class Setups:
         setups.pairs = {place: (context, table) for place, (context, table) in enumerate(data["pairs"])}
         setups.inputs = Inputs(dict(data["tasks"]), data["inline"])
         setups.stored, setups.code = data.get("stored", []), data.get("code", 0)
-        setups.may_have_handles = data.get("handles", False)
+        setups.may_have_handles, setups.keeps_seeds = data.get("handles", False), data.get("keeps_seeds", False)
         setups.torch_seeds = data.get("torch_seeds", setups.torch_seeds)
         return setups
 
@@ -139,6 +141,10 @@ class StepTasks:
             name: True for name, is_set in [("durable", is_durable), ("prints", prints_to_log(options))] if is_set
         }
         self._gate = gate
+
+    def share_cores(self) -> None:
+        """Reserve no slot. The actor must not have been defined on the cluster yet."""
+        self.options, self._fields["cores"] = {**self.options, "cores": 0}, 0
 
     def definition(self, actor: int, name: str, description: bytes, *, is_stream: bool) -> DefineActor:
         cores, labels, memory = (self._fields[each] for each in ("cores", "labels", "memory"))
@@ -174,6 +180,7 @@ class StepTasks:
         if with_setups:
             setups = self.setups
             step["setups"], step["torch_seeds"] = list(setups.pairs.values()), setups.torch_seeds
+            step["keeps_seeds"] = setups.keeps_seeds
             if setups.code:
                 step["code"] = setups.code
             inputs = Inputs(setups.inputs.tasks | inputs.tasks, setups.inputs.inline | inputs.inline)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 from typing import Any
 
 from tasksprint.executor.actors.resident import Resident, Services
@@ -18,7 +17,6 @@ STALL_S = 1.0
 # On a local cluster, an actor or stream that is needed and has no slot fails once those that hold the slots have been
 # idle for this long. Its caller is then most likely waiting for it.
 DEADLOCK_S = 10.0
-_logger = logging.getLogger("tasksprint")
 
 
 class Watcher:
@@ -29,7 +27,6 @@ class Watcher:
         self._woken = asyncio.Event()
         self._is_running = False
         self._oldest: dict[Resident, tuple[int, float]] = {}  # Each actor's oldest step, and when it was first seen.
-        self._warned: set[tuple[str, str]] = set()
         self._busy_s = 0.0  # The last time at which an actor that has a slot was seen to be busy.
         self.orphans: set[int] = set()  # The actors without a name that an earlier Executor has left behind.
 
@@ -72,6 +69,7 @@ class Watcher:
             self._busy_s = now_s
         for each in due:
             if each.error is None and each.number in rows:
+                each.on_report(rows[each.number], now_s - self._oldest[each][1])
                 self._handle(each, rows[each.number])
         for number in sorted(self.orphans):
             if number not in rows or rows[number]["stream"] or not rows[number]["steps"]:
@@ -80,7 +78,6 @@ class Watcher:
 
     def _handle(self, resident: Resident, row: dict[str, Any]) -> None:
         state, reason, is_local = row["state"], row["reason"], self._job.is_local
-        resident.on_report(row)
         if state == ActorState.FAILED and not resident.flight:
             resident.fail(reason)
             return
@@ -97,6 +94,6 @@ class Watcher:
         ):
             remedy = "close another stream" if is_stream else "stop another actor with Executor.kill"
             resident.fail(f"{reason}; {remedy}, or raise max_workers")
-        elif (str(resident), reason) not in self._warned and (not is_stream or resident.is_needed):
-            self._warned.add((str(resident), reason))
-            _logger.warning("%s is waiting: %s", resident, reason)
+        elif not is_stream or resident.is_needed:
+            # The reason for one state changes as clients come back.
+            resident.warn(f"state {state}", f"is waiting: {reason}")

@@ -4,11 +4,16 @@ Each step that changes the object returns a *token*, a hash of the actor's histo
 step. The node runs a step only if its object has that token. Otherwise it loads the saved state that is the step's
 second input, or reports `stale`, and the cluster replays the earlier steps. The object is thus only a cache, and a step
 that is repeated or interrupted cannot change it twice.
+
+An `async` call that only a later call can wake is *suspended*: its step ends without it, and the step that wakes it
+reports its outcome. Nothing runs in between, so a replay suspends and wakes it at the same points. No state is saved
+while a call is suspended.
 """
 
 from __future__ import annotations
 
 import os
+import sys
 import types
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -20,7 +25,7 @@ from xxhash import xxh3_64, xxh3_128
 
 from tasksprint.sdk.faults import TaskFailed, describe_error
 from tasksprint.sdk.files import File
-from tasksprint.sdk.seeding import torch_seeds
+from tasksprint.sdk.seeding import torch_seeds, users_seeds
 from tasksprint.worker import running
 from tasksprint.worker.actors import actor_state, fingerprints, mailbox, saves, steps, tensors
 from tasksprint.worker.actors.outside_state import OutsideState
@@ -33,10 +38,13 @@ BROKEN = "!"  # A token starts with this, followed by the reason, if the constru
 REASON_CHARS = 500
 ERROR_NAME_CHARS = 30
 SAVE_CHECK = "save:"
-READ_DRAWS = "a read-only method draws from torch's generator, which the actor has seeded: remove its @read_only"
+READ_DRAWS = "a read-only method draws from a random generator that the actor has seeded: remove its @read_only"
+SUSPENDED = "one of its calls is waiting for a later call"
+WOKEN = "<waiting call>"  # This stands for the method in the fingerprint of a call that was suspended.
 NO_CHECKPOINTS = "an actor's state is saved as a whole; keep the progress in its attributes"
 _COROUTINE = 0x80  # The flag of the code of an `async` function.
-_NO_LOOP = nullcontext()
+_NO_CONTEXT = nullcontext()
+_WAITS = object()  # This stands for the value of a suspended call.
 _F = TypeVar("_F")
 
 
@@ -88,6 +96,9 @@ class ActorNode:
         self._setups: set[tuple[Any, ...]] = set()  # The code that calls have brought with their arguments.
         self._is_async = False
         self._overlapping: Any = None  # The `event_loop.OverlappingCalls`.
+        self._suspended: dict[int, Any] = {}  # The task of each suspended call, by the call's seed.
+        self._keeps_seeds = False
+        self._work_s = 0.0  # The duration of the latest steps that have changed the object.
 
     def run(self, step: Step, chain: Sequence[str | File], durable: bool) -> dict[str, Any]:
         """Run a step, and return its result. `chain` has the previous step's token and, if it saved, its state."""
@@ -117,7 +128,7 @@ class ActorNode:
                 return {"token": "", "state": "", "stale": True}
             self._restore(step, token, state)
         if op == steps.SAVE:
-            return self._save(only_if_small=step.get("if_small", False), is_requested=step.get("requested", False))
+            return self._save(step)
         result = self._read(step, durable) if op == steps.READ else self._call_all(step, durable)
         # Every step reports this, because the script does not see the results of those that are replayed.
         return {"doubt": _brief(doubt)} | result if (doubt := saves.restore_doubt()) else result
@@ -130,11 +141,13 @@ class ActorNode:
             self._node.set_up(step)
         if "torch_seeds" in step:
             torch_seeds.seed_once(step["torch_seeds"][0 if torch_seeds.for_each_task else 1])
-        self._code = step.get("code", 0)
+        self._code, self._keeps_seeds = step.get("code", 0), step.get("keeps_seeds", False)
+        if not self._keeps_seeds:
+            users_seeds.modules.clear()
         self._outside.begin()
 
     def _has_other_traces(self) -> bool:
-        if self._outside.settings.changes() or tensors.global_state() is not None:
+        if self._outside.settings.changes() or tensors.global_state() is not None or users_seeds.modules:
             return True
         return bool(self._is_async and _event_loop().background_work())
 
@@ -147,7 +160,7 @@ class ActorNode:
             called = node.worker.load(factory)
             self._is_async = _has_async_methods(called)
             loaded = self._arguments("__init__", arguments, check if step.get("may_differ") else None)
-            self._object = self._invoke(called, seed, loaded)
+            self._object = self._invoke(step, called, seed, loaded)
             self._is_async |= _has_async_methods(type(self._object))
         except BaseException as caught:
             steps.leave_if_forked(self._process, 1)
@@ -190,40 +203,86 @@ class ActorNode:
         self._token = token
 
     def _call_all(self, step: Step, durable: bool) -> dict[str, Any]:
-        """Call the step's methods. The result has the longest duration of each, from which the caller sizes batches."""
-        calls, check = step["calls"], Check()
+        """Call the step's methods. The result has the longest duration of each, from which the caller sizes batches.
+
+        Its outcomes are those of the step's calls, followed by those of the suspended calls that these have woken.
+        """
+        calls, check, step_began_s = step["calls"], Check(), monotonic()
         changes = step["op"] == steps.CHANGE
         token, self._token = self._token, ""
         outcomes: list[steps.Outcome] = []
         took_s: dict[str, float] = {}
+        unfinished: list[int] = []
+        woken = {} if calls else self._wake(step, check, durable)
         checks_arguments = check if changes and step.get("may_differ") else None
+        are_copies = len(calls) > 1 or bool(self._suspended or woken)
         for method, seed, arguments, *setup in calls:
-            began_s = monotonic()
+            began_s, error = monotonic(), None
             try:
                 called = self._method(method, setup)
-                value, error = self._invoke(called, seed, self._arguments(method, arguments, checks_arguments)), None
+                value = self._invoke(step, called, seed, self._arguments(method, arguments, checks_arguments))
+                if value is _WAITS:
+                    value = None
+                    unfinished.append(len(outcomes))
                 outcome = self._returned(value, method, called, durable)
             except BaseException as caught:  # This includes SystemExit, which must not end the node.
                 value, error, outcome = None, caught, self._raised(caught, durable)
             if changes:
                 check.add(method, value, error)
-            outcomes.append(steps.copied(*outcome) if len(calls) > 1 and type(outcome) is tuple else outcome)
+            outcomes.append(_copied(outcome) if are_copies else outcome)
+            if self._suspended:
+                woken |= self._wake(step, check, durable)
             took_s[method] = max(took_s.get(method, 0.0), monotonic() - began_s)
+        result: dict[str, Any] = {
+            "value": self._value_piece([*outcomes, *woken.values()], are_copies),
+            "took_s": took_s,
+        }
+        if unfinished or woken:
+            result |= {"unfinished": unfinished, "woken": list(woken)}
         self._token = self._next_token(token, check) if changes else token
-        result = {"value": self._value_piece(outcomes), "took_s": took_s}
+        if changes and calls:
+            self._work_s = max(monotonic() - step_began_s, self._work_s / 2)
         return result | {"token": self._token, "check": check.text()} if changes else result
 
+    def _wake(self, step: Step, check: Check, durable: bool) -> dict[int, steps.Outcome]:
+        """Run the suspended calls as far as they get, and return the outcomes of those that end, by their seeds."""
+        if not (self._suspended and step.get("may_suspend")):
+            return {}
+        if not step["calls"]:
+            given.begin(self._node.work, 0, ())
+        for seed in step.get("cancels", ()):
+            if seed in self._suspended:
+                self._suspended[seed].cancel()
+        with self._noticing_seeds(step):
+            _event_loop().run_while_able(list(self._suspended.values()))
+        woken = {}
+        for seed in [seed for seed, task in self._suspended.items() if task.done()]:
+            try:
+                value = _event_loop().result_of(self._suspended.pop(seed))
+                woken[seed] = _copied(self._returned(value, WOKEN, self._object, durable))
+                check.add(WOKEN, value, None)
+            except BaseException as error:
+                woken[seed] = _copied(self._raised(error, durable))
+                check.add(WOKEN, None, error)
+        return woken
+
     def _read(self, step: Step, durable: bool) -> dict[str, Any]:
-        """Run read-only calls. They are not replayed, so they must leave torch's generator as it is."""
-        run, torch = self._overlap if step.get("overlap_s") else self._call_all, torch_seeds.module
-        if not torch_seeds.is_users:
-            with tensors.generator_lent():
-                return run(step, durable)
-        before, result = torch.get_rng_state(), run(step, durable)
-        return result if torch.equal(before, torch.get_rng_state()) else result | {"doubt": READ_DRAWS}
+        """Run read-only calls. They are not replayed, so they must leave the actor's random generators as they are."""
+        run, is_users = self._overlap if step.get("overlap_s") else self._call_all, torch_seeds.is_users
+
+        def seeded_states() -> object:
+            return users_seeds.modules and users_seeds.states(), is_users and tensors.global_state()
+
+        before = seeded_states()
+        with _NO_CONTEXT if is_users else tensors.generator_lent():
+            result = run(step, durable)
+        return result if seeded_states() == before else result | {"doubt": READ_DRAWS}
 
     def _overlap(self, step: Step, durable: bool) -> dict[str, Any]:
-        """Start or continue `async` calls. The result lists the positions of those that have not ended."""
+        """Start or continue `async` calls. The result lists the positions of those that have not ended.
+
+        It also has an empty list `woken` if only a call that changes the object could wake them.
+        """
 
         async def call(method: str, seed: int, arguments: Any, *setup: Any) -> steps.Outcome:
             mailbox.overlapping_sender.set([seed, 0])
@@ -234,23 +293,24 @@ class ActorNode:
                 outcome = self._returned(await called(*positional, **named), method, called, durable)
             except BaseException as error:
                 outcome = self._raised(error, durable)
-            return steps.copied(*outcome) if type(outcome) is tuple else outcome
+            return _copied(outcome)
 
         self._overlapping = self._overlapping or _event_loop().OverlappingCalls()
         given.begin(self._node.work, 0, ())
         ended = self._overlapping.run({row[1]: partial(call, *row) for row in step["calls"]}, step["overlap_s"])
         seeds = [row[1] for row in step["calls"]]
         unfinished = [position for position, seed in enumerate(seeds) if seed not in ended]
-        outcomes = [ended.get(seed) for seed in seeds]
-        if len(outcomes) == 1 and type(only := outcomes[0]) is tuple:
-            outcomes = [(only[0], only[1], [memoryview(each) for each in steps.buffers_of(only)])]
-        return {"value": self._value_piece(outcomes), "took_s": {}, "unfinished": unfinished}
+        value = self._value_piece([ended.get(seed) for seed in seeds], True)
+        result: dict[str, Any] = {"value": value, "took_s": {}, "unfinished": unfinished}
+        return result | {"woken": []} if unfinished and _event_loop().is_stuck() else result
 
-    def _value_piece(self, outcomes: list[steps.Outcome]) -> str | File:
+    def _value_piece(self, outcomes: list[steps.Outcome], are_copies: bool) -> str | File:
         if len(outcomes) != 1:
             return self._node.outcomes_piece(outcomes)
-        kind, pickled, buffers = outcomes[0] if type(outcomes[0]) is tuple else _simple(outcomes[0])
-        return self._node.piece(kind, pickled, buffers, "value")
+        if type(only := outcomes[0]) is not tuple:
+            return self._node.piece(blobs.VALUE, *blobs.dumps_simple(blobs.out_of_band(only)), "value")
+        buffers = [memoryview(each) for each in steps.buffers_of(only)] if are_copies else only[2]
+        return self._node.piece(only[0], only[1], buffers, "value")
 
     def _method(self, name: str, setup: Sequence[Any]) -> Any:
         """Return a method, after loading the code that its arguments need."""
@@ -279,35 +339,52 @@ class ActorNode:
             raise TaskFailed(self._node.work.unfit)
         return blobs.ERROR, self._node.pickle_error(error, durable), []
 
-    def _invoke(self, called: Callable[..., Any], seed: int, arguments: Any) -> Any:
+    def _invoke(self, step: Step, called: Callable[..., Any], seed: int, arguments: Any) -> Any:
         positional, named = arguments
         self._node.work._seed(seed)
         given.begin(self._node.work, 0, ())
-        with self._loop_if_async():
-            value = called(*positional, **named)
-        if type(value) is types.CoroutineType:
-            self._is_async = True
-            value = _event_loop().the_loop().run_until_complete(value)
+        with self._noticing_seeds(step):
+            with self._loop_if_async():
+                value = called(*positional, **named)
+            if type(value) is types.CoroutineType:
+                value = self._await(value, seed, may_suspend=step.get("may_suspend", False))
         if given.current_calls is not None:
             given.current_calls.complete()
         steps.leave_if_forked(self._process, 0)
         return value
 
+    def _await(self, coroutine: Any, seed: int, *, may_suspend: bool) -> Any:
+        self._is_async, event_loop = True, _event_loop()
+        if not may_suspend:
+            return event_loop.the_loop().run_until_complete(coroutine)
+        event_loop.run_while_able([task := event_loop.start(coroutine)])
+        if task.done():
+            return event_loop.result_of(task)
+        self._suspended[seed] = task
+        return _WAITS
+
+    def _noticing_seeds(self, step: Step) -> AbstractContextManager[None]:
+        return users_seeds if self._keeps_seeds and step["op"] != steps.READ else _NO_CONTEXT
+
     def _loop_if_async(self) -> AbstractContextManager[None]:
-        context: AbstractContextManager[None] = _event_loop().as_current() if self._is_async else _NO_LOOP
+        context: AbstractContextManager[None] = _event_loop().as_current() if self._is_async else _NO_CONTEXT
         return context
 
     def _next_token(self, token: str, check: Check) -> str:
         return xxh3_128(f"{token} {self._node.work.task} {check.text()}".encode()).hexdigest()
 
-    def _save(self, *, only_if_small: bool, is_requested: bool) -> dict[str, Any]:
+    def _save(self, step: Step) -> dict[str, Any]:
         """Pickle the object. If that is impossible, the step changes nothing, and the earlier steps stay needed."""
         began_s, began_cpu_s = monotonic(), process_time()
         result: dict[str, Any] = {"token": self._token, "check": SAVE_CHECK}
+        if self._suspended:
+            return result | {"state": "", "unsaved": SUSPENDED, "took_s": {"": 0.0}, "unfinished": []}
+        limit_bytes = blobs.SMALL_BYTES if step.get("if_small") else sys.maxsize
+        limit_bytes = steps.cheap_bytes(self._work_s) if step.get("if_cheap") else limit_bytes
         try:
             work = _event_loop().background_work() if self._is_async else ""
             pickled, buffers, doubt = self._saver.save(
-                self._object, only_if_small=only_if_small, is_requested=is_requested, running=work
+                self._object, limit_bytes=limit_bytes, is_requested=step.get("requested", False), running=work
             )
         except Exception as error:
             is_ours = isinstance(error, actor_state.NotSaveable | actor_state.TooLarge)
@@ -316,7 +393,7 @@ class ActorNode:
         state = self._node.piece(blobs.VALUE, pickled, buffers, "state")
         restores = {"step": {"op": steps.RESTORE, "version": steps.VERSION, "token": self._token, "state": state}}
         result |= {"state": state, "saved": restores if isinstance(state, str) else True}
-        took_s = {"": monotonic() - began_s, "cpu": process_time() - began_cpu_s}
+        took_s = {"": monotonic() - began_s, "cpu": process_time() - began_cpu_s, "calls": self._work_s}
         return result | {"took_s": took_s} | ({"doubt": _brief(doubt)} if doubt else {})
 
 
@@ -336,5 +413,5 @@ def _has_async_methods(kind: object) -> bool:
     return any(type(each) is types.FunctionType and each.__code__.co_flags & _COROUTINE for each in members)
 
 
-def _simple(value: Any) -> tuple[str, bytes, blobs.Buffers]:
-    return blobs.VALUE, *blobs.dumps_simple(blobs.out_of_band(value))
+def _copied(outcome: steps.Outcome) -> steps.Outcome:
+    return steps.copied(*outcome) if type(outcome) is tuple else outcome

@@ -8,18 +8,35 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import sys
+import threading
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from tasksprint.sdk import inbox
+from tasksprint.worker.actors.outside_state import is_service
+
+PAUSE_MIN_S, PAUSE_MAX_S = 0.001, 0.05  # The time between two checks whether the loop is stuck doubles from the first.
+# Only code that runs in the loop resolves the futures of these modules. Any thread may resolve another one.
+_SYNCHRONIZING = ("asyncio.locks", "asyncio.queues", "asyncio.tasks", "asyncio.taskgroups")
+_is_inner: WeakKeyDictionary[asyncio.Future[Any], bool] = WeakKeyDictionary()  # Whether one of those has made a future.
 
 
 @cache
 def the_loop() -> asyncio.AbstractEventLoop:
     inbox.while_waiting.append(_run_until_readable)
-    return asyncio.new_event_loop()
+    loop = asyncio.new_event_loop()
+    create = loop.create_future
+
+    def create_future() -> asyncio.Future[Any]:
+        _is_inner[future := create()] = sys._getframe(1).f_globals.get("__name__") in _SYNCHRONIZING
+        return future
+
+    loop.create_future = create_future  # type: ignore[method-assign]
+    return loop
 
 
 def existing() -> asyncio.AbstractEventLoop | None:
@@ -72,6 +89,61 @@ def background_work() -> str:
     for task in asyncio.all_tasks(loop):
         return f"the task {getattr(task.get_coro(), '__qualname__', task.get_name())}"
     return "a timer of its event loop" if any(not each.cancelled() for each in loop._scheduled) else ""
+
+
+def is_stuck() -> bool:
+    """Return whether all tasks wait for events, queues, locks or each other, and nothing is under way to wake one."""
+    loop: Any = the_loop()
+    if loop._ready or len(loop._selector.get_map()) > 1 or not all(each.cancelled() for each in loop._scheduled):
+        return False
+    if not all(is_inner or future.done() for future, is_inner in _is_inner.items()):
+        return False
+    awaited = (task._fut_waiter for task in asyncio.all_tasks(loop))  # type: ignore[attr-defined]
+    if any(type(each) is asyncio.Future and each not in _is_inner for each in awaited):
+        return False
+    # A thread may have scheduled a callback just before it ended.
+    return (
+        all(each is threading.main_thread() or is_service(each) for each in threading.enumerate()) and not loop._ready
+    )
+
+
+def start(call: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+    """Return a task for `result_of`. A SystemExit in a plain task would stop the loop, and reach another call."""
+
+    async def outcome() -> tuple[Any, BaseException | None]:
+        try:
+            return await call, None
+        except BaseException as error:
+            return None, error
+
+    return the_loop().create_task(outcome())
+
+
+def result_of(task: asyncio.Task[Any]) -> Any:
+    value, error = task.result()
+    if error is not None:
+        raise error
+    return value
+
+
+def run_while_able(tasks: Sequence[asyncio.Task[Any]]) -> None:
+    """Run the loop until all the tasks have ended, or until it is stuck."""
+    loop, pause_s, is_over = the_loop(), 0.0, False
+
+    def stop(_: object) -> None:
+        if not is_over:  # The callback may still be queued when the timer has stopped the loop.
+            loop.stop()
+
+    while (task := next((each for each in tasks if not each.done()), None)) is not None and not is_stuck():
+        timer = loop.call_later(pause_s, loop.stop)
+        task.add_done_callback(stop)
+        try:
+            loop.run_forever()
+        finally:
+            task.remove_done_callback(stop)
+            timer.cancel()
+        pause_s = min(max(2 * pause_s, PAUSE_MIN_S), PAUSE_MAX_S)
+    is_over = True
 
 
 class OverlappingCalls:

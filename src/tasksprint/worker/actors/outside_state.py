@@ -158,7 +158,7 @@ class OutsideState:
 
     def threads(self) -> list[threading.Thread]:
         """Return the running threads that the actor has started."""
-        return [each for each in threading.enumerate() if each not in self._threads and not _is_service(each)]
+        return [each for each in threading.enumerate() if each not in self._threads and not is_service(each)]
 
     def accept_threads(self, but: Iterable[threading.Thread] = ()) -> None:
         self._threads = set(threading.enumerate()).difference(but)
@@ -254,7 +254,7 @@ def _is_same(one: Content, other: Content) -> bool:
     return type(one.value) is type(other.value) and type(one.value) in blobs.SIMPLE and one.value == other.value
 
 
-def _is_service(thread: threading.Thread) -> bool:
+def is_service(thread: threading.Thread) -> bool:
     fields: Mapping[str, Any] = vars(thread)
     module = getattr(fields.get("_target") or type(thread), "__module__", None) or ""
     if module == "concurrent.futures.thread":  # The thread of a pool has no state while it waits for work.

@@ -25,6 +25,7 @@ from functools import partial
 from importlib import import_module
 from typing import Any, NamedTuple
 
+from tasksprint.sdk.seeding import users_seeds
 from tasksprint.worker.actors import actor_state, changed_globals, changed_settings, copies, forked, tensors
 from tasksprint.worker.actors.actor_state import NotSaveable, State, has_default_pickling
 from tasksprint.worker.actors.fingerprints import ExactTraversal
@@ -69,9 +70,9 @@ class Saver:
         self._dropped: set[str] = set()  # The attributes that have differed in a copy that passed its check.
         self.constructors_threads: list[threading.Thread] = []
 
-    def save(self, value: Any, *, only_if_small: bool, is_requested: bool, running: str) -> Saved:
+    def save(self, value: Any, *, limit_bytes: int, is_requested: bool, running: str) -> Saved:
         """Raise `actor_state.TooLarge`, or else any exception, if no save is made. `running` names an async task."""
-        outside, limit_bytes = self._outside, blobs.SMALL_BYTES if only_if_small else sys.maxsize
+        outside = self._outside
         try:
             state = actor_state.dumps(value, outside.mutable_globals(), limit_bytes)
         except TypeError as error:  # Usually the object holds its task, which the error does not name.
@@ -98,14 +99,14 @@ class Saver:
             doubt = doubt or "the random generators of the GPUs are not saved"
         watched = () if gaps or verdict.differing is None else outline.watched - self._dropped
         digests = _DIGESTS_MARK + json.dumps(outline.digests(watched)).encode() if watched else b""
-        if not (state.has_references or outside.imported or of_torch or settings or digests):
+        seeded = [users_seeds.states()] if users_seeds.modules else []  # Release 0.4 can load a state without this.
+        if not (state.has_references or outside.imported or of_torch or settings or digests or seeded):
             return Saved(state.pickled, state.buffers, doubt)
         parts = [pickle.PickleBuffer(each) for each in state.buffers]
-        whole = changed_globals.Call(load, state.pickled + digests, parts, outside.imported, of_torch, settings)
-        pickled, buffers = blobs.dumps_simple(whole)
-        if only_if_small and not blobs.is_small(pickled, buffers):
-            raise actor_state.TooLarge
-        return Saved(pickled, buffers, doubt)
+        whole = changed_globals.Call(
+            load, state.pickled + digests, parts, outside.imported, of_torch, settings, *seeded
+        )
+        return Saved(*blobs.dumps_simple(whole), doubt)
 
     def _missing_setup(self, value: Any, places: list[Place], threads: list[threading.Thread]) -> str:
         """Name an assigned global of the script or a thread of the constructor, unless the class pickles itself."""
@@ -142,9 +143,12 @@ class Saver:
             return self._verdict._replace(
                 doubt="its state is not compared with a copy, because loading starts a thread"
             )
-        threads = self._outside.threads()
-        with tensors.generator_lent():
-            verdict = attempt()
+        threads, seeded = self._outside.threads(), users_seeds.states()
+        try:
+            with tensors.generator_lent():
+                verdict = attempt()
+        finally:
+            users_seeds.restore(seeded)
         self._can_fork = False
         self._outside.accept_threads(but=threads)
         return verdict
@@ -218,8 +222,9 @@ def load(
     modules: Sequence[str],
     of_torch: bytes | None,
     settings: changed_settings.Changes,
+    seeded: dict[str, bytes] | None = None,
 ) -> Any:
-    """Return an actor's object, after restoring its imports and settings. Restore the generator of torch too."""
+    """Return an actor's object, after restoring its imports and settings. Restore the global generators too."""
     for name in modules:
         import_module(name)
     with changed_settings.restoring(settings, unrestored):
@@ -228,6 +233,7 @@ def load(
         unrebuilt.extend(_differing(value, json.loads(pickled[pickled.rindex(_DIGESTS_MARK) + 1 :])))
     if of_torch is not None:
         tensors.set_global_state(of_torch)
+    users_seeds.restore(seeded or {})
     return value
 
 

@@ -23,6 +23,9 @@ MAIL = "mail"  # This task belongs to no actor. It carries the calls that other 
 # The format of what a cluster stores for an actor: its description, its steps and its saved states. Whatever has no
 # version has version 1.
 VERSION = 1
+# A save is cheap if the state has at most CHEAP_BYTES, or takes COST_FACTOR times less time than the actor's calls.
+CHEAP_BYTES, COST_FACTOR = 1 << 20, 10
+STORED_BYTES_PER_S = 200e6  # The assumed rate at which a saved state is hashed and copied.
 
 # The outcome of one of several calls or items: a value of a type in `blobs.SIMPLE`, or else (kind, pickle, buffers).
 Outcome = Any
@@ -40,11 +43,15 @@ class Step(TypedDict, total=False):
     calls: list[list[Any]]
     inline: dict[str, str]  # The small results of other actors' calls, by input number.
     torch_seeds: list[int]  # With `setups`: torch's seed if the Executor was given a seed, and otherwise.
+    keeps_seeds: bool  # With `setups`: whether the actor's own seeds last. They do not if release 0.4 has created it.
     code: int  # With `setups`: a number that changes when the actor is restarted.
     new_class: Blob  # For the first step with new code, the pickled class.
     may_differ: bool  # Whether an argument is a result that may have been recomputed when the step is replayed.
     overlap_s: float  # For READ, if its calls are `async` and overlap: how long to wait for one of them.
-    if_small: bool  # For SAVE, whether to give up unless the state fits into the log.
+    may_suspend: bool  # For CHANGE, whether an `async` call that waits for a later call may outlast the step.
+    cancels: list[int]  # For CHANGE, the seeds of the suspended calls to cancel.
+    if_small: bool  # For SAVE, whether to give up unless the state fits into the log,
+    if_cheap: bool  # or else is within `cheap_bytes`.
     requested: bool  # For SAVE, whether the user has called `Executor.save`.
     files: Blob  # For MAIL, the pickled files to write,
     collects: bool  # and whether to wait for letters.
@@ -53,6 +60,11 @@ class Step(TypedDict, total=False):
     position: int  # For TAKE, the number of items that the caller has received.
     fingerprint: str  # For TAKE, the fingerprint of those items.
     limit: int  # For TAKE, the number of items that the generator may have made until the next step.
+
+
+def cheap_bytes(work_s: float) -> int:
+    """Return the size of the largest state that is worth saving after each step, if a step takes `work_s`."""
+    return max(CHEAP_BYTES, round(work_s / COST_FACTOR * STORED_BYTES_PER_S))
 
 
 def why_unreadable(stored: Mapping[str, Any]) -> str:

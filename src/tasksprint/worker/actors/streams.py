@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from xxhash import xxh3_64
 
 from tasksprint.sdk.faults import describe_error
+from tasksprint.sdk.seeding import users_seeds
 from tasksprint.worker.actors import fingerprints, steps
 from tasksprint.worker.actors.steps import NodeServices, Step
 from tasksprint.worker.pickling import blobs, given
@@ -72,6 +73,8 @@ class StreamNode:
         node = self._node
         if self._producer is not None:
             self._producer.close()
+            if users_seeds.modules:  # The generator must draw the same numbers from the initializer's seed again.
+                node.worker.start_over()
         ((function, seed, arguments),) = step["calls"]
         try:
             node.set_up(step)

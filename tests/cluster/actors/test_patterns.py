@@ -1,0 +1,304 @@
+"""The patterns of actors in Ray's manual, and what else people who come from Ray expect. All share one Executor.
+
+The pages are those under https://docs.ray.io/en/latest/ray-core/: `actors`, `actors/*` and `patterns/*`.
+"""
+
+import asyncio
+import gc
+import os
+import random
+import threading
+from concurrent.futures import wait
+from pickle import PicklingError
+
+import numpy
+import pytest
+from tests.cluster.actors.classes import Counter, add_all, notes
+from tests.waiting import TIMEOUT_S, wait_until
+
+from tasksprint import ActorFailed, CallFailed, CallKilled, Executor, read_only
+from tasksprint.executor.actors import chain
+
+
+class Primitives:
+    """A signal, a queue, a semaphore and a barrier in one actor, which saves the tests some processes."""
+
+    def __init__(self):
+        self.event, self.queue, self.permits = asyncio.Event(), asyncio.Queue(2), asyncio.Semaphore(1)
+        self.barrier, self.is_running = asyncio.Barrier(3), True
+
+    async def wait(self):
+        return await self.event.wait()
+
+    @read_only
+    async def watch(self):
+        return await self.event.wait()
+
+    def send(self, is_set=True):
+        self.event.set() if is_set else self.event.clear()
+
+    async def put(self, item):
+        await self.queue.put(item)
+
+    async def get(self, patience_s=None):
+        return await asyncio.wait_for(self.queue.get(), patience_s)
+
+    async def acquire(self):
+        await self.permits.acquire()
+
+    async def release(self):
+        self.permits.release()
+
+    async def meet(self):
+        return await self.barrier.wait()
+
+    async def poll(self, gate):
+        while self.is_running and not os.path.exists(gate):  # noqa: ASYNC110, ASYNC240
+            await asyncio.sleep(0.01)
+
+    def stop(self):
+        self.is_running = False
+
+    async def in_thread(self):
+        return await asyncio.to_thread(threading.Event().wait, 0.05)
+
+    @read_only
+    def pid(self):
+        return os.getpid()
+
+
+@pytest.fixture(scope="module")
+def ex():
+    with Executor(2) as executor:
+        yield executor
+
+
+@pytest.fixture(scope="module")
+def counter(ex):
+    return ex.actor(Counter)
+
+
+@pytest.fixture(scope="module")
+def primitives(ex):
+    return ex.actor(Primitives)
+
+
+def results(futures):
+    return [future.result(TIMEOUT_S) for future in futures]
+
+
+def test_the_calls_of_one_sender_run_in_order(ex, counter):
+    start = counter.get().result()
+    assert results([counter.add(ex.submit(abs, -1)), counter.add(2)]) == [start + 1, start + 3]
+
+
+def test_a_handle_is_passed_to_other_calls(ex, counter):
+    start = counter.get().result()
+    wait([ex.submit(add_all, counter, [1, 1]) for _ in range(3)])
+    assert counter.get().result() == start + 6
+
+
+def test_a_named_actor_is_found_or_created_and_can_be_killed(ex):
+    assert ex.named_actor("total", Counter, 1).add(1).result() == 2
+    actor = ex.named_actor("total", Counter, 100)
+    assert actor.add(1).result() == 3
+    ex.kill(actor)
+    with pytest.raises(ActorFailed, match="has been stopped"):
+        actor.get().result()
+
+
+def test_a_parameter_server_and_a_pool_of_workers_share_two_slots(ex, counter, primitives):
+    def gradient(weight):
+        return (10 - weight) / 4
+
+    workers, expected = ex.actor_pool(3, Counter), counter.get().result()
+    server = ex.actor(Counter, expected)
+    for _ in range(3):
+        weight = server.get()
+        for future in [workers.ask(gradient, weight) for _ in range(2)]:
+            server.add(future)
+        expected += 2 * gradient(expected)
+    assert server.get().result(TIMEOUT_S) == expected
+
+
+def test_a_supervisor_cannot_create_its_own_actors(ex, counter):
+    with pytest.raises(RuntimeError, match="only the script can create"):
+        counter.run(lambda executor: executor.actor(Counter), ex).result()
+
+
+def test_a_method_cannot_be_a_generator(counter):
+    with pytest.raises(TypeError, match=r"is a generator: return a list, or use Executor\.stream"):
+        counter.run(lambda: (yield)).result()
+
+
+@pytest.mark.parametrize("method", ["wait", "watch"])
+def test_a_signal_wakes_the_calls_that_wait_for_it(ex, primitives, method):
+    primitives.send(False)
+    waiting = [getattr(primitives, method)(), ex.submit(lambda actor: getattr(actor, method)().result(), primitives)]
+    assert not wait(waiting, 0.1).done
+    primitives.send()
+    assert results(waiting) == [True, True]
+
+
+def test_a_bounded_queue_passes_items_in_order(primitives):
+    early = [primitives.get() for _ in range(2)]
+    puts = [primitives.put([number]) for number in range(5)]
+    assert results(early) == [[0], [1]] and not wait(puts[-1:], 0.05).done
+    assert results([primitives.get() for _ in range(3)]) == [[2], [3], [4]]
+    assert results(puts) == [None] * 5
+    with pytest.raises(TimeoutError):
+        primitives.get(0.01).result()
+
+
+def test_a_semaphore_admits_one_call_at_a_time(ex, primitives, tmp_path):
+    def work(semaphore):
+        semaphore.acquire().result()
+        (tmp_path / "lock").mkdir(), (tmp_path / "lock").rmdir()
+        semaphore.release().result()
+
+    primitives.acquire().result(), (tmp_path / "lock").mkdir()
+    futures = [ex.submit(work, primitives) for _ in range(3)]
+    assert not wait(futures, 0.2).done
+    (tmp_path / "lock").rmdir(), primitives.release()
+    assert results(futures) == [None] * 3
+
+
+def test_async_calls_meet_at_a_barrier(primitives):
+    assert sorted(results([primitives.meet() for _ in range(3)])) == [0, 1, 2]
+
+
+def test_a_waiting_call_can_be_cancelled(ex, primitives):
+    first, second = primitives.get(), primitives.get()
+    with pytest.raises(PicklingError, match="waiting for a later call"):
+        ex.save(primitives).result()
+    ex.kill(first)
+    with pytest.raises(CallKilled):
+        first.result(TIMEOUT_S)
+    assert results([primitives.put("a"), second]) == [None, "a"]
+    assert ex.save(primitives).result() is None
+
+
+def test_a_method_that_polls_for_ever_causes_a_warning(primitives, tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(chain, "BLOCKED_S", 0)
+    futures = [primitives.poll(tmp_path / "gate"), primitives.stop()]
+    wait_until(lambda: "(Primitives.stop), because actor call" in caplog.text, "there was no warning")
+    assert caplog.messages[-1].startswith(f"{__file__}:") and "(Primitives.poll) has not ended" in caplog.text
+    (tmp_path / "gate").touch()
+    assert results(futures) == [None, None]
+
+
+def test_a_call_that_waits_for_a_thread_keeps_its_turn(primitives):
+    first, second = primitives.in_thread(), primitives.send()
+    assert second.result() is None and first.result(0) is False
+
+
+def test_waiting_calls_survive_the_loss_of_their_process(primitives):
+    waiting = [primitives.get() for _ in range(3)]
+    assert results([primitives.put("a"), waiting[0]]) == [None, "a"]
+    os.kill(primitives.pid().result(), 9)
+    assert results([primitives.put("b"), primitives.put("c"), *waiting]) == [None, None, "a", "b", "c"]
+
+
+def test_a_call_that_nothing_can_wake_fails(ex):
+    future = ex.actor(Primitives).get()
+    with pytest.raises(CallFailed, match="waits for a later call of its actor, but none can come"):
+        future.result(TIMEOUT_S)
+
+
+def test_only_the_exceptions_that_nobody_reads_are_logged(ex, counter, caplog):
+    def fail(key):
+        raise KeyError(key)
+
+    def forward(actor):
+        actor.run(fail, "read by a call").exception()
+        actor.run(fail, "unread by a call")
+
+    counter.run(fail, "unread")
+    counter.run(fail, "read").exception()
+    ex.submit(str, counter.run(fail, "passed on")).exception()
+    counter.add(threading.Lock())
+    ex.submit(forward, counter).result()
+    counter.get().result()
+    gc.collect()
+    logged = sorted(str(record.exc_info[1]) for record in caplog.records if record.exc_info)
+    assert logged[:2] == ["'unread by a call'", "'unread'"] and len(logged) == 3 and "cannot be pickled" in logged[2]
+
+
+def test_a_failed_constructor_is_logged_once(ex, caplog):
+    broken = ex.actor(Counter, padding=-1)
+    broken.add(1), broken.add(2)
+    assert broken.get().exception()
+    wait_until(lambda: caplog.text.count("its future was never read") == 1, "the failure was not logged once")
+
+
+@pytest.mark.parametrize(("padding", "warnings"), [(80_000, 0), (2_000_000, 1)])
+def test_a_state_is_saved_before_each_answer_or_else_the_script_is_told(ex, tmp_path, caplog, padding, warnings):
+    actor = ex.actor(Counter, padding=padding, journal=tmp_path / "journal")
+    results([actor.add(1), actor.clock()]), actor.add(2).result()
+    assert caplog.text.count("answers calls before they are safely saved") == warnings
+    if not warnings:
+        os.kill(actor.ask(os.getpid).result(), 9)
+        assert (actor.add(3).result(), notes(tmp_path / "journal")) == (6, ["created", "1", "2", "3"])
+
+
+class Dice:
+    def __init__(self, seed=None, *, has_lock=False):
+        self.lock = has_lock and threading.Lock()
+        if seed is not None:
+            self.seed(seed)
+
+    def __setstate__(self, state):
+        vars(self).update(state)
+        self.roll()
+
+    def seed(self, seed, functions=(random.seed, numpy.random.seed)):
+        for function in functions:
+            function(seed)
+
+    def roll(self):
+        return random.gauss(), numpy.random.normal()
+
+    @read_only
+    def pid(self):
+        return os.getpid()
+
+
+@pytest.mark.parametrize("has_lock", [False, pytest.param(True, marks=pytest.mark.slow)], ids=["saved", "replayed"])
+def test_an_actor_that_seeds_draws_the_numbers_of_a_plain_object(ex, has_lock):
+    def rolls(dice, lose_process):
+        found = [dice.roll() for _ in range(3)]
+        lose_process()
+        found += [dice.roll(), dice.seed(2), dice.roll(), dice.roll()]
+        return found
+
+    actor = ex.actor(Dice, 1, has_lock=has_lock)
+    assert results(rolls(actor, lambda: os.kill(actor.pid().result(), 9))) == rolls(Dice(1), lambda: None)
+
+
+def seed_all(seed):
+    random.seed(seed), numpy.random.seed(seed)
+
+
+@pytest.mark.slow
+def test_the_seed_of_an_initializer_holds_for_calls_and_actors():
+    def nested(executor):
+        return len(set(executor.map(lambda _: Dice().roll(), range(3))))
+
+    plain = Dice(3)
+    expected = [plain.roll() for _ in range(4)]
+    with Executor(1, initializer=seed_all, initargs=[3]) as executor:
+        assert results([executor.submit(lambda: Dice().roll()) for _ in range(2)]) == expected[:2]
+        assert executor.submit(nested, executor).result() == 3
+        assert list(executor.map(lambda _: Dice().roll(), range(2))) == expected[2:]
+        actor = executor.actor(Dice)
+        first = actor.roll()
+        os.kill(actor.pid().result(), 9)
+        assert results([first, actor.roll()]) == expected[:2]
+
+
+@pytest.mark.slow
+def test_shutdown_does_not_wait_for_a_call_that_nothing_can_wake():
+    with Executor(1) as executor:
+        future = executor.named_actor("queue", Primitives).get()
+        executor.submit(id, executor.get_actor("queue"))
+    assert "none can come" in str(future.exception(0))
