@@ -26,7 +26,7 @@ _registries: dict[str, dict[Any, Any]] = {}  # For each text, where `warnings` r
 
 def warn_user(text: str, category: type[Warning] = RuntimeWarning) -> None:
     """Issue a warning. Under the default filters, a text is shown once, however many lines cause it."""
-    (path, number), registry = _user_line(), _registries.setdefault(text, {})
+    (path, number), registry = user_line(), _registries.setdefault(text, {})
     if registry.keys() - {"version"}:  # `warnings` clears the registry if the filters have changed since.
         registry[text, category, number] = True
     warnings.warn_explicit(text, category, path, number, NAME, registry)
@@ -47,7 +47,7 @@ def for_this_line(target: Callable[_P, None]) -> Callable[_P, None]:
     import logging
 
     logging.getLogger(NAME).addFilter(_locate)
-    line = _user_line()
+    line = user_line()
 
     def run(*args: _P.args, **kwargs: _P.kwargs) -> None:
         _thread.line = line
@@ -59,7 +59,7 @@ def for_this_line(target: Callable[_P, None]) -> Callable[_P, None]:
 def _locate(record: LogRecord) -> bool:
     import logging
 
-    record.pathname, record.lineno = _user_line()
+    record.pathname, record.lineno = getattr(record, "user_line", None) or user_line()
     record.filename = os.path.basename(record.pathname)
     record.module = os.path.splitext(record.filename)[0]
     if not logging.getLogger(NAME).hasHandlers():  # Python then prints nothing but the message.
@@ -68,7 +68,7 @@ def _locate(record: LogRecord) -> bool:
     return True
 
 
-def _user_line() -> tuple[str, int]:
+def user_line() -> tuple[str, int]:
     """Return the file and the number of the user's line, or else those of the library that has called TaskSprint."""
     if hasattr(_thread, "line"):
         line: tuple[str, int] = _thread.line

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from tests.cluster.isolated import isolated_cluster
+from tests.waiting import wait_until
 
 from tasksprint import ClusterError
 
@@ -21,6 +22,15 @@ def module_cluster(tmp_path_factory, cluster_options):
         yield cluster
 
 
+@pytest.fixture(scope="module")
+def idle_executors(module_cluster):
+    """At most one Executor that has no actors, and that the next test may use."""
+    executors = []
+    yield executors
+    for executor in executors:
+        executor.end()
+
+
 @pytest.fixture
 def cluster(module_cluster):
     """The module's cluster, with all its daemons running and without the actors of earlier tests."""
@@ -32,10 +42,19 @@ def cluster(module_cluster):
 
 
 @pytest.fixture
-def ex(cluster):
-    executor = cluster.executor()
+def ex(cluster, idle_executors, request):
+    """An Executor, which the tests of the integration tier share, because a new one has to start its workers."""
+    if any(map(request.node.get_closest_marker, ("slow", "faults"))):
+        executor = cluster.executor()
+        yield executor
+        executor.end()
+        return
+    executor = idle_executors.pop() if idle_executors else cluster.executor()
     yield executor
-    executor.end()
+    idle_executors.append(executor)
+    residents = executor._actors._residents
+    residents.thread.post(residents.fail_all, "its test has ended")
+    wait_until(lambda: not residents.live and not cluster.status()["actors"], "the actors did not stop")
 
 
 @pytest.fixture

@@ -182,7 +182,7 @@ def test_a_method_that_polls_for_ever_causes_a_warning(primitives, tmp_path, cap
     monkeypatch.setattr(chain, "BLOCKED_S", 0)
     futures = [primitives.poll(tmp_path / "gate"), primitives.stop()]
     wait_until(lambda: "(Primitives.stop), because actor call" in caplog.text, "there was no warning")
-    assert caplog.messages[-1].startswith(f"{__file__}:") and "(Primitives.poll) has not ended" in caplog.text
+    assert caplog.records[-1].pathname == __file__ and "(Primitives.poll) has not ended" in caplog.text
     (tmp_path / "gate").touch()
     assert results(futures) == [None, None]
 

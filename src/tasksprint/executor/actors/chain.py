@@ -472,7 +472,9 @@ class ActorChain(Resident):
             self._confirm(step)
             if "doubt" in end.values:
                 subject = f"doubt of {step.op}" if step.calls else "doubt"
-                self.warn(subject, f"may differ after a failure: {json.loads(end.values['doubt'])}")
+                self.warn(
+                    subject, f"may differ after a failure: {json.loads(end.values['doubt'])}", for_each_actor=True
+                )
             {steps.CREATE: self._created, steps.SAVE: self._saved}.get(step.op, self._returned)(step, end)
         if self.pool is not None:
             self.pool.send_soon()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import sys
 from collections import deque
 from collections.abc import MutableMapping, Sequence
 from dataclasses import dataclass, field
@@ -22,6 +21,7 @@ from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.executor.runtime.thread import SessionThread
 from tasksprint.submitter.caller_job import CallerJob, End
+from tasksprint.user_warnings import user_line
 from tasksprint.view.operations import EndActor, StartTask
 from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling.file_memory import MAP_BYTES
@@ -54,7 +54,7 @@ class Services(Protocol):
     open_calls: OpenCalls
     arguments: FutureArguments
     live: dict[Resident, None]
-    warned: set[tuple[str, str]]
+    warned: set[tuple[object, ...]]
     failures: MutableMapping[int, BaseException]
 
     @property
@@ -84,7 +84,7 @@ class Resident:
         self.number = 0  # The actor's number on the cluster, or 0 until it is defined there.
         self.error: BaseException | None = None  # Why no more steps can be sent.
         self.flight: deque[SentStep] = deque()  # The steps whose ends have not been handled, in order.
-        self._origin = _users_line()
+        self._origin = user_line()
 
     @property
     def calls(self) -> CallerJob:
@@ -94,12 +94,12 @@ class Resident:
     def now_s(self) -> float:
         return self.residents.thread.loop.time()
 
-    def warn(self, cause: str, text: str) -> None:
-        """Log a warning that names the line which has created the actor, once for that line and cause."""
-        subject = f"{self._origin}: {self}"
+    def warn(self, cause: str, text: str, *, for_each_actor: bool = False) -> None:
+        """Log a warning that points at the line which has created the actor, once for that line and cause."""
+        subject = self._origin, str(self), for_each_actor and self.number
         if self.residents.warned.isdisjoint(keys := [(subject, cause), (subject, text)]):
             self.residents.warned.update(keys)
-            _logger.warning("%s %s", subject, text)
+            _logger.warning("%s %s", self, text, extra={"user_line": self._origin})
 
     # --- For subclasses ---
 
@@ -197,11 +197,3 @@ class Resident:
 
     def on_stopped(self, error: BaseException) -> None:
         """Fail the unfinished calls or reads with `error`."""
-
-
-def _users_line() -> str:
-    """Return the file and the line of the innermost frame outside TaskSprint."""
-    frame = sys._getframe()
-    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith("tasksprint."):
-        frame = frame.f_back
-    return f"{frame.f_code.co_filename}:{frame.f_lineno}"

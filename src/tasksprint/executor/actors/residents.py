@@ -58,7 +58,7 @@ class Residents:
         self._has_actor_rules: bool | None = False  # None while the cluster is being asked.
         # The errors of the failed actors, by `id`, until a call raises one.
         self.failures: MutableMapping[int, BaseException] = WeakValueDictionary()
-        self.warned: set[tuple[str, str]] = set()
+        self.warned: set[tuple[object, ...]] = set()
         self._releases: list[int] = []
         self._is_release_scheduled = False
 
