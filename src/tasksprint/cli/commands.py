@@ -18,55 +18,62 @@ from tasksprint.submitter.errors import ClusterError
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-# Maps each command name to its module in this package, its function, and its summary for --help.
-COMMANDS = {
-    "run": ("jobs.run", "run", "Run a job on a temporary cluster on this machine."),
-    "map": ("map.command", "map_command", "Run a shell command once for each argument, several at a time."),
-    "new": ("setup.new", "new", "Create a new project that is ready to run."),
-    "coordinator": ("daemons.coordinator", "coordinator", "Run a coordinator of a long-running cluster."),
-    "client": ("daemons.daemons", "client", "Run this machine's client, which executes tasks for a cluster."),
-    "drain": ("admin.drain", "drain", "Remove a client from the cluster without disturbing any job."),
-    "up": ("deploy.up", "up", "Start a cluster over SSH, Slurm, Kubernetes, Dask or Ray."),
-    "down": ("deploy.up", "down", "Stop a cluster that was started with `up`."),
-    "host": ("deploy.host", "host", "Supervise a coordinator and a client on this machine (used by `up`)."),
-    "service": (
-        "daemons.service",
-        "service",
-        "Run a coordinator or a client under systemd, so that it survives reboots.",
-    ),
-    "members": ("admin.members", "members", "List, remove or replace the coordinators of a cluster."),
-    "token": ("admin.tokens", "token", "Create, list or revoke tokens for joining a cluster."),
-    "backup": ("admin.backup", "backup", "Save the jobs of a running cluster to a file."),
-    "restore": ("admin.backup", "restore", "Create a new cluster from a backup."),
-    "login": ("admin.members", "login", "Set the default cluster for your commands."),
-    "submit": ("jobs.submit", "submit", "Submit a job to a long-running cluster and download its outputs."),
-    "jobs": ("jobs.jobs", "jobs", "List running and ended jobs."),
-    "fetch": ("jobs.jobs", "fetch", "Download the output files of a job."),
-    "rm": ("jobs.jobs", "rm", "Remove ended jobs and their outputs."),
-    "keep": ("jobs.jobs", "keep", "Show or set the size and age limits for retained outputs."),
-    "status": ("jobs.status", "status", "Show the status of the cluster, or of one job."),
-    "logs": ("jobs.status", "logs", "Show what a job's scheduler and nodes have printed."),
-    "send": ("jobs.status", "send", "Send a message to the scheduler of a running job."),
-    "cancel": ("jobs.status", "cancel", "Cancel a job."),
-    "why": ("jobs.status", "why", "Explain what a task or a job is waiting for."),
-    "replay": ("debug.replay", "replay", "Rerun one task of a job on this machine, optionally in a debugger."),
-    "diff": ("debug.replay", "diff", "Find the first task with equal inputs but different results in two jobs."),
-    "trace": (
-        "monitor.trace",
-        "trace",
-        "Export a job's timeline for Perfetto: tasks, fetches, decisions, elections.",
-    ),
-    "report": ("monitor.trace", "report", "Write an HTML report on where a job spent its time, with advice."),
-    "top": ("monitor.top", "top", "Show a live view of a cluster in the terminal."),
-    "dashboard": ("monitor.dashboard", "dashboard", "Show a live view of a cluster in the browser."),
-    "browsers": ("monitor.browsers", "browsers", "Let web browsers run tasks: each open page becomes a client."),
-    "sim": ("debug.simulate", "sim", "Simulate whole clusters deterministically, with injected faults."),
-    "bench": ("bench.command", "bench", "Run a benchmark: tasks, miner, genome, faults, python or links."),
-    "check-node": ("debug.check", "check_node", "Check that a node program follows the protocol."),
-    "check-scheduler": ("debug.check", "check_scheduler", "Check that a scheduler program follows the protocol."),
-    "completion": ("setup.completion", "completion", "Set up shell completion for commands and options."),
-    "man": ("setup.manual", "manual", "Print the manual page."),
+# The sections of --help. Each maps a command's name to its module in this package, its function, and its summary.
+GROUPS = {
+    "Run work": {
+        "run": ("jobs.run", "run", "Run a job on a temporary cluster on this machine."),
+        "map": ("map.command", "map_command", "Run a shell command once for each argument, several at a time."),
+        "new": ("setup.new", "new", "Create a new project that is ready to run."),
+        "submit": ("jobs.submit", "submit", "Submit a job to a long-running cluster and download its outputs."),
+    },
+    "Watch a cluster or an Executor": {
+        "status": ("jobs.status", "status", "Show the status of the cluster, or of one job."),
+        "top": ("monitor.top", "top", "Show a live view of a cluster in the terminal."),
+        "dashboard": ("monitor.dashboard", "dashboard", "Show a live view of a cluster in the browser."),
+        "jobs": ("jobs.jobs", "jobs", "List running and ended jobs."),
+        "logs": ("jobs.status", "logs", "Show what a job's scheduler and nodes have printed."),
+        "why": ("jobs.status", "why", "Explain what a task or a job is waiting for."),
+    },
+    "Manage jobs": {
+        "fetch": ("jobs.jobs", "fetch", "Download the output files of a job."),
+        "cancel": ("jobs.status", "cancel", "Cancel a job."),
+        "send": ("jobs.status", "send", "Send a message to the scheduler of a running job."),
+        "rm": ("jobs.jobs", "rm", "Remove ended jobs and their outputs."),
+        "keep": ("jobs.jobs", "keep", "Show or set the size and age limits for retained outputs."),
+    },
+    "Start and join a cluster": {
+        "up": ("deploy.up", "up", "Start a cluster over SSH, Slurm, Kubernetes, Dask or Ray."),
+        "down": ("deploy.up", "down", "Stop a cluster that was started with `up`."),
+        "login": ("admin.members", "login", "Set the default cluster for your commands."),
+        "coordinator": ("daemons.coordinator", "coordinator", "Run a coordinator of a long-running cluster."),
+        "client": ("daemons.daemons", "client", "Run this machine's client, which executes tasks for a cluster."),
+        "browsers": ("monitor.browsers", "browsers", "Let web browsers run tasks: each open page becomes a client."),
+        "service": ("daemons.service", "service", "Run a coordinator or a client under systemd."),
+        "host": ("deploy.host", "host", "Supervise a coordinator and a client on this machine (used by `up`)."),
+    },
+    "Administer a cluster": {
+        "token": ("admin.tokens", "token", "Create, list or revoke tokens for joining a cluster."),
+        "members": ("admin.members", "members", "List, remove or replace the coordinators of a cluster."),
+        "drain": ("admin.drain", "drain", "Remove a client from the cluster without disturbing any job."),
+        "backup": ("admin.backup", "backup", "Save the jobs of a running cluster to a file."),
+        "restore": ("admin.backup", "restore", "Create a new cluster from a backup."),
+    },
+    "Debug and measure": {
+        "replay": ("debug.replay", "replay", "Rerun one task of a job on this machine, optionally in a debugger."),
+        "diff": ("debug.replay", "diff", "Find the first task whose results differ between two jobs."),
+        "trace": ("monitor.trace", "trace", "Export a job's timeline for Perfetto."),
+        "report": ("monitor.trace", "report", "Write an HTML report on where a job spent its time, with advice."),
+        "sim": ("debug.simulate", "sim", "Simulate whole clusters deterministically, with injected faults."),
+        "check-node": ("debug.check", "check_node", "Check that a node program follows the protocol."),
+        "check-scheduler": ("debug.check", "check_scheduler", "Check that a scheduler program follows the protocol."),
+        "bench": ("bench.command", "bench", "Run a benchmark: tasks, miner, genome, faults, python or links."),
+    },
+    "Set up the shell": {
+        "completion": ("setup.completion", "completion", "Set up shell completion for commands and options."),
+        "man": ("setup.manual", "manual", "Print the manual page."),
+    },
 }
+COMMANDS = {name: entry for group in GROUPS.values() for name, entry in group.items()}
 
 # The apps whose `run` or `submit` command has extra options. Maps (command, app) to a function in the module
 # `cli.apps.<app>`.
@@ -129,8 +136,10 @@ class MainGroup(Group):
         return [CompletionItem(name, help=line) for name, line in lines.items()]
 
     def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, line) for name, (_, _, line) in COMMANDS.items()])
+        width = max(map(len, COMMANDS))
+        for title, group in GROUPS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), line) for name, (_, _, line) in group.items()])
 
     def resolve_command(
         self, context: click.Context, args: list[str]
