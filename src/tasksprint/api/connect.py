@@ -16,6 +16,7 @@ from tasksprint.names import login_name
 from tasksprint.submitter.connection import ClusterConnection, session
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import LOGIN, default_cluster_name, default_secret_file, read_login
+from tasksprint.submitter.own_clusters import announced
 from tasksprint.transport import Identity, LinkError, parse_address
 from tasksprint.transport.secret import SecretError, read_secret
 
@@ -129,6 +130,7 @@ async def start_local(cluster: LocalCluster) -> AsyncIterator[ClusterConnection]
     async with cluster:
         connection = ClusterConnection(cluster.coordinators, cluster.identity, patience_ms=limits.LOCAL_SUBMIT_MS)
         try:
-            yield connection
+            with announced(cluster.identity.cluster, cluster.coordinators, cluster.folder / "secret"):
+                yield connection
         finally:
             await connection.close()

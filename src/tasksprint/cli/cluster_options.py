@@ -9,15 +9,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
+from click.core import ParameterSource
 
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.shared_options import (
     cluster_option,
     coordinators_option,
+    login_coordinators,
     parse_addresses,
     secret_option,
     timeout_option,
 )
+from tasksprint.submitter.login import read_login
+from tasksprint.submitter.own_clusters import own_clusters
 
 if TYPE_CHECKING:
     from tasksprint.submitter.connection import ClusterConnection
@@ -66,15 +70,45 @@ async def job_id_of(connection: ClusterConnection, argument: str) -> str:
     return await find_job_id(connection, argument)
 
 
-def on_cluster(default_timeout_s: float = DEFAULT_TIMEOUT_S) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Return a decorator that adds the cluster options, which the command receives as one argument, `cluster`."""
+def selected(
+    coordinators: str | None, name: str, secret_file: Path, timeout_s: float, *, or_own: bool, advice: str = ""
+) -> ClusterOptions:
+    """Return the cluster that the options or the login select. Raises UsageError if there is none.
+
+    With `or_own`, that may be the temporary cluster of one of the user's running programs, if `name` is its name or
+    no other cluster is selected. `advice` is appended to the error message, to suggest another remedy.
+    """
+    if coordinators is not None:
+        return ClusterOptions(coordinators, name, secret_file, timeout_s)
+    running = own_clusters() if or_own else []
+    is_named = click.get_current_context().get_parameter_source("cluster") is not ParameterSource.DEFAULT
+    matching = [each for each in running if each.cluster == name] if is_named or read_login() else running
+    if len(matching) == 1:
+        (own,) = matching
+        return ClusterOptions(",".join(own.coordinators), own.cluster, Path(own.secret_file), timeout_s)
+    if matching or (running and read_login() is None):
+        lines = "".join(f"\n  --cluster {each.cluster}   {each.program}, process {each.pid}" for each in running)
+        problem = "several of your programs are running" if matching else f"no program of yours has the cluster {name}"
+        raise Failure(f"{problem}; select one with{lines}", 2)
+    advice += ", or start a script with an Executor" if or_own else ""
+    return ClusterOptions(login_coordinators(advice), name, secret_file, timeout_s)
+
+
+def on_cluster(
+    default_timeout_s: float = DEFAULT_TIMEOUT_S, *, or_own: bool = False
+) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Return a decorator that adds the cluster options, which the command receives as one argument, `cluster`.
+
+    Only a command that changes nothing may set `or_own` (see `selected`).
+    """
 
     def decorate(command: Callable[..., Any]) -> Callable[..., Any]:
         @functools.wraps(command)
         def wrapper(
-            *args: Any, coordinators: str, cluster: str, secret_file: Path, timeout_s: float, **kwargs: Any
+            *args: Any, coordinators: str | None, cluster: str, secret_file: Path, timeout_s: float, **kwargs: Any
         ) -> Any:
-            return command(*args, cluster=ClusterOptions(coordinators, cluster, secret_file, timeout_s), **kwargs)
+            options = selected(coordinators, cluster, secret_file, timeout_s, or_own=or_own)
+            return command(*args, cluster=options, **kwargs)
 
         return coordinators_option(cluster_option(secret_option(timeout_option(default_timeout_s)(wrapper))))
 

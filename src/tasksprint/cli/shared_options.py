@@ -90,10 +90,6 @@ def _check_client_timeout(context: click.Context, option: click.Parameter, secon
     return round(seconds * 1000)
 
 
-def _default_coordinators(context: click.Context, option: click.Parameter, text: str | None) -> str:
-    return login_coordinators("") if text is None else text
-
-
 def login_coordinators(alternative: str) -> str:
     """Return the coordinator addresses saved by `tasksprint login`.
 
@@ -111,7 +107,6 @@ def coordinators_option(command: _Command) -> _Command:
     return click.option(
         "--coordinators",
         envvar="TASKSPRINT_COORDINATORS",
-        callback=_default_coordinators,
         metavar="HOST:PORT,...",
         help="Addresses of the coordinators.  [default: from `tasksprint login`]",
     )(command)

@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from tasksprint.cli.cluster_options import DEFAULT_TIMEOUT_S, ClusterOptions, job_id_of
+from tasksprint.cli.cluster_options import DEFAULT_TIMEOUT_S, ClusterOptions, job_id_of, selected
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.shared_options import (
     PathArgument,
     cluster_option,
-    login_coordinators,
+    coordinators_option,
     secret_option,
     timeout_option,
 )
@@ -45,12 +45,11 @@ def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
     def wrapper(
         *, data_dir: Path | None, coordinators: str, cluster: str, secret_file: Path, timeout_s: float, **others: Any
     ) -> Any:
+        options = ClusterOptions(coordinators or "", cluster, secret_file, timeout_s)
         if data_dir is None:
-            coordinators = coordinators or login_coordinators(NO_CLUSTER)
+            options = selected(coordinators or None, cluster, secret_file, timeout_s, or_own=True, advice=NO_CLUSTER)
         try:
-            return command(
-                data_dir=data_dir, cluster=ClusterOptions(coordinators, cluster, secret_file, timeout_s), **others
-            )
+            return command(data_dir=data_dir, cluster=options, **others)
         except ReplayError as error:
             raise Failure(str(error), error.code) from None
 
@@ -58,13 +57,7 @@ def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
         timeout_option(DEFAULT_TIMEOUT_S),
         secret_option,
         cluster_option,
-        click.option(
-            "--coordinators",
-            envvar="TASKSPRINT_COORDINATORS",
-            default="",
-            metavar="HOST:PORT,...",
-            help="Addresses of the coordinators.  [default: those chosen by `tasksprint login`]",
-        ),
+        coordinators_option,
         click.option(
             "--data-dir",
             type=PathArgument(exists=True, file_okay=False),

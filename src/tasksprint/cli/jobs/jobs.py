@@ -24,7 +24,7 @@ COLUMNS = ("job", "name", "owner", "state", "began", "took", "tasks", "failed", 
 
 
 @click.command()
-@on_cluster()
+@on_cluster(or_own=True)
 @click.option("--mine", is_flag=True, help="List only your own jobs.")
 @all_option
 @click.option("--json", "as_json", is_flag=True, help="Print all fields as JSON.")

@@ -29,7 +29,7 @@ CLIENTS_NAMED = 5
 
 @click.command()
 @click.argument("job", required=False)
-@on_cluster()
+@on_cluster(or_own=True)
 @all_option
 @click.option("--json", "as_json", is_flag=True, help="Print all fields as JSON.")
 def status(job: str | None, cluster: ClusterOptions, show_all: bool, as_json: bool) -> None:
@@ -138,7 +138,7 @@ def coordinator_row(address: str, coordinator: dict[str, Any] | None) -> dict[st
 
 @click.command()
 @click.argument("job")
-@on_cluster()
+@on_cluster(or_own=True)
 def logs(job: str, cluster: ClusterOptions) -> None:
     """Show what the job's scheduler and its nodes on all clients have printed.
 
@@ -209,7 +209,7 @@ def cancel(job: str, cluster: ClusterOptions) -> None:
 @click.command()
 @click.argument("job")
 @click.argument("task", type=click.IntRange(1), required=False)
-@on_cluster()
+@on_cluster(or_own=True)
 @click.option("--json", "as_json", is_flag=True, help="Print the sentence and the state of each attempt as JSON.")
 def why(job: str, task: int | None, cluster: ClusterOptions, as_json: bool) -> None:
     """Explain in one sentence what a task, or the whole job, is waiting for."""

@@ -12,7 +12,7 @@ CONNECTIONS_MAX = 2_000  # The limit on concurrent HTTP connections. Further req
 
 
 @click.command()
-@on_cluster()
+@on_cluster(or_own=True)
 @click.option(
     "--listen",
     metavar="HOST:PORT",
