@@ -18,6 +18,8 @@ MARKER = ".tasksprint-result"
 NEW_OUTPUT, OLD_OUTPUT = ".{}.new", ".{}.old"
 # The names of the internal tasks that carry an Executor's code and data, each with the phrase that users see instead.
 INTERNAL_TASKS = {"$modules": "the caller's code", "$given": "the caller's data"}
+# The rules of the replicated state depend on that table, so a later internal task is listed only here, for display.
+TASK_TITLES = INTERNAL_TASKS | {"$journals": "the progress of a map"}
 INPUT_FILES_JOB = "input files of "  # The start of the name of a job that copies another job's input files.
 # The `error` of a job that a user has cancelled, which is also how `Executor.end` ends one. It is shown as no error.
 CANCELLED_ON_REQUEST = "it was cancelled"

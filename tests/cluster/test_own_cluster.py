@@ -91,7 +91,7 @@ def test_an_ended_job_still_shows_its_failed_calls(cluster):
     with Executor(cluster) as ex:
         assert ex.submit(int, "x").exception() and ex.submit(int, "1").result()
     (job,) = [each for each in cluster.jobs() if each.tasks_failed]
-    assert re.search(r"1 of 2 tasks failed \(task . \(int\) raised ValueError", cluster.job(job.id).why())
+    assert re.search(r"1 of 2 calls failed \(call 1 \(int\) raised ValueError", cluster.job(job.id).why())
 
 
 def test_a_timeline_says_that_a_client_has_left():

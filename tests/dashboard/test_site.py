@@ -16,6 +16,7 @@ from starlette.testclient import TestClient
 
 from tasksprint.cli.monitor.top import screen
 from tasksprint.dashboard.listening import bound
+from tasksprint.dashboard.machines import ActivityMonitor
 from tasksprint.dashboard.site import site
 from tasksprint.dashboard.watch import ClusterWatcher
 from tasksprint.submitter.connection import ClusterConnection
@@ -74,7 +75,7 @@ class FakeConnection:
             raise ClusterError("no coordinator answers")
         jobs = [job(1, "done", 100), {**job(2, "running", self.done), "waits_for_caller": self.waits_for_caller}]
         jobs.append({**job(3, "running", 0), "internal": True})
-        other = what if what.startswith("explain") else {"name": what, "number": 2}
+        other = what if what.startswith("explain") else {**jobs[1], "name": what}
         return json.dumps({"jobs": jobs, "cluster": {"clients": [CLIENT]}}.get(what, other)).encode()
 
     query_one = ClusterConnection.query_one
@@ -89,7 +90,7 @@ class FakeConnection:
         return json.dumps(status).encode() if address.startswith("10.0.0.3") else None
 
 
-class FakeActivity:
+class FakeActivity(ActivityMonitor):
     """A fake activity monitor, which needs no clients."""
 
     async def poll(self, clients: list[dict[str, Any]]) -> None:
@@ -107,7 +108,7 @@ class FakeActivity:
 
 
 def watch_of(cluster: FakeConnection) -> ClusterWatcher:
-    return ClusterWatcher(cluster, FakeActivity())  # type: ignore[arg-type]
+    return ClusterWatcher(cluster, FakeActivity(None))  # type: ignore[arg-type]
 
 
 @pytest.fixture
@@ -166,7 +167,8 @@ def test_the_page_and_its_endpoints(page: TestClient) -> None:
     assert len(scripts) == 5
     assert not any("innerHTML" in script for script in scripts), "job names must never be inserted as HTML"
     assert page.get("/state").json()["jobs"][0]["name"] == NAME
-    assert page.get("/job/7").json() == {"job": {"name": "job:7", "number": 2}, "why": "explain:7:0"}
+    details = page.get("/job/7").json()
+    assert (details["job"]["name"], details["why"], details["progress"]["done"]) == ("job:7", "explain:7:0", 10)
     wrong = page.get("/job/unknown")
     assert (wrong.status_code, wrong.json()) == (404, {"error": "no coordinator answers"})
     assert page.get("/timeline?machines=c1:17,c2:0").json() == {"machines": {"c1": 17, "c2": 0}}
@@ -249,7 +251,7 @@ def test_the_terminal_view_shows_the_same_state(clock: list[float]) -> None:
     console = Console(width=150, record=True, file=io.StringIO())
     console.print(screen(state))
     shown = console.export_text()
-    for words in (NAME, "10/100", "██░░", "4/4", "leads", "does not answer", "host", "50%", "waits for a GPU"):
+    for words in (NAME, "10 of 100 tasks", "██░░", "4/4", "leads", "does not answer", "host", "50%", "waits for a GPU"):
         assert words in shown
 
 

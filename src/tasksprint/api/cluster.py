@@ -22,18 +22,23 @@ from tasksprint.api.jobs.definition import JobDefinition
 from tasksprint.api.jobs.input_report import unnamed_folders
 from tasksprint.api.jobs.output_state import add_output_states
 from tasksprint.api.jobs.submission import submitted
+from tasksprint.api.notebook import dashboard_command, notebook_card
 from tasksprint.api.on_dask import ClusterOnDask
 from tasksprint.api.records import ClientInfo, JobSummary, MemberInfo
 from tasksprint.api.slurm_options import checked
 from tasksprint.api.slurm_process import SlurmProcess
-from tasksprint.api.status import add_client_activity, list_clients, printable_query
+from tasksprint.api.status import LIVE, add_client_activity, list_clients, printable_query
 from tasksprint.apps import APPS
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import LOGIN
+from tasksprint.units import counted
 from tasksprint.wire import queries
+from tasksprint.wire.job_progress import JobProgress
 
 START_POLL_S = 0.02  # The interval at which a new local cluster is asked whether its clients have joined.
+DISPLAY_S = 5.0  # How long a notebook waits for the cluster when it displays it.
 
 StrPath = str | os.PathLike[str]
 _T = TypeVar("_T")
@@ -219,6 +224,18 @@ class Cluster:
 
     def __repr__(self) -> str:
         return f"<Cluster {self.name!r} at {self.address}>"
+
+    def _repr_html_(self) -> str:
+        title, address = f"Cluster {self.name!r}", self._address
+        try:
+            clients = self._call(list_clients, DISPLAY_S)
+            jobs = self._call(lambda connection: printable_query(connection, queries.ListJobs()), DISPLAY_S)
+        except (ClusterError, TimeoutError, RuntimeError) as error:
+            return notebook_card(title, str(error) or "it does not answer", [], "")
+        state = f"{counted(sum(row['slots'] for row in clients), 'slot')} on {counted(len(clients), 'machine')}"
+        live = [job for job in jobs if job["state"] in LIVE and not lookup.is_internal(job)]
+        command = dashboard_command(self.name, () if self._is_local else address.coordinators, address.secret_file)
+        return notebook_card(title, state, [(job["name"], JobProgress.of_job(job)) for job in live], command)
 
     @property
     def address(self) -> str:

@@ -13,7 +13,7 @@ from typing import Any
 from msgspec.structs import asdict
 
 from tasksprint.client.logs import recent_activity
-from tasksprint.names import INTERNAL_TASKS, host_of, plain
+from tasksprint.names import TASK_TITLES, host_of, plain
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import ClientLogReader
@@ -92,7 +92,7 @@ def activity_fields(client: Row, activity: recent_activity.Answer | None) -> Row
         {
             "job": task.job,
             "task": task.task,
-            "name": INTERNAL_TASKS.get(task.name, task.name),
+            "name": TASK_TITLES.get(task.name, task.name),
             "for_s": round(max(0.0, known.now_s - task.began_s), 1),
         }
         for task in known.running

@@ -26,7 +26,7 @@ function errorCell(error) {
 
 function taskRow(row) {
   const state = create('span', { className: `task-${row.state}` }, row.state)
-  return [number(row.task), dotted(row.name), state, number(row.attempt), label(row.host), row.peak_bytes ? bytes(row.peak_bytes) : '–', errorCell(row.error)]
+  return [create('span', { title: `task ${row.task}` }, row.call || `task ${row.task}`), dotted(row.name), state, number(row.attempt), label(row.host), row.peak_bytes ? bytes(row.peak_bytes) : '–', errorCell(row.error)]
 }
 
 function taskCount({ tasks, matching, all, unread }) {
@@ -49,8 +49,8 @@ function createTasks(id) {
     if (request !== latest) return // Ignore this response, because a newer search has started.
     button.textContent = 'Reload'
     count.textContent = data.error?.message ?? taskCount(data)
-    const heads = ['task', 'name', 'state', 'attempt', 'host', 'peak memory', 'error']
-    list.replaceChildren(data.tasks?.length ? table(heads, data.tasks.map(taskRow), [0, 3, 5]) : '')
+    const heads = ['number', 'name', 'state', 'attempt', 'host', 'peak memory', 'error']
+    list.replaceChildren(data.tasks?.length ? table(heads, data.tasks.map(taskRow), [3, 5]) : '')
   }
   search.addEventListener('input', () => { clearTimeout(timer); timer = setTimeout(load, SEARCH_DELAY_MS) })
   order.addEventListener('change', load)
@@ -99,11 +99,11 @@ function createOutput(id) {
 
 // --- The summary, which is refreshed --------------------------------------------------------------------
 
-function summaryParts({ job, why }) {
-  const stages = Object.entries(job.stages ?? {}).map(([name, [all, done, failed]]) => [dotted(name), number(all), number(done), number(failed)])
-  const running = (job.running ?? []).slice(0, 12).map((each) => [label(`${each.name} ${each.task}`), each.client.slice(0, 8), `${Math.round(100 * each.fraction)} %`])
+function summaryParts({ job, why, progress }) {
+  const stages = Object.entries(progress.stages).map(([name, [all, done, failed]]) => [dotted(name), number(all), number(done), number(failed)])
+  const running = (job.running ?? []).slice(0, 12).map((each) => [label(`${each.call || `task ${each.task}`} (${each.name})`), each.client.slice(0, 8), `${Math.round(100 * each.fraction)} %`])
   const parts = [titled('Status', '', create('p', {}, headline(why, job.job)))]
-  if (stages.length) parts.push(titled('Stages', '', table(['task', 'started', 'done', 'failed'], stages, [1, 2, 3])))
+  if (stages.length) parts.push(titled('Stages', '', table(['name', progress.unit, 'done', 'failed'], stages, [1, 2, 3])))
   if (running.length) parts.push(titled('Progress of running tasks', '', table(['task', 'client', 'progress'], running, [2])))
   if (job.error) parts.push(titled('Error', 'whole', create('pre', {}, job.error)))
   return parts

@@ -17,7 +17,8 @@ from typing import Any
 
 from tasksprint.api.status import CLIENT_ANSWER_S, activity_fields, poll_client_activity
 from tasksprint.client.logs import recent_activity
-from tasksprint.names import INTERNAL_TASKS
+from tasksprint.dashboard.losses import KEPT_S, Losses, RunningTask
+from tasksprint.names import TASK_TITLES, host_of, plain
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import ClientLogReader
 from tasksprint.transport import Identity
@@ -28,6 +29,7 @@ WINDOW_S = 120.0  # The number of seconds of past activity that are kept for the
 ROUNDING_TOLERANCE_S = 0.02
 # The maximum number of bars (periods of activity) that one response to the browser has for each timeline row.
 SPANS_MAX = 5_000
+DEPARTED_SHOWN = 20
 
 State = dict[str, Any]
 
@@ -38,6 +40,9 @@ class MachineActivity:
 
     address: str
     slots: int
+    name: str = ""  # The machine's host name, once it has answered.
+    incarnation: int = 0  # The client's session. Another one shows that the client has died in between.
+    is_alive: bool = True
     polled_ms: int = 0  # The time of the last poll, by the polled machine's clock.
     clock_offset_s: float = 0.0  # How far the machine's clock is behind the local clock.
     polled_s: float = 0.0  # The time of the last poll by the local clock.
@@ -64,6 +69,7 @@ class MachineActivity:
         else:
             self.share.append((now_s, len(answer.running) / self.slots if self.slots else 0.0))
         self.busy_s, self.running = busy_s, answer.running
+        self.name = plain(answer.load.name) if answer.load is not None else self.name
         self.polled_ms = int(answer.now_s * 1_000)
         _add(self.fetches, answer.nodes.pop(0, []))
         spans = [(span.began_s, node, [span]) for node, some in answer.nodes.items() for span in some]
@@ -100,25 +106,25 @@ class MachineActivity:
         while self.share[0][0] < now_s - WINDOW_S:
             self.share.popleft()
 
+    def running_tasks(self, internal_jobs: Collection[int]) -> list[RunningTask]:
+        """Return the tasks that were running when the machine last answered."""
+        return [
+            RunningTask(
+                self.reserved_rows[each.node], round(each.began_s + self.clock_offset_s, 3),
+                _title(each, internal_jobs), each.job, each.task, each.call,
+            )
+            for each in self.running
+        ]  # fmt: skip
+
     def activity_since(self, since_s: float, internal_jobs: Collection[int] = ()) -> State:
         """Return the machine's activity after the local time `since_s`.
 
         If a span has grown since the page last received it, the span is returned again with the same start time.
         """
-        running = [
-            [
-                self.reserved_rows[each.node],
-                round(each.began_s + self.clock_offset_s, 3),
-                _title(each, internal_jobs),
-                each.job,
-                each.task,
-            ]
-            for each in self.running
-        ]
         return {
             "rows": [_rows_since(row, since_s, self.clock_offset_s, internal_jobs) for row in self.rows],
             "fetches": _rows_since(self.fetches, since_s, self.clock_offset_s),
-            "running": running,
+            "running": self.running_tasks(internal_jobs),
             "until_s": self.polled_s,
             "share": [[round(at_s, 3), round(part, 3)] for at_s, part in self.share if at_s > since_s],
         }
@@ -130,7 +136,7 @@ def _title(task: recent_activity.Span | recent_activity.Running, internal_jobs: 
     TaskSprint's internal tasks are drawn too, because they occupy slots. Their label is a readable description instead
     of their name.
     """
-    return "input files" if task.job in internal_jobs else INTERNAL_TASKS.get(task.name, task.name)
+    return "input files" if task.job in internal_jobs else TASK_TITLES.get(task.name, task.name)
 
 
 def _is_free(spans: deque[recent_activity.Span], began_s: float) -> bool:
@@ -158,7 +164,7 @@ def _rows_since(
             round(span.ended_s + clock_offset_s, 3),
             round(span.busy_s, 3),
         ]
-        found.append([*times, _title(span, internal_jobs), span.job, span.count, span.failed, span.size])
+        found.append([*times, _title(span, internal_jobs), span.job, span.count, span.failed, span.size, span.task])
     return found[::-1]
 
 
@@ -169,29 +175,52 @@ class ActivityMonitor:
         self._identity = identity
         self._reader: ClientLogReader | None = None
         self.by_client: dict[str, MachineActivity] = {}
+        self.losses = Losses()
         self.internal_jobs: Collection[int] = ()  # The numbers of the jobs that only copy input files.
 
     async def poll(self, clients: list[State]) -> None:
         """Poll the clients, and add the fields of `api.status.activity_fields` to each row of `clients`."""
         reader = self._reader = self._reader or ClientLogReader(self._identity)
-        names = {row["client"] for row in clients}
-        for gone in self.by_client.keys() - names:
-            del self.by_client[gone]
+        sessions = {row["client"]: row.get("incarnation", 0) for row in clients}
+        for client, machine in list(self.by_client.items()):
+            if machine.is_alive and sessions.get(client) != machine.incarnation:
+                self.losses.add(client, machine.polled_s, machine.running_tasks(self.internal_jobs))
+                machine.is_alive, machine.running = False, []
+            if client not in sessions and machine.polled_s < time.time() - KEPT_S:
+                del self.by_client[client]
         for row in clients:
-            self.by_client.setdefault(row["client"], MachineActivity(row["address"], row["slots"]))
+            machine = self.by_client.setdefault(row["client"], MachineActivity(row["address"], row["slots"]))
+            machine.address, machine.incarnation, machine.is_alive = row["address"], sessions[row["client"]], True
 
         def record(row: State, activity: recent_activity.Answer | None) -> None:
             machine = self.by_client[row["client"]]
             row.update(activity_fields(row, activity))
-            if activity is None:
-                machine.running = []
-            else:
+            if activity is not None:
                 machine.record(activity, time.time())
+                self._note_runs(row["client"], activity)
 
         await poll_client_activity(reader, clients, record, lambda row: self.by_client[row["client"]].polled_ms)
         for row in clients:
             machine = self.by_client[row["client"]]
             row["share"] = machine.share[-1][1] if machine.share else 0.0
+
+    def _note_runs(self, client: str, activity: recent_activity.Answer) -> None:
+        offset_s = self.by_client[client].clock_offset_s
+        tasks: list[recent_activity.Span | recent_activity.Running] = [*activity.running]
+        tasks += chain(*activity.nodes.values())
+        self.losses.note_runs(client, ((each.job, each.task, each.began_s + offset_s) for each in tasks))
+
+    def departed(self, rows: list[State]) -> list[State]:
+        """Return the rows of the departed clients that stay on the timeline, with their names and when they left."""
+        shown, now_s = [], time.time()
+        for row in sorted(rows, key=lambda row: row["silent_ms"]):
+            machine, silent_s = self.by_client.get(row["client"]), row["silent_ms"] / 1_000
+            if row.get("drained"):  # It has lost nothing, so it stays only while the timeline shows its tasks.
+                self.losses.forget(row["client"])
+            if silent_s < (WINDOW_S * (machine is not None) if row.get("drained") else KEPT_S):
+                name = (machine is not None and machine.name) or host_of(row.get("address", ""))
+                shown.append({"drained": False, "slots": 1, **row, "name": name, "at_s": round(now_s - silent_s, 1)})
+        return shown[:DEPARTED_SHOWN]
 
     def activity_since(self, since_ms: dict[str, int]) -> State:
         """Return the recent activity of some clients.
@@ -225,7 +254,7 @@ class ActivityMonitor:
                 pass
             return b""
 
-        machines = dict(list(self.by_client.items())[:limit])
+        machines = dict([(client, machine) for client, machine in self.by_client.items() if machine.is_alive][:limit])
         texts = await asyncio.gather(*map(read_log, machines.values()))
         return dict(zip(machines, texts, strict=True)), refusals
 

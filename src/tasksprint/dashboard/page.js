@@ -57,22 +57,25 @@ function barSegment(name, done, failed, all, whole) {
 function showJob(row) {
   const job = jobs.get(row.job) ?? createJob(row.job)
   const isLive = LIVE.has(row.state)
-  const stages = Object.entries(row.stages ?? {})
+  const { unit, total, done, failed, has_more: hasMore, rate, queued } = row.progress
+  const stages = Object.entries(row.progress.stages)
   job.item.className = `job state-${row.state}`
   job.name.textContent = row.name
   job.name.dataset.state = isLive ? '' : row.state
   job.name.append(create('small', {}, row.job.slice(0, 8)))
   job.owner.textContent = row.owner ?? ''
-  job.active.textContent = row.waits_for_caller ? 'waiting for its caller' : isLive ? `${number(row.tasks_running)} running, ${number(row.tasks_queued)} queued` : ''
+  job.active.textContent = row.waits_for_caller ? 'waiting for its caller' : isLive ? `${number(row.tasks_running)} running, ${number(queued)} queued` : ''
+  job.bar.classList.toggle('open', hasMore)
   job.bar.replaceChildren(...(stages.length
-    ? stages.map(([name, [all, done, failed]]) => barSegment(name, done, failed, all, row.started))
-    : [barSegment('', row.done, row.failed, row.started, row.started)]))
-  job.tasks.replaceChildren(create('b', {}, number(row.done)), ` of ${number(row.started)}${row.failed ? `, ${number(row.failed)} failed` : ''}`)
-  job.rate.textContent = isLive && row.rate ? `${number(row.rate)} per second` : ''
+    ? stages.map(([name, counts]) => barSegment(name, counts[1], counts[2], counts[0], total))
+    : [barSegment('', done, failed, total, total)]))
+  job.tasks.replaceChildren(create('b', {}, number(done)), ` of ${hasMore ? 'at least ' : ''}${number(total)} ${unit}${failed ? `, ${number(failed)} failed` : ''}`)
+  job.rate.textContent = isLive && rate ? `${number(rate)} per second` : ''
   job.left.textContent = isLive ? (row.left_s === null ? '' : `${duration(row.left_s)} left`) : duration((row.age_ms ?? 0) / 1000)
   // A cancellation on request, which includes `ex.end()`, is not an error.
   const why = row.error === 'it was cancelled' ? '' : row.error || row.why || ''
   job.stalled.hidden = !why
+  job.stalled.classList.toggle('working', isLive && row.tasks_running > 0) // A long task is no reason for concern.
   job.stalled.textContent = headline(why, row.job)
   return job
 }
@@ -130,13 +133,13 @@ function show(state) {
   const slots = rows.reduce((sum, row) => sum + row.slots, 0)
   const busy = rows.reduce((sum, row) => sum + row.slots * (row.share ?? 0), 0)
   byId('total-jobs').textContent = number(live.length)
-  byId('total-rate').textContent = number(live.reduce((sum, job) => sum + job.rate, 0))
+  byId('total-rate').textContent = number(live.reduce((sum, job) => sum + job.progress.rate, 0))
   byId('total-slots').textContent = slots ? `${Math.round((100 * busy) / slots)} %` : '–'
   byId('total-machines').textContent = number(rows.length)
   byId('total-leader').textContent = state.coordinators.find(({ said }) => said?.leading)?.said.id ?? 'none'
   showActors(state)
   showAllocations(state.cluster.autoscaler)
-  showMachines(rows)
+  showMachines(rows, state.departed, state.losses)
   showCoordinators(state)
 }
 

@@ -9,6 +9,8 @@ const STRIP_PX = 18
 const FRAME_MS = 66
 const DELAY_S = 1.6 // The timeline is drawn this many seconds in the past, so that its data has already arrived.
 const EXPANDED_MAX = 12 // With at most this many machines, all are expanded by default.
+const LOST_LISTED = 4
+const SILENT_S = 2.5 // A running task is drawn for at most this long after its machine's last answer.
 const machines = new Map() // Client id → the machine's data and elements.
 const reducedMotion = matchMedia('(prefers-reduced-motion: reduce)')
 let clock = 0 // The server's clock minus the browser's clock, in seconds.
@@ -24,14 +26,15 @@ const right = () => frozen ?? now() - DELAY_S
 const shownFor = () => Number(byId('window').value)
 
 function createMachine(client) {
-  const machine = { client, rows: [], fetches: [], running: [], share: [], isOpen: null, isVisible: false }
+  const machine = { client, rows: [], fetches: [], running: [], share: [], losses: [], again: [], gone: null, isOpen: null, isVisible: false }
   machine.button = create('button', { 'aria-expanded': 'false' })
   machine.text = create('span', { className: 'share' })
   machine.meters = create('div', { className: 'meters' })
   machine.paused = create('div', { className: 'paused', hidden: true })
   machine.canvas = create('canvas', { role: 'img' })
   const about = create('div', { className: 'about' }, machine.button, machine.text, machine.meters, machine.paused)
-  machine.item = create('li', { className: 'machine' }, about, machine.canvas)
+  machine.lost = create('ul', { className: 'lost' })
+  machine.item = create('li', { className: 'machine' }, about, create('div', { className: 'lanes' }, machine.canvas, machine.lost))
   machine.item.machine = machine
   machine.button.addEventListener('click', () => { machine.isOpen = !isOpen(machine); draw(machine) })
   machine.canvas.addEventListener('pointermove', (event) => showTooltip(machine, event))
@@ -48,16 +51,48 @@ function meter(name, part, text, limits = { low: 0.85, high: 0.95, optimum: 0 })
   return create('span', { title: `${name}: ${text}` }, `${name} ${Math.round(100 * part)} %`, shown)
 }
 
-export function showMachines(rows) {
-  const there = new Set(rows.map((row) => row.client))
+const clockTime = (moment) => new Date(moment * 1000).toLocaleTimeString()
+const taskTitle = (name, task, call) => `${call || `task ${task}`} (${name})`
+
+function listed(client, name, slots, gone) {
+  const machine = machines.get(client) ?? createMachine(client)
+  if (!machine.item.isConnected) byId('machines').append(machine.item)
+  Object.assign(machine, { slots, gone })
+  machine.button.textContent = `${name} · ${client.slice(0, 6)}`
+  machine.item.classList.toggle('dead', Boolean(gone && !gone.drained))
+  return machine
+}
+
+// Give each machine the tasks that it lost and those that it ran again, and list the lost ones below its timeline.
+function showLosses(losses) {
+  for (const machine of machines.values()) {
+    machine.losses = losses.filter((loss) => loss.client === machine.client)
+    machine.again = losses.flatMap((loss) => loss.tasks).filter((task) => task.again?.[0] === machine.client)
+    const tasks = machine.losses.flatMap((loss) => loss.tasks)
+    const lines = tasks.slice(0, LOST_LISTED).map(({ name, task, call, again }) => {
+      const where = again && (machines.get(again[0])?.button.textContent ?? again[0].slice(0, 6))
+      return `${taskTitle(name, task, call)} ${again ? `was lost, and ran again on ${where}` : 'was running when the machine last answered'}`
+    })
+    if (tasks.length > LOST_LISTED) lines.push(`and ${number(tasks.length - LOST_LISTED)} more`)
+    machine.lost.replaceChildren(...lines.map((line) => create('li', {}, line)))
+  }
+}
+
+export function showMachines(rows, departed, losses) {
+  const there = new Set([...rows, ...departed].map((row) => row.client))
   for (const [client, machine] of machines) {
     if (!there.has(client)) { seen.unobserve(machine.item); machine.item.remove(); machines.delete(client) }
   }
+  for (const row of departed) {
+    const machine = listed(row.client, row.name, row.slots, row)
+    machine.text.textContent = `${row.drained ? 'left' : 'died'} at ${clockTime(machine.goneAt ??= row.at_s)}`
+    machine.meters.replaceChildren()
+    machine.paused.hidden = true
+    machine.canvas.setAttribute('aria-label', `${row.name} ${machine.text.textContent}`)
+  }
   for (const row of rows) {
-    const machine = machines.get(row.client) ?? createMachine(row.client)
-    if (!machine.item.isConnected) byId('machines').append(machine.item)
-    machine.slots = row.slots
-    machine.button.textContent = row.load?.name ? `${row.load.name} · ${row.client.slice(0, 6)}` : row.address
+    const machine = listed(row.client, row.load?.name || machines.get(row.client)?.name || row.address, row.slots, null)
+    Object.assign(machine, { name: row.load?.name || machine.name, goneAt: null })
     machine.button.title = `client ${row.client} at ${row.address}${row.python ? `, Python ${row.python}` : ''}`
     machine.text.textContent = row.silent_ms > 2000 ? `silent for ${duration(row.silent_ms / 1000)}` : `${Math.round(100 * (row.share ?? 0))} % of ${row.slots}`
     machine.paused.textContent = row.paused.map((pause) => pause.error.split('\n')[0]).join('; ')
@@ -70,6 +105,7 @@ export function showMachines(rows) {
     ] : []))
     machine.canvas.setAttribute('aria-label', `${machine.running.length} tasks running on ${row.address}, ${row.waiting} waiting for inputs`)
   }
+  showLosses(losses)
   byId('no-machines').hidden = rows.length > 0
 }
 
@@ -103,13 +139,16 @@ export function addActivity(answer) {
   }
   const legend = kinds().slice(0, 8).map((name) => create('li', {}, create('span', { className: 'dot', 'data-c': colour(name) }), name || 'task'))
   if (legend.length) legend.push(create('li', {}, create('span', { className: 'dot', 'data-c': 'fetch' }), 'transfer'))
+  if ([...machines.values()].some((machine) => machine.losses.length)) {
+    legend.push(...['lost', 'ran again'].map((text) => create('li', {}, create('span', { className: 'dot', 'data-c': text }), text)))
+  }
   byId('legend').replaceChildren(...legend)
 }
 
 function colours() {
   const style = getComputedStyle(document.documentElement)
   const of = (name) => style.getPropertyValue(name).trim()
-  palette = { tasks: [0, 1, 2, 3, 4, 5, 6, 7].map((index) => of(`--c${index}`)), track: of('--track'), bad: of('--bad'), fetch: of('--fetch'), accent: of('--accent') }
+  palette = { tasks: [0, 1, 2, 3, 4, 5, 6, 7].map((index) => of(`--c${index}`)), track: of('--track'), bad: of('--bad'), fetch: of('--fetch'), accent: of('--accent'), ink: of('--ink'), card: of('--card') }
 }
 matchMedia('(prefers-color-scheme: dark)').addEventListener('change', colours)
 
@@ -137,7 +176,7 @@ function draw(machine) {
   const from = until - shownFor()
   const x = (moment) => ((moment - from) / (until - from)) * width
   const box = (began, ended, y, high) => context.fillRect(Math.max(0, x(began)), y, Math.max(0.8, Math.min(width, x(ended)) - Math.max(0, x(began))), high)
-  if (!open) { strip(machine, context, x, width); return }
+  if (!open) { strip(machine, context, x, width); drawDeaths(machine, context, x, width, height); return }
   context.fillStyle = palette.track
   for (let row = 0; row < rows; row += 1) context.fillRect(0, row * (ROW_PX + GAP_PX), width, ROW_PX)
   machine.rows.forEach((spans, row) => {
@@ -152,11 +191,43 @@ function draw(machine) {
   for (const [row, began, name] of machine.running) {
     if (began > until) continue
     context.fillStyle = palette.tasks[colour(name)]
-    box(began, Math.min(until, now()), row * (ROW_PX + GAP_PX), ROW_PX)
+    box(began, Math.min(until, machine.knownUntil + SILENT_S), row * (ROW_PX + GAP_PX), ROW_PX)
   }
   context.globalAlpha = 1
   context.fillStyle = palette.fetch
   for (const [began, ended] of machine.fetches) if (ended > from && began < until) box(began, ended, rows * (ROW_PX + GAP_PX), FETCH_PX)
+  context.fillStyle = palette.bad
+  for (const { seen_s: ended, tasks } of machine.losses) {
+    for (const { row, began_s: began, again } of tasks) {
+      context.globalAlpha = again ? 1 : 0.4 // Until it runs again, the task may have ended just in time.
+      if (ended > from) box(began, ended, row * (ROW_PX + GAP_PX), ROW_PX)
+    }
+  }
+  context.globalAlpha = 1
+  context.strokeStyle = palette.ink
+  context.lineWidth = 2
+  for (const [row, began, ended] of machine.again.flatMap((task) => runsOf(machine, task, until))) {
+    if (began < until) context.strokeRect(x(began) + 1, row * (ROW_PX + GAP_PX) + 1, Math.max(1, x(ended) - x(began) - 2), ROW_PX - 2)
+  }
+  drawDeaths(machine, context, x, width, height)
+}
+
+// Return [row, start, end] for the run in which a machine has repeated a lost task.
+function runsOf(machine, { job, task, again: [, since] }, until) {
+  const ended = machine.rows.flatMap((spans, row) => spans.filter((span) => span[4] === job && span[8] === task && span[1] >= since).map((span) => [row, span[0], span[1]]))
+  return ended.length ? ended : machine.running.filter((each) => each[3] === job && each[4] === task).map(([row, began]) => [row, began, until])
+}
+
+// Blank out the time since a machine has gone, and draw a line at each of its deaths.
+function drawDeaths(machine, context, x, width, height) {
+  const moments = machine.losses.map((loss) => loss.seen_s)
+  if (machine.gone) {
+    if (!moments.length && !machine.gone.drained) moments.push(machine.goneAt)
+    context.fillStyle = palette.card
+    context.fillRect(Math.max(0, x(moments.at(-1) ?? machine.goneAt)), 0, width, height)
+  }
+  context.fillStyle = palette.bad
+  for (const moment of moments) context.fillRect(x(moment), 0, 3, height)
 }
 
 // Draw a collapsed machine as the fraction of its slots that were busy over time.
@@ -189,7 +260,7 @@ function showTooltip(machine, event) {
     if (found) {
       const [began, ended, busy, name, , count, failed] = found
       text = count === 1 ? `${name}\n${duration(ended - began)}${failed ? ', failed' : ''}` : `${number(count)} tasks, the first is ${name}\n${duration(busy)} of ${duration(ended - began)}`
-    } else text = runs ? `${runs[2]} (task ${runs[4]})\nrunning for ${duration(now() - runs[1])}` : 'idle'
+    } else text = runs ? `${taskTitle(runs[2], runs[4], runs[5])}\nrunning for ${duration(now() - runs[1])}` : 'idle'
   } else {
     const found = machine.fetches.find(inside)
     text = found ? `${bytes(found[7])} from ${found[3]}\n${duration(found[1] - found[0])}` : ''

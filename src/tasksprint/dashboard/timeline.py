@@ -17,7 +17,7 @@ from tasksprint.api.jobs.logs import departed_since
 from tasksprint.api.status import FAR_FUTURE_MS
 from tasksprint.client.logs import recent_activity
 from tasksprint.client.logs.job_logs import TIMES
-from tasksprint.names import INTERNAL_TASKS
+from tasksprint.names import TASK_TITLES
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import kept
@@ -74,7 +74,7 @@ def machine_of(
     """Decode a client's task times. `clock_offset_s` is how far its clock is behind the local clock."""
     machine = MachineTimeline(client, address, slots)
     for span in decode(data):
-        span.name = INTERNAL_TASKS.get(span.name, span.name)
+        span.name = TASK_TITLES.get(span.name, span.name)
         span.began_s += clock_offset_s
         span.ended_s += clock_offset_s
         (machine.fetches if span.kind == FETCHED else machine.tasks).append(span)

@@ -18,6 +18,7 @@ from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import scheduler_log
 from tasksprint.wire import queries
+from tasksprint.wire.job_progress import JobProgress, queued
 
 FRESH_S = 1.0  # How long the answer to a cluster query is cached, in seconds.
 RATE_S = 10.0  # The number of seconds over which a job's rate of finished tasks is averaged.
@@ -47,8 +48,8 @@ class ClusterWatcher:
         self._state: State = {}
         self._encoded = b"{}"
         self._refreshed_s = 0.0
-        # For each running job's id, recent samples of (time, number of finished tasks).
-        self._done: dict[str, deque[tuple[float, int]]] = {}
+        # For each running job's id, recent samples of (time, finished tasks, finished units of `JobProgress`, unit).
+        self._done: dict[str, deque[tuple[float, int, int, str]]] = {}
         self._tasks_lock = asyncio.Lock()
         # The cached task list, as (job id, the time when the list was read, rows).
         self._tasks: tuple[str, float, list[State]] = ("", 0.0, [])
@@ -102,6 +103,7 @@ class ClusterWatcher:
         job, state = await self.query(queries.JobStatus(job_id)), await self.state()
         return {
             "job": hidden_in_status(job),
+            "progress": JobProgress.of_job(job)._asdict(),
             "why": await self._why(job_id, job["number"], _clients(state), state.get("jobs", [])),
         }
 
@@ -168,28 +170,39 @@ class ClusterWatcher:
         rows = [{**job, **self._pace(job, now)} for job in running]
         for row in [row for row in rows if row["stalled"]][:STALL_REASONS_MAX]:
             row["why"] = await self._why(row["job"], row["number"], cluster["clients"], all_jobs)
-        shown = [*reversed(rows), *reversed(over[-JOBS_SHOWN:])]
+        ended = [{**job, "progress": JobProgress.of_job(job)._asdict()} for job in over[-JOBS_SHOWN:]]
+        shown = [*reversed(rows), *reversed(ended)]
         leader = _leading(coordinators)
         leads = [] if leader is None else leader["leads"]
         return {
             "cluster": cluster, "jobs": shown, "coordinators": coordinators, "leads": leads, "jobs_in_all": len(jobs),
+            "departed": self._machines.departed(cluster.get("departed", [])), "losses": self._machines.losses.rows(),
         }  # fmt: skip
 
     def _pace(self, job: State, now: float) -> State:
-        """Return a job's task rate, whether it is stalled, and the estimated seconds left (None if unknown)."""
+        """Return a job's rates and progress, whether it is stalled, and the seconds left (None if unknown)."""
         seen = self._done[job["job"]]
         # The job is an Executor's, and is waiting for its script to submit more calls. Discard the samples, so that
         # this idle time does not count as a stall.
         if job.get("waits_for_caller"):
             seen.clear()
-        seen.append((now, job["done"] + job["failed"]))
+        progress = JobProgress.of_job(job)
+        ended = progress.done + progress.failed
+        if seen and (seen[-1][3] != progress.unit or seen[-1][2] > ended):  # The leader or the script has changed.
+            seen.clear()
+        seen.append((now, job["done"] + job["failed"], ended, progress.unit))
         while now - seen[0][0] > RATE_S and len(seen) > 2:
             seen.popleft()
-        (first_s, first), (last_s, last) = seen[0], seen[-1]
-        rate = (last - first) / (last_s - first_s) if last_s > first_s else 0.0
-        left = job["started"] - job["done"] - job["failed"]
-        left_s = round(left / rate) if rate and left else None
-        return {"rate": round(rate, 1), "left_s": left_s, "stalled": not rate and last_s - first_s > STALLED_S}
+        passed_s = now - seen[0][0]
+        task_rate = (seen[-1][1] - seen[0][1]) / passed_s if passed_s else 0.0
+        rate = (ended - seen[0][2]) / passed_s if passed_s else 0.0
+        left = 0 if progress.has_more else progress.total - ended
+        return {
+            "rate": round(task_rate, 1),
+            "left_s": round(left / rate) if rate and left else None,
+            "stalled": not task_rate and passed_s > STALLED_S,
+            "progress": {**progress._asdict(), "rate": round(rate, 1), "queued": queued(job)},
+        }
 
     async def _coordinators(self) -> list[State]:
         statuses = await coordinator_statuses(self._connection)

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, Unpack, overload
 
 from tasksprint.api.connect import resolve_address
+from tasksprint.api.notebook import notebook_card
 from tasksprint.executor.actors.creation import Actors
 from tasksprint.executor.actors.handles import Actor, ActorPool, Stream
 from tasksprint.executor.caller_code.context import Preparation
@@ -36,6 +37,8 @@ from tasksprint.executor.settings import DefaultSeed, ExecutorSettings
 from tasksprint.executor.submission import NestedSubmission, Submission
 from tasksprint.programs.cores import available_cores
 from tasksprint.submitter.caller_job import GRACE_S
+from tasksprint.units import counted
+from tasksprint.wire.job_progress import JobProgress
 from tasksprint.worker import inner
 from tasksprint.worker.pickling import given
 
@@ -231,6 +234,8 @@ class Executor(futures.ProcessPoolExecutor):
         if buffersize is not None and buffersize < 1:
             raise ValueError("buffersize must be None or > 0")
         self._before_calls()
+        if buffersize or count is None:
+            arguments = self._submission.reading(fn, arguments, count)
         bar, on_done = bar_for(name_of(fn), count, progress), None
         if bar is not None:
             counter = ItemCounter(bar, chunksize)
@@ -280,7 +285,7 @@ class Executor(futures.ProcessPoolExecutor):
         Raises:
             Exception: The exception of the first call that fails, or any exception of `submit`.
         """
-        arguments, _ = map_iterator.inputs(iterables)
+        arguments = self._submission.reading(fn, *map_iterator.inputs(iterables))
         async for result in map_iterator.as_completed(functools.partial(self._submitter, fn, None), arguments):
             yield result
 
@@ -682,6 +687,17 @@ class Executor(futures.ProcessPoolExecutor):
         if calls.is_closing or calls.broken:
             state = "shut down" if calls.is_closing else f"broken ({calls.broken})"
         return f"<tasksprint.Executor{name} on {self._where}: {state}>"
+
+    def _repr_html_(self) -> str | None:
+        if not hasattr(self, "_session"):
+            return None
+        job, counts = self._session.job, self._session.open_calls.counter.counts()
+        rows = [(name, JobProgress.of_calls({name: stage}, counts.has_more)) for name, stage in counts.stages.items()]
+        title = f"Executor {job.settings.name!r}" if job.settings.name else "Executor"
+        if self._session.open_calls.is_closing or self._broken:
+            return notebook_card(title, "shut down" if self._session.open_calls.is_closing else self._broken, rows, "")
+        state = f"{counted(self.slots, 'slot')} on {self._where}"
+        return notebook_card(title, state, rows, job.cluster.result().dashboard_command)
 
     def __new__(cls, *_: Any, **__: Any) -> Executor:
         """Create an Executor. Inside a call, create a `NestedExecutor`, which needs no cluster of its own."""

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any, NoReturn, Protocol, TypeVar
 
 from tasksprint.executor import outcomes
+from tasksprint.executor.call_counter import Tally
 from tasksprint.executor.caller_code.context import SentContext
 from tasksprint.executor.caller_code.script_globals import GlobalsTable
 from tasksprint.executor.options import Options
@@ -50,6 +51,8 @@ class CallRequest:
     context: SentContext
     modules: set[str]  # The user modules that the call needs.
     options: Options
+    label: str | None = None  # How the dashboard refers to the task, unless that is by the call's number.
+    weight: int = 1  # The number of items in the call, if it is a chunk.
     crash_retries: int = 0  # How often the call is retried if its process dies, even if `options` allow no retries.
     stays: bool = False  # Whether the result stays on the cluster instead of returning to the caller.
     is_kept: bool = False  # Whether a result that stays is fetched when the user asks for it.
@@ -114,6 +117,8 @@ class Call(Future[_T]):
     history: Any = None  # The `ReportHistory`, once the call is known to have reported.
     end: CallEnd | None = None  # The outcome of the task, if it is needed later, as it is to fetch a kept result.
     fetch: Call[Any] | None = None  # The latest transfer of a kept result.
+    weight = 0  # How many of the user's calls or items this call counts as in the Executor's progress.
+    tally: Tally | None = None  # Where its outcome is yet to be counted.
 
     def __init__(self, owner: CallOwner, number: int, name: str, request: CallRequest | None) -> None:
         super().__init__()

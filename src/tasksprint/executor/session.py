@@ -75,6 +75,7 @@ class Session:
         with self.thread.lock:
             self.open_calls.check_open()
             call: Call[Any] = Call(self, next(self.open_calls.numbers), name, request)
+            call.weight = request.weight
             self.named.add(call)
             self.thread.post(self.ranges.start_in_order, call)
         return call
@@ -175,6 +176,7 @@ class Session:
         """Open the job, handle the ends of its tasks until `_shut_down` has finished, and close it."""
         job, runner, tasks = self.job, self.runner, []
         await job.open(cluster)
+        job.calls.count_calls = self.open_calls.counter.counts
         try:
             if not job.settings.workers:
                 await job.count_slots()

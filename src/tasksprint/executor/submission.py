@@ -5,17 +5,19 @@ from __future__ import annotations
 import contextlib
 import copy
 import weakref
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from pickle import PicklingError
 from typing import Any
 
 from tasksprint.executor.futures import Call
-from tasksprint.executor.map.items import CallSubmitter, ItemSubmitter, OnDone, Submitter, allow_ranges
+from tasksprint.executor.map.items import CallSubmitter, ItemSubmitter, OnDone, Submitter, Weigh, allow_ranges
+from tasksprint.executor.map.map_iterator import Chunk
 from tasksprint.executor.options import DEFAULTS, keeps_results, updated
 from tasksprint.executor.pickling.pickles import Arrays, pickled
 from tasksprint.executor.requests import Function, Requests, name_of
 from tasksprint.executor.session import Session
+from tasksprint.worker.integrations import pool_functions
 
 SubmitOne = Callable[[tuple[Any, ...]], Future[Any]]  # It takes the arguments of one call.
 
@@ -73,24 +75,36 @@ class Submission:
             with contextlib.suppress(PicklingError):
                 once, session = self.requests.function(function, self.options), self.session
                 return ItemSubmitter(
-                    session.ranges, session.submit, self.requests, once, self.options, arrays, on_done, self
-                )
+                    session.ranges, session.submit, self.requests, once, self.options, arrays, on_done, self,
+                    _weigh_for(function),
+                )  # fmt: skip
         return CallSubmitter(self.mapped(function, arrays), self._cancel_soon, on_done)
 
     def mapped(
-        self, function: Callable[..., Any], arrays: Arrays | None = None, *, crash_retries: int = 0
+        self,
+        function: Callable[..., Any],
+        arrays: Arrays | None = None,
+        *,
+        crash_retries: int = 0,
+        takes_chunks: bool = False,
     ) -> SubmitOne:
         """Pickle `function` once, and return a callable that submits one call of it.
 
         `arrays` collects the large arrays among the arguments, so that each array is sent only once. A call
-        without a time limit is retried `crash_retries` times if its worker process dies.
+        without a time limit is retried `crash_retries` times if its worker process dies. With `takes_chunks`, the
+        first argument of a call holds several of the user's items.
         """
         try:
             once = self.requests.function(function, self.options)
         except PicklingError as error:
             reason = error
             return lambda _: self.session.open_calls.failed(name_of(function), reason)
-        return lambda arguments: self._submit(once, arguments, {}, arrays, crash_retries)
+        weigh = _weigh_for(function, takes_chunks=takes_chunks)
+        return lambda arguments: self._submit(once, arguments, {}, arrays, crash_retries, weigh(arguments))
+
+    def reading(self, function: Callable[..., Any], items: Iterable[Any], count: int | None) -> Iterator[Any]:
+        """Return the input of a `map` that is read gradually, so that its unread items count in the progress."""
+        return self.session.open_calls.counter.reading(name_of(function), items, count)
 
     def _submit(
         self,
@@ -99,13 +113,14 @@ class Submission:
         kwargs: dict[str, Any],
         arrays: Arrays | None = None,
         crash_retries: int = 0,
+        weight: int = 1,
     ) -> Call[Any]:
         try:
             request = self.requests.request(function, args, kwargs, self.options, arrays)
         except PicklingError as error:
             return self.session.open_calls.failed(function.name, error)
         request.is_kept = request.stays = keeps_results(self.options)
-        request.crash_retries = crash_retries
+        request.crash_retries, request.weight = crash_retries, weight
         return self.session.submit(function.name, request)
 
     def _cancel_soon(self, calls: Sequence[Any], kills: bool) -> None:
@@ -114,6 +129,11 @@ class Submission:
         for call in calls if kills and not self.session.job.settings.name else ():
             if not call.done():
                 self.session.kill(call)
+
+
+def _weigh_for(function: Callable[..., Any], *, takes_chunks: bool = False) -> Weigh:
+    takes_chunks = takes_chunks or isinstance(function, (Chunk, pool_functions.Chunk, pool_functions.StarChunk))
+    return (lambda arguments: len(arguments[0])) if takes_chunks else (lambda arguments: 1)
 
 
 class NestedSubmission(Submission):
@@ -130,6 +150,9 @@ class NestedSubmission(Submission):
 
     def put(self, data: Any, arrays: Arrays | None = None) -> Any:
         return data
+
+    def reading(self, function: Callable[..., Any], items: Iterable[Any], count: int | None) -> Iterator[Any]:
+        return iter(items)
 
     def mapped(self, function: Callable[..., Any], arrays: Arrays | None = None, **_: Any) -> SubmitOne:
         return lambda arguments: self._submit_nested(function, *arguments)

@@ -67,6 +67,7 @@ CLOSE_S = 5.0  # How long `close` waits for the cluster's confirmation.
 GRACE_S = 600.0  # By default, an unnamed job ends when its caller has been silent for this long.
 GRACE_MIN_S = 5.0
 HEARTBEAT_MS = 1_000  # The approximate interval between the heartbeats of an idle caller.
+COUNTS_MS = 150  # The shortest interval between two messages that carry the counts of the calls.
 # The maximum time that one connection attempt counts towards the timeout. An attempt takes longer only if this process
 # was suspended.
 ROUND_MAX_MS = 10_000
@@ -130,6 +131,8 @@ class CallerJob:
         # system.
         self.parent_folder: Path | None = None
         self.is_temporary = False  # Whether the cluster is a temporary local one, on which checksums serve as digests.
+        self.count_calls: Callable[[], wire.CallCounts | None] = lambda: None  # The progress that the leader displays.
+        self._counts_due_ms = 0
 
     # --- opening and closing ------------------------------------------------------------------------------
 
@@ -175,6 +178,7 @@ class CallerJob:
     async def close(self) -> None:
         """End an unnamed job. For a named job, wait until all actions are in the log, and leave it running."""
         if self._spec.caller == "attached" and not self._over:
+            self._counts_due_ms = 0
             self._add(Finish(b"null"))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_S):
@@ -392,7 +396,10 @@ class CallerJob:
 
     def _send(self, link: Link, number: int, actions: bytes) -> None:
         self._last_acknowledged, self._unacknowledged_bytes, self._sent_ms = self._last_received, 0, self._now_ms()
-        link.send(wire.encode(wire.SendCalls(self._job, self._session, number, self._last_received, actions)))
+        counts = None
+        if self._sent_ms >= self._counts_due_ms:
+            counts, self._counts_due_ms = self.count_calls(), self._sent_ms + COUNTS_MS
+        link.send(wire.encode(wire.SendCalls(self._job, self._session, number, self._last_received, actions, counts)))
 
     def _acknowledge_events(self) -> None:
         if self._last_received > self._last_acknowledged and self._link is not None and not self._over:

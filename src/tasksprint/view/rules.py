@@ -103,6 +103,7 @@ class Rules:
     awaits_collection: bool = _since(8)  # Outputs that are not retained stay until their submitter has fetched them.
     mails_draining_clients: bool = _since(8)  # The calls that finish on a draining client can still reach actors.
     classifies_failed_fetches: bool = _since(8)  # Only a failed connection marks a client as unreachable.
+    names_raised_calls: bool = _since(8)  # The latest exception of a job names the call by the script's number.
 
     def per_entry(self, limit: int) -> int:
         """Return `limit`, a maximum amount of work per log entry, or UNLIMITED if no work is deferred."""

@@ -8,7 +8,7 @@ from itertools import chain, islice
 from typing import Any
 
 from tasksprint.limits import CLIENT_DEATHS, MIB
-from tasksprint.names import INPUT_FILES_JOB, INTERNAL_TASKS
+from tasksprint.names import INPUT_FILES_JOB, INTERNAL_TASKS, TASK_TITLES
 from tasksprint.view.actors import status as actor_status
 from tasksprint.view.clients import draining
 from tasksprint.view.jobs import stage_counts
@@ -37,7 +37,7 @@ from tasksprint.view.state.records import (
     Task,
 )
 from tasksprint.view.tasks import time_limits, vote_status, vote_tally
-from tasksprint.view.vocabulary import DEATH_CAUSES, Obstacle
+from tasksprint.view.vocabulary import DEATH_CAUSES, Obstacle, call_label
 
 PAUSES_SHOWN = 3  # The maximum number of paused clients (in backoff after failures) that one explanation lists.
 NEEDS_SHOWN = 20  # The maximum number of resource requirements that are listed because no client meets them.
@@ -102,6 +102,7 @@ def departed_row(state: ClusterState, client: Client) -> dict[str, Any]:
         "silent_ms": state.time_ms - client.heard_ms,
         "address": client.address,
         "slots": client.slots,
+        "drained": client.draining is not None and client.draining.departs,
     }
 
 
@@ -368,7 +369,8 @@ def explain(state: ClusterState, job: JobState, number: int, starting: Collectio
         how = {FAILED: "has failed", GONE: "has failed", KILLED: "was killed"}.get(task.state, "is done")
         how = "has failed with an exception" if number in job.raised.tasks else how
         return Explanation(f"task {number} {how}, and was released: no further details are kept", task=number)
-    name = f"task {number} ({title(task)})"
+    label = call_label(task.args)
+    name = f"{label} ({title(task)}, task {number})" if label else f"task {number} ({title(task)})"
     if not task.active:
         return Explanation(f"{name} {ended(state, job, task)}", task=number)
     if task.attempts:
@@ -388,7 +390,7 @@ def explain(state: ClusterState, job: JobState, number: int, starting: Collectio
 
 def title(task: Task) -> str:
     """Return the task's name, or a description if it is an internal task."""
-    return INTERNAL_TASKS.get(task.spec.name, task.spec.name)
+    return TASK_TITLES.get(task.spec.name, task.spec.name)
 
 
 def waiting_text(state: ClusterState, job: JobState, task: Task, obstacle_text: str) -> str:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import StrEnum
 
-from tasksprint.limits import CLIENTS_PER_STRETCH
+import msgspec
+
+from tasksprint.limits import CLIENTS_PER_STRETCH, NAME_CHARS
 
 # The error of a job whose caller has not come back. It is part of the replicated state, so it never changes.
 CALLER_GONE = "its caller has gone"
@@ -56,3 +59,29 @@ def split_failure(error: str) -> tuple[str, str]:
 def stretch_for(clients: int) -> int:
     """Return the factor by which heartbeats and polls slow down with this many clients (see `clients.pacing`)."""
     return 1 + clients // CLIENTS_PER_STRETCH
+
+
+class _CallArguments(msgspec.Struct):
+    preparation: dict[str, object] = {}
+
+
+def label_arguments(label: str) -> dict[str, object]:
+    """Return the arguments that record in a task which of an Executor's calls it runs, as in "call 7".
+
+    A node of release 0.4 refuses unknown arguments, but ignores this one, which otherwise only release 0.2 sends.
+    """
+    return {"preparation": {"$calls": label}} if label else {}
+
+
+def call_label(arguments: bytes | msgspec.Raw) -> str:
+    """Return the label that `label_arguments` has put into the JSON text of a task's arguments, or ""."""
+    try:
+        label = msgspec.json.decode(arguments, type=_CallArguments).preparation.get("$calls")
+    except (ValueError, RecursionError):
+        return ""
+    return label[:NAME_CHARS] if isinstance(label, str) else ""
+
+
+def calls_label(noun: str, numbers: Sequence[int]) -> str:
+    """Return the label of a task that runs the calls with these numbers, as in "calls 7 to 12"."""
+    return f"{noun} {numbers[0]}" if len(numbers) == 1 else f"{noun}s {min(numbers)} to {max(numbers)}"

@@ -418,6 +418,17 @@ class OpenCalls(WireMessage, tag="open_calls", frozen=True, gc=False):
     user: Text = ""  # Set by the receiving coordinator if the requester may access only its own jobs.
 
 
+CALL_STAGES_MAX = 32
+
+
+class CallCounts(Struct, frozen=True):
+    """An Executor's own count of its work. It is only displayed, and the field names appear in JSON output."""
+
+    # For each function, the numbers of all its calls and items, of those that are done, and of those that have failed.
+    stages: Annotated[dict[Text, tuple[Count, Count, Count]], Meta(max_length=CALL_STAGES_MAX)]
+    has_more: bool  # Whether an unknown number of calls is still to come.
+
+
 class SendCalls(WireMessage, tag="calls", frozen=True, gc=False):
     """A numbered batch of the caller's decisions, or a heartbeat if `number` is 0. See `view.operations.Calls`."""
 
@@ -426,6 +437,7 @@ class SendCalls(WireMessage, tag="calls", frozen=True, gc=False):
     number: int
     last_event: int
     actions: bytes
+    counts: CallCounts | None = None  # This bypasses the log.
 
 
 class CallsOpened(WireMessage, tag="calls_opened", frozen=True, gc=False):

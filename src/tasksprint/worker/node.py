@@ -110,6 +110,7 @@ class Calls(Node):
             function: The pickled function.
             arguments: The pickled positional and keyword arguments.
             context: A pickled `Context`. Release 0.2 sends `modules`, `preparation` and `authkey` instead.
+                Beside a context, `preparation` only labels the task for display.
             script: The pickled table of the script's globals.
             python: The caller's Python version, which must match this node's.
             given_by: The numbers by which the pickles refer to `inputs`.

@@ -10,6 +10,7 @@ from tasksprint.api.status import LIVE, client_names
 from tasksprint.cli.jobs.tables import job_row
 from tasksprint.limits import ENDED_JOBS_BYTES, ENDED_JOBS_DAYS, MIB
 from tasksprint.units import duration, size
+from tasksprint.wire.job_progress import queued
 
 DISK_FULL = 0.9  # A disk that is fuller than this fraction gets a warning.
 ENDED_SHOWN = 10  # The maximum number of ended jobs, and of dead clients, that `status` lists.
@@ -29,7 +30,7 @@ def job_table(jobs: list[dict[str, Any]]) -> list[dict[str, Any]]:
             **job_row(job, now_s),
             "job": job["job"],
             "running": job["tasks_running"] if job["state"] in LIVE else "",
-            "queued": job["tasks_queued"] if job["state"] in LIVE else "",
+            "queued": queued(job) if job["state"] in LIVE else "",
         }
         for job in (*live, *ended)
     ]

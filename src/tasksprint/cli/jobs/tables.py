@@ -10,6 +10,7 @@ import click
 from tasksprint.api.jobs.lookup import SHORT_ID_CHARS
 from tasksprint.names import CANCELLED_ON_REQUEST
 from tasksprint.units import counted, duration, moment, size
+from tasksprint.wire.job_progress import JobProgress
 
 UNUSABLE_OUTPUTS = {"damaged": "damaged: no intact copy", "offline": "offline: no client with a copy is connected"}
 all_option = click.option(
@@ -35,6 +36,7 @@ def cell_text(value: Any) -> str:
 
 def job_row(job: dict[str, Any], now_s: float) -> dict[str, Any]:
     """Return a copy of a job's status with an entry for each column of the job tables."""
+    progress = JobProgress.of_job(job)
     return {
         **job,
         "job": job["job"][:SHORT_ID_CHARS],
@@ -43,7 +45,8 @@ def job_row(job: dict[str, Any], now_s: float) -> dict[str, Any]:
         # Jobs from release 0.1 have no recorded start time.
         "began": moment(job["began_s"], now_s) if job["began_s"] else "unknown",
         "took": duration(job["age_ms"] / 1000),
-        "tasks": f"{job['done']}/{job['started']}",
+        "tasks": f"{progress.done}/{progress.total}{'+' * progress.has_more}{' calls' * ('calls' in job)}",
+        "failed": progress.failed,
         "outputs": outputs_text(job),
         "error": "" if job["error"] == CANCELLED_ON_REQUEST else job["error"],
     }

@@ -10,6 +10,8 @@ import click
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.commands import Failure
 from tasksprint.names import plain
+from tasksprint.units import duration
+from tasksprint.wire.job_progress import JobProgress
 
 JOBS_SHOWN = 20
 CLIENTS_SHOWN = 30
@@ -17,7 +19,7 @@ BAR_CHARS = 20
 
 
 @click.command()
-@on_cluster()
+@on_cluster(or_own=True)
 @click.option("--once", is_flag=True, help="Print the tables once and exit.")
 def top(cluster: ClusterOptions, once: bool) -> None:
     """Show the jobs, machines and coordinators of a cluster, updated live. Press Ctrl-C to exit."""
@@ -51,20 +53,22 @@ def screen(state: dict[str, Any]) -> Any:
     if "cluster" not in state:
         return Text(plain(state["trouble"]))
     clients = state["cluster"]["clients"]
-    jobs = table("job", "name", "owner", "state", "tasks", "", "tasks/s", "left")
+    jobs = table("job", "name", "owner", "state", "done", "", "per second", "left")
     for job in state["jobs"][:JOBS_SHOWN]:
-        tasks = f"{job['done']:,}/{job['started']:,}"
-        ended = bar(job["done"] + job["failed"], job["started"])
-        left = "" if job.get("left_s") is None else f"{job['left_s']:,} s"
+        progress, rate = JobProgress.of_job(job), job["progress"].get("rate", 0)
+        ended = "" if progress.has_more else bar(progress.done + progress.failed, progress.total)
+        left = "" if job.get("left_s") is None else duration(job["left_s"])
         name, owner = (Text(plain(job.get(field, ""))) for field in ("name", "owner"))
         job_state = "waiting for its caller" if job.get("waits_for_caller") else job["state"]
-        jobs.add_row(job["job"][:8], name, owner, job_state, tasks, ended, f"{job.get('rate', 0):g}", left)
+        jobs.add_row(job["job"][:8], name, owner, job_state, str(progress), ended, f"{rate or ''}", left)
     machines = table("machine", "client", "slots", "", "waiting", "cpu", "mem", "disk")
     for client in clients[:CLIENTS_SHOWN]:
         used = min(client["ready"], client["slots"])
         row = (f"{used}/{client['slots']}", bar(used, client["slots"]), str(client["waiting"]))
         load = client.get("load") or {"name": client["address"]}
         machines.add_row(Text(load["name"]), client["client"][:8], *row, *usage_percentages(load))
+    for client in state["departed"]:
+        machines.add_row(Text(plain(client["name"])), client["client"][:8], "", "left" if client["drained"] else "died")
     coordinators = table("coordinator", "address", "role")
     for each in state["coordinators"]:
         status = each["said"]

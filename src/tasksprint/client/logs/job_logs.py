@@ -26,6 +26,7 @@ from tasksprint.client.task_inputs import STEP_INPUTS
 from tasksprint.job_variables import hidden
 from tasksprint.names import folder_name
 from tasksprint.view.client_changes import JobInfo
+from tasksprint.view.vocabulary import call_label
 from tasksprint.wire.call_reports import CallReport
 from tasksprint.wire.task_log import VALUE_BYTES, InputLine, JobLine, TaskLine, decode, encode
 from tasksprint.wire.task_times import DONE, FAILED, STOPPED, now_record
@@ -320,8 +321,8 @@ class JobLogs:
         for job, (_, tasks, times) in self._logs.items():
             for run, sent_s in tasks.running_tasks():
                 began_s = max(self._epoch_s + sent_s, times.free_since(run.node))
-                name = run.assign.name if sees(job) else OTHERS
-                running.append(Running(run.node, job, run.assign.task, name, began_s))
+                name, call = (run.assign.name, call_label(run.assign.args)) if sees(job) else (OTHERS, "")
+                running.append(Running(run.node, job, run.assign.task, name, began_s, call))
         return self._recent.since(since_ms / 1_000, self._epoch_s + self._clock(), running, self._load.now(), sees)
 
     def _program(self, job_id: str) -> bytes:

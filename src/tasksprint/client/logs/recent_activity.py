@@ -37,6 +37,7 @@ class Span(Struct, array_like=True, gc=False):
     count: int
     failed: int = 0
     size: int = 0  # The number of bytes fetched.
+    task: int = 0  # The number of the first task in the span.
 
 
 class Running(Struct, array_like=True, gc=False):
@@ -47,6 +48,7 @@ class Running(Struct, array_like=True, gc=False):
     task: int
     name: str
     began_s: float
+    call: str = ""  # Which of an Executor's calls the task runs, as in "call 7".
 
 
 class Load(Struct):
@@ -98,7 +100,7 @@ class RecentActivity:
             spans = self._begin(one.node)
         failed = int(one.kind == task_times.FAILED)
         last = spans[-1] if spans else None
-        if last is not None and last.job == job and _can_merge(last, one):
+        if last is not None and last.job == job and bool(last.failed) == failed and _can_merge(last, one):
             last.busy_s += one.ended_s - max(one.began_s, min(last.ended_s, one.ended_s))
             last.ended_s = max(last.ended_s, one.ended_s)
             last.count += 1
@@ -107,7 +109,8 @@ class RecentActivity:
             return
         if spans and spans[0].ended_s < one.ended_s - KEPT_S:
             spans.popleft()
-        spans.append(Span(job, one.name, one.began_s, one.ended_s, one.ended_s - one.began_s, 1, failed, one.size))
+        busy_s = one.ended_s - one.began_s
+        spans.append(Span(job, one.name, one.began_s, one.ended_s, busy_s, 1, failed, one.size, one.task))
 
     def _begin(self, node: int) -> deque[Span]:
         if len(self._nodes) >= NODES_MAX:

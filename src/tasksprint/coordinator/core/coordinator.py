@@ -123,7 +123,7 @@ class Coordinator:
         self.schedulers = SchedulerInstances(self.machine, id)
         self.now_ms = now_ms
         self.waiting = HeldRequests(self._send, Callers(self, self._send, self._offer), self.schedulers.effects)
-        self.progress = Progress()
+        self.progress = Progress(self.waiting.callers.counts)
         # True if this coordinator is the leader and serves requests. A new leader starts serving once its first
         # operation in the log (Begin) has been applied.
         self.leading = False

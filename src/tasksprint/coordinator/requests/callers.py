@@ -57,6 +57,7 @@ HUNG_UP_MAX_MS = 10_000
 OLD_GRACE_MS = 30_000
 ENDS = 1_000  # The maximum number of task outcomes (results or failures) in one message to a caller.
 NAMES = 1_000  # The maximum number of names of unfinished tasks that are sent to a caller when it takes over a job.
+COUNTS_KEPT = 200  # The number of jobs for which the callers' counts of their calls are kept.
 ENDS_BYTES = limits.FRAME_BYTES // 4
 # Stop sending task outcomes while this many bytes of them are unacknowledged.
 UNACKED_BYTES = limits.LINK_BUFFER_BYTES // 4
@@ -109,6 +110,8 @@ class Callers:
         # For each job that must end with its caller, the cluster time at which the job ends unless the caller sends a
         # message first.
         self._deadlines: dict[int, int] = {}
+        # What the callers of recent jobs have last reported, by job number, with the latest report last.
+        self.counts: dict[int, wire.CallCounts] = {}
 
     # --- Opening a job ---
 
@@ -157,6 +160,11 @@ class Callers:
         job = self._core.machine.job(message.job)
         if job is not None:
             self._renew_deadline(job)
+        if message.counts is not None:
+            self.counts.pop(message.job, None)
+            self.counts[message.job] = message.counts
+            if len(self.counts) > COUNTS_KEPT:
+                del self.counts[next(iter(self.counts))]
         if message.number not in (0, caller.offered + 1):
             return  # This is a retransmission of a batch that is already queued or logged.
         if message.last_event > caller.heard:
@@ -253,6 +261,8 @@ class Callers:
         """Drop the sessions of a closed connection (see `Coordinator.link_closed`)."""
         for number in [number for number, caller in self._callers.items() if caller.link == link]:
             caller, job = self._callers.pop(number), self._core.machine.job(number)
+            if job is not None and job.spec.caller == "detached":  # Its calls continue, but nobody counts them.
+                self.counts.pop(number, None)
             if job is not None and hung_up:
                 silent_ms = self._core.machine.time_ms - caller.last_received_ms if job.spec.grace_ms else 0
                 least_ms = HUNG_UP_MS * self._core.replica.timing.election_ms // limits.ELECTION_MS
@@ -282,6 +292,7 @@ class Callers:
         links = [caller.link for caller in self._callers.values()]
         self._callers.clear()
         self._deadlines.clear()
+        self.counts.clear()
         return links
 
 

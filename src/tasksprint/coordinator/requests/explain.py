@@ -12,6 +12,7 @@ from tasksprint.view import JobState, Machine, status
 from tasksprint.view.actors.status import condition
 from tasksprint.view.status import Explanation
 from tasksprint.view.vocabulary import ActorState, Obstacle
+from tasksprint.wire.job_progress import JobProgress
 
 # The maximum number of a job's outputs that are checked for being missing. A job may have very many.
 OUTPUTS_CHECKED = 1_000
@@ -33,17 +34,17 @@ def explain_job(machine: Machine, job: JobState, progress: Progress) -> Explanat
     head = f"job {job.job_id} is {job.state}"
     if job.state == "finishing":
         return _prefixed(f"{head}: ", _outputs(machine, job, progress))
-    counts = status.task_counts(job)
+    counts = JobProgress.of_job(status.task_counts(job) | progress.calls(job.number))
     if job.state != "running":
         reasons = [job.error]
         if job.error == CANCELLED_ON_REQUEST:
             reasons = ["it was ended by `ex.end()` or `tasksprint cancel`" if job.spec.caller == "detached" else ""]
         if job.raised.latest:
-            reasons.append(f"{counts['failed']} of {counts['started']} tasks failed ({job.raised.latest})")
+            reasons.append(f"{counts.failed} of {counts.total} {counts.unit} failed ({job.raised.latest})")
         return Explanation(f"{head}: {'; '.join(filter(None, reasons))}" if any(reasons) else head)
-    failed = f", {counts['failed']} failed" if counts["failed"] else ""
+    failed = f", {counts.failed} failed" if counts.failed else ""
     failed += f" ({job.raised.latest})" if job.raised.latest else ""
-    head += f", {counts['done']} of {counts['started']} tasks are done{failed}: "
+    head += f", {counts.done} of {'at least ' * counts.has_more}{counts.total} {counts.unit} are done{failed}: "
     return _prefixed(head, _obstacle(machine, job, progress))
 
 

@@ -7,10 +7,15 @@ leader learns it. An autoscaler resends its status in each round.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
+
+import msgspec
 
 from tasksprint import limits
 from tasksprint.view import JobState
+from tasksprint.view.vocabulary import call_label
+from tasksprint.wire.messages import CallCounts
 from tasksprint.wire.scaling import ScalingStatus
 
 ROWS_SHOWN = 100
@@ -19,7 +24,8 @@ ROWS_SHOWN = 100
 class Progress:
     """The latest progress of each attempt, and the jobs for which each client is still starting a node."""
 
-    def __init__(self) -> None:
+    def __init__(self, call_counts: Mapping[int, CallCounts] | None = None) -> None:
+        self._call_counts = {} if call_counts is None else call_counts
         # Maps (job, task, attempt) to (client, progress in thousandths). The least recently updated entry is first.
         self._reported: dict[tuple[int, int, int], tuple[str, int]] = {}
 
@@ -42,6 +48,11 @@ class Progress:
         while len(self._reported) > limits.PROGRESS_KEPT:
             del self._reported[next(iter(self._reported))]
 
+    def calls(self, job: int) -> dict[str, Any]:
+        """Return the field that a job's status gains if its Executor has reported the counts of its calls."""
+        counts = self._call_counts.get(job)
+        return {"calls": msgspec.to_builtins(counts)} if counts is not None and counts.stages else {}
+
     def starting(self, job: int) -> list[str]:
         """Return the clients that are still fetching the job's program files or starting a node for it."""
         return [client for client, jobs in self._starting.items() if job in jobs]
@@ -53,7 +64,7 @@ class Progress:
             task = job.tasks.get(task_number) if number == job.number and only in (0, task_number) else None
             if task is not None and any((each.number, each.client) == (attempt, client) for each in task.attempts):
                 row = {"task": task_number, "name": task.spec.name, "attempt": attempt, "client": client}
-                found.append({**row, "fraction": thousandths / 1_000})
+                found.append({**row, "call": call_label(task.args), "fraction": thousandths / 1_000})
         return found[:ROWS_SHOWN]
 
 

@@ -522,7 +522,8 @@ def _status_answer(
             table = machine.members or NOBODY
             answer = {"tokens": list(map(msgspec.structs.asdict, table.tokens)), "revoked": table.revoked}
         case queries.ListJobs():
-            answer = [row for row in machine.status_jobs() if user in ("", row["owner"])]
+            visible = (row for row in machine.status_jobs() if user in ("", row["owner"]))
+            answer = [row | progress.calls(row["number"]) for row in visible]
         case queries.MeasureDemand():
             answer = msgspec.to_builtins(machine.demand())
         case queries.DrainProgress():
@@ -560,4 +561,4 @@ def _job_answer(machine: Machine, job: JobState, query: queries.JobQuery, progre
             return asdict(explain_task(machine, job, query.task, progress))
     scaling = progress.autoscaler
     autoscaler = {} if scaling is None else {"autoscaler": {"why": scaling.why, "error": scaling.error}}
-    return {**machine.status_job(job), "running": progress.rows(job), **autoscaler}
+    return {**machine.status_job(job), **progress.calls(job.number), "running": progress.rows(job), **autoscaler}

@@ -51,7 +51,7 @@ class MethodCall(HeldOutcome):
     ) -> None:
         super().__init__(owner, number, f"{target.definition.kind}.{method}", request)
         self.target, self.op, self.method = target, op, method
-        self.lineage = ()
+        self.lineage, self.weight = (), int(request is not None and op != RESTART)
         self.modules, self.names = self.modules | target.definition.modules, self.names | target.definition.names
 
     @property

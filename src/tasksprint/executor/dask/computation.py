@@ -34,6 +34,7 @@ from tasksprint.executor.submission import Submission
 from tasksprint.view.vocabulary import split_failure
 from tasksprint.worker.integrations.dask_task import Deferred, NotShared
 
+GRAPH = "Dask graph"  # The name under which the tasks count in the Executor's progress.
 NAMES_MAX = 3  # A call is named after at most this many kinds of tasks.
 ROUND_TRIP_MAX_S = 0.5  # A longer delay is taken to be the start of a worker, and not the network's.
 
@@ -92,6 +93,7 @@ class Computation:
 
     def run(self) -> Mapping[Key, Any]:
         """Return the wanted values or, with `keeps`, what stands for them in the graph of a persisted collection."""
+        self._expected = self._submission.session.open_calls.counter.expect(GRAPH, len(self._state.tasks))
         try:
             self._state.begin()
             while self._send_plans():
@@ -100,6 +102,7 @@ class Computation:
                 while not self._ended.empty():
                     self._on_call_end(self._ended.get())
         finally:
+            self._expected.left = 0
             self._calls.close()
             self._caller.close()
         return {key: self._chunk(key) for key in self._request.wanted} if self._request.keeps else self._state.values
@@ -135,7 +138,7 @@ class Computation:
             remote, value = self._rules.persisted(key), None
         if remote is not None:
             results.remote[key] = remote
-        self._state.finish(key, value, results.release)
+        self._finish(key, value)
         self._planner.finish_task(key)
 
     def _send(self, plan: Plan) -> None:
@@ -213,9 +216,14 @@ class Computation:
                 self._results.forget(key)
         for position, key in enumerate(plan.keys):
             if position < count:
-                self._state.finish(key, values.get(position), self._results.release)
+                self._finish(key, values.get(position))
             else:
                 self._results.forget(key)
+
+    def _finish(self, key: Key, value: Any) -> None:
+        self._state.finish(key, value, self._results.release)
+        with self._submission.session.thread.lock:
+            self._expected.finish_one()
 
     def _outcome(self, plan: Plan, flight: _Flight) -> tuple[int, dict[int, Any]]:
         """Return how many of the plan's tasks have run, and the values that are in this process, by position."""

@@ -15,12 +15,14 @@ from joblib import cpu_count
 from joblib.externals.loky.process_executor import TerminatedWorkerError
 from joblib.parallel import AutoBatchingMixin, FallbackToBackend, ParallelBackendBase, SequentialBackend
 
+from tasksprint.executor.call_counter import Expected
 from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.integrations.shared_executors import executor_for
 from tasksprint.executor.libraries import CRASH_RETRIES
 from tasksprint.executor.options import DEFAULTS
 from tasksprint.executor.outcomes import CallFailed
 from tasksprint.executor.pickling.pickles import Arrays
+from tasksprint.executor.requests import name_of
 from tasksprint.sdk.sizes import in_bytes
 from tasksprint.worker.integrations.joblib_batch import run
 from tasksprint.worker.integrations.task_seeds import derive
@@ -62,6 +64,7 @@ class _Loop:
     submit: Submit | None = None  # None while the `Parallel` object is not running.
     seed: int | None = None
     submitted: int = 0  # The number of tasks submitted so far.
+    expected: Expected | None = None  # The others.
 
     def abort(self) -> None:
         for future in list(self.unfinished):
@@ -145,6 +148,8 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
             future = Future()
             future.set_exception(error)
         loop.submitted += len(func)
+        if loop.expected is not None and (total := getattr(parallel, "n_tasks", None)) is not None:
+            loop.expected.left = total - loop.submitted
         loop.unfinished.add(future)
         future.add_done_callback(loop.unfinished.discard)
         if callback is not None:
@@ -158,7 +163,9 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         keywords = loop.keywords
         limit, mode = keywords.get("max_nbytes", "1M"), keywords.get("mmap_mode", "r")
         arrays = Arrays(None if limit is None else in_bytes(limit) + 1, are_mapped=mode == "r")
-        loop.submit, loop.submitted = submission_of(loop.executor).mapped(run, arrays, crash_retries=CRASH_RETRIES), 0
+        submission = submission_of(loop.executor)
+        loop.submit, loop.submitted = submission.mapped(run, arrays, crash_retries=CRASH_RETRIES, takes_chunks=True), 0
+        loop.expected = submission.session.open_calls.counter.expect(name_of(run), None)
         seed = keywords.get("seed")
         number = next(_loop_numbers if seed is None else self._loop_numbers[seed])
         # A cached call derives its seed from its arguments, so that its position in the loop does not matter.
@@ -168,7 +175,7 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
     def stop_call(self) -> None:
         for parallel, loop in list(self._loops.items()):
             if not parallel._running:
-                loop.submit = None
+                loop.submit = loop.expected = None
 
     def retrieve_result_callback(self, out: Future[Any]) -> Any:
         error = out.exception()

@@ -13,6 +13,7 @@ from pickle import PicklingError
 from sys import getsizeof
 from typing import Any, Protocol
 
+from tasksprint.executor.call_counter import Tally
 from tasksprint.executor.futures import Call, CallRequest
 from tasksprint.executor.map.range_sizes import RangeSizer
 from tasksprint.executor.options import DEFAULTS, Options
@@ -38,6 +39,7 @@ class Outcome(Protocol):
 
 # A callback that receives calls that have ended or were cancelled. It may be called in any thread.
 OnDone = Callable[[Sequence[Outcome]], None]
+Weigh = Callable[[tuple[Any, ...]], int]  # Returns how many of the user's items the arguments of one call hold.
 
 
 class Submitter(Protocol):
@@ -57,6 +59,8 @@ class ItemOwner(Protocol):
 
     @property
     def workers(self) -> int: ...
+
+    def tally(self, name: str) -> Tally: ...
 
     def submit(self, item: Item) -> None: ...
 
@@ -80,8 +84,9 @@ _FIXED_OPTIONS = {name: value for name, value in DEFAULTS.items() if name != "re
 class ItemGroup:
     """The state that the items of one `map` share."""
 
-    def __init__(self, name: str, on_done: OnDone | None) -> None:
+    def __init__(self, name: str, on_done: OnDone | None, tally: Tally) -> None:
         self.name = name
+        self.tally = tally
         self.on_done = on_done
         self.sizer = RangeSizer()
         self.changed = threading.Condition()  # This condition is notified whenever some of the items have ended.
@@ -91,7 +96,9 @@ class ItemGroup:
 class Item:
     """One call of a `map`. Once the item has been submitted, only the thread of the Executor's session modifies it."""
 
-    __slots__ = ("arguments", "error", "group", "has_run", "is_alone", "number", "request", "size", "tries", "value")
+    __slots__ = (
+        "arguments", "error", "group", "has_run", "is_alone", "number", "request", "size", "tries", "value", "weight",
+    )  # fmt: skip
 
     def __init__(self, group: ItemGroup, request: CallRequest, arguments: tuple[Any, ...] | Pickled, size: int) -> None:
         self.group = group
@@ -101,6 +108,7 @@ class Item:
         # The call's arguments. Immutable arguments are not pickled until the item is sent.
         self.arguments = arguments
         self.size = size  # The approximate size of the arguments in bytes.
+        self.weight = 1  # The number of the user's items, if this is a chunk.
         self.number = 0  # The call's sequence number in the Executor, from which its random seed is derived.
         self.is_alone = False  # Whether the item must be sent as a task of its own.
         self.has_run = False  # Whether the item has been attempted. Such an item can no longer be cancelled.
@@ -114,6 +122,12 @@ class Item:
         """Set the item's result or error, and drop its input data. The caller must notify `group.changed`."""
         del self.request, self.arguments
         self.error = error
+        if error is None:
+            self.group.tally.done += self.weight
+        elif self.cancelled():
+            self.group.tally.cancelled += self.weight
+        else:
+            self.group.tally.failed += self.weight
         self.value = value
 
     def result(self, timeout: float | None = None) -> Any:
@@ -170,11 +184,12 @@ class ItemSubmitter:
         arrays: Arrays | None,
         on_done: OnDone | None,
         executor: object,
+        weigh: Weigh,
     ) -> None:
         """Create the submitter. `executor` is stored only to keep the Executor alive while items may be submitted."""
         self._owner, self._submit_call, self._requests, self._function = owner, submit_call, requests, function
-        self._options, self._arrays, self._executor = options, arrays, executor
-        self._group = ItemGroup(function.name, on_done)
+        self._options, self._arrays, self._executor, self._weigh = options, arrays, executor, weigh
+        self._group = ItemGroup(function.name, on_done, owner.tally(function.name))
         # How many more items are submitted as ordinary calls instead of being queued to share a task. This applies to
         # the first item for each worker: these items start immediately, so `shutdown(cancel_futures=True)` must not
         # cancel them.
@@ -201,6 +216,7 @@ class ItemSubmitter:
         except PicklingError as error:
             return _reporting(self._owner.failed(function.name, error), group.on_done)
         self._calls_left -= 1
+        request.weight = weight = self._weigh(arguments)
         pickled = request.arguments
         if self._plain is not None and self._plain.context is not request.context:
             self._plain = None
@@ -213,6 +229,7 @@ class ItemSubmitter:
         else:
             request = self._latest = _without_arguments(request)
         item = Item(group, request, pickled, len(pickled.location) or len(pickled.data) * 4 // 3)
+        item.weight = weight
         self._owner.submit(item)
         return item
 

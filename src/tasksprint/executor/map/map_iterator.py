@@ -100,6 +100,7 @@ class Map:
         finally:
             self._cancel(list(self._waiting), kills=is_interrupted)
             self._waiting.clear()
+            self._arguments = iter(())  # The unread items no longer count in the Executor's progress.
 
     def _is_of_call(self, error: BaseException) -> bool:
         with suppress(IndexError, TimeoutError, CancelledError):

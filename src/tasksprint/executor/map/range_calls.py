@@ -16,6 +16,7 @@ from tasksprint.executor.map.items import Item
 from tasksprint.executor.options import DEFAULTS
 from tasksprint.executor.pickling.pickles import Pickled, plain
 from tasksprint.executor.runtime.task_builder import seed_of
+from tasksprint.view.vocabulary import calls_label
 from tasksprint.worker.map import ranges
 from tasksprint.worker.pickling import blobs, unpickling
 
@@ -56,7 +57,8 @@ def range_request(items: Sequence[Item], seed: int, journal: str, limit_s: float
     # Reset the options, so that the cluster never retries a task with several items as a whole. Instead, a failed item
     # that has retries left is sent again in a task of its own.
     options = {**DEFAULTS, "prints": shared.options["prints"]}
-    return replace(shared, arguments=pickled, options=options, journal=journal, limit_s=limit_s)
+    label = calls_label("call", [item.number for item in items])
+    return replace(shared, arguments=pickled, options=options, journal=journal, limit_s=limit_s, label=label)
 
 
 def apply_outcome(item: Item, outcome: tuple[Any, ...], call: ItemsCall, *, is_local: bool) -> bool:

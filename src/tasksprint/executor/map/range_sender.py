@@ -26,6 +26,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any
 
+from tasksprint.executor.call_counter import Tally
 from tasksprint.executor.futures import Call
 from tasksprint.executor.map import range_calls, range_sizes
 from tasksprint.executor.map.items import PENDING, Item, ItemGroup
@@ -81,11 +82,15 @@ class RangeSender:
         """The number of items that have no outcome yet."""
         return self._submitted - self._ended
 
+    def tally(self, name: str) -> Tally:
+        return self._open.counter.tally(name)
+
     def submit(self, item: Item) -> None:
         with self._thread.lock:
             self._open.check_open()
             item.number = next(self._open.numbers)
             self._submitted += 1
+            item.group.tally.submitted += item.weight
             self._incoming.append(item)
             self._thread.post(self._enqueue_incoming)
 

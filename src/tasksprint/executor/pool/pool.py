@@ -294,7 +294,9 @@ class Pool:
     ) -> ResultIterator[_T]:
         self._check_running()
         _check_chunksize(chunksize)
-        kind, arguments = (Plain, iterable) if chunksize == 1 else (Chunk, _chunks(iterable, chunksize))
+        count = len(iterable) if isinstance(iterable, Sized) else None
+        items = submission_of(self._dispatcher.executor).reading(func, iterable, count)
+        kind, arguments = (Plain, items) if chunksize == 1 else (Chunk, _chunks(items, chunksize))
         results: ResultIterator[_T] = ResultIterator(self._dispatcher, kind(func, name_of(func)), is_ordered=is_ordered)
         results.start(arguments)
         return results

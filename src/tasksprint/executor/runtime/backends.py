@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from tasksprint.api.connect import ClusterAddress, start_local
+from tasksprint.api.notebook import dashboard_command
 from tasksprint.executor.runtime.local_nodes import LocalNodes
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.native.installation import fallback_warning
@@ -38,6 +39,7 @@ class OpenBackend:
     unless_failed: Callable[[asyncio.Task[Any]], Awaitable[Any]] = lambda task: task
     # A function that waits until a local cluster that is still starting accepts connections.
     listening: Callable[[], Awaitable[None]] | None = None
+    dashboard_command: str = ""
 
 
 class Backend(Protocol):
@@ -103,7 +105,8 @@ class LocalBackend:
             folder.mkdir()
             # The results that the client has cached in earlier runs are found only once it has registered.
             ready = cluster.settled if any(cluster.folder.glob("client-*/cache/*")) else cluster.listening
-            yield OpenBackend(connection, folder, is_local=True, unless_failed=cluster.unless_failed, listening=ready)
+            command = dashboard_command(cluster.identity.cluster)
+            yield OpenBackend(connection, folder, True, cluster.unless_failed, ready, command)
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +126,7 @@ class RemoteBackend:
             connection.may_link_results = False
             folder = Path(tempfile.mkdtemp(prefix="tasksprint-"))
             try:
-                yield OpenBackend(connection, folder, is_local=False)
+                command = dashboard_command(self.address.name, self.address.coordinators, self.address.secret_file)
+                yield OpenBackend(connection, folder, is_local=False, dashboard_command=command)
             finally:
                 shutil.rmtree(folder, ignore_errors=True)

@@ -64,7 +64,7 @@ class NamedCalls:
     def _adopt(self, task: int, name: str) -> None:
         if is_call(name):
             call: Call[Any] = Call(self._open.owner, task, name, None)
-            call.task, call.begun = task, True
+            call.task, call.begun, call.weight = task, True, 1
             with self._job.thread.lock:
                 self.add(call)
             self._runner.adopt(call)

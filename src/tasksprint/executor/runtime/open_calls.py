@@ -9,6 +9,7 @@ from concurrent.futures.process import BrokenProcessPool
 from contextlib import suppress
 from typing import Any
 
+from tasksprint.executor.call_counter import CallCounter
 from tasksprint.executor.futures import Call, CallOwner
 from tasksprint.executor.runtime.thread import SessionThread
 
@@ -21,6 +22,7 @@ class OpenCalls:
 
     def __init__(self, owner: CallOwner, thread: SessionThread, on_removed: Callable[[Call[Any]], None]) -> None:
         self.owner, self._thread, self._on_removed = owner, thread, on_removed
+        self.counter = CallCounter()
         # Changed under the lock:
         self.is_closing = False
         self.broken = ""  # The reason why the session cannot run calls any more, or "".
@@ -43,6 +45,9 @@ class OpenCalls:
         """Make shutdown wait for the call. `on_end` gets it once it has ended, unless the session breaks first."""
         with self._thread.lock:
             self.calls[call] = on_end
+            if call.weight:
+                call.tally = self.counter.tally(call.name)
+                call.tally.submitted += call.weight
 
     def failed(self, name: str, error: Exception) -> Call[Any]:
         """Return a future that has already failed with `error`, for a call that cannot be submitted."""
@@ -53,10 +58,19 @@ class OpenCalls:
     # --- The session's thread ---
 
     def resolve(self, call: Call[Any], value: Any) -> None:
+        self._count(call, is_done=True)
         self._finish(call, call.set_result, value)
 
     def reject(self, call: Call[Any], error: BaseException) -> None:
+        self._count(call, is_done=False)
         self._finish(call, call.set_exception, error)
+
+    def _count(self, call: Call[Any], *, is_done: bool) -> None:
+        """Count an outcome before the future gets it, so that the user never sees a count that lags behind."""
+        if call.tally is not None and not call.withdrawn:
+            call.tally.done += call.weight * is_done
+            call.tally.failed += call.weight * (not is_done)
+            call.tally = None
 
     def _finish(self, call: Call[Any], set_outcome: Callable[[Any], None], outcome: Any) -> None:
         with self._thread.lock:
@@ -72,6 +86,9 @@ class OpenCalls:
     def remove(self, call: Call[Any]) -> None:
         with self._thread.lock:
             on_end = self.calls.pop(call, None)
+        if call.tally is not None:
+            call.tally.cancelled += call.weight
+            call.tally = None
         if on_end is not None:
             on_end(call)
         if not self.broken:

@@ -12,6 +12,7 @@ from tasksprint import codec, limits
 from tasksprint.executor.futures import Call
 from tasksprint.executor.options import prints_to_log
 from tasksprint.view.operations import GIVEN, StartTask
+from tasksprint.view.vocabulary import label_arguments
 from tasksprint.wire import option_encoding
 
 # Each input of a call is identified by a number. The numbers of the script's own calls and uploaded data are above
@@ -60,6 +61,7 @@ def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str
         "limit_s": request.limit_s,
         "moved": moved,
         "voted": options["quorum"] > 1,
+        **label_arguments(f"call {call.number}" if request.label is None else request.label),
     }
     fields = option_encoding.log_fields(options)
     fields["cache"] = request.identity

@@ -28,13 +28,13 @@ def count(job: JobState, name: str, what: int) -> None:
     counts[what] += 1
 
 
-def count_raised(job: JobState, task: Task, summary: str) -> None:
+def count_raised(job: JobState, task: Task, summary: str, label: str) -> None:
     """Record that a call, which has just been counted as DONE, has returned an exception."""
     name, raised = task.spec.name if task.spec.name in job.stages else OTHERS, job.raised
     task.error = RAISED + summary[:RAISED_SUMMARY_CHARS]
     raised.tasks.add(task.number)
     raised.stages[name] = raised.stages.get(name, 0) + 1
-    raised.latest = f"task {task.number} ({task.spec.name}) raised {summary[:RAISED_SUMMARY_CHARS]}"
+    raised.latest = f"{label or f'task {task.number}'} ({task.spec.name}) raised {summary[:RAISED_SUMMARY_CHARS]}"
 
 
 def shown(job: JobState) -> dict[str, list[int]]:

@@ -42,7 +42,7 @@ from tasksprint.view.state.records import (
     TaskSpec,
 )
 from tasksprint.view.tasks import attempts, dependencies, failover, tombstones
-from tasksprint.view.vocabulary import DEATH_CAUSES
+from tasksprint.view.vocabulary import DEATH_CAUSES, call_label
 
 READ_MAX = (1 << 63) - 1
 # The maximum number of tasks that are failed per log entry because one of their prerequisites has failed.
@@ -241,7 +241,8 @@ def record(state: ClusterState, job: JobState, task: Task, report: Done) -> None
         deactivate(state, job, task)
     count_done(state, job, task, report.digest, report.size, report.values)
     if report.raised and job.spec.caller:
-        stage_counts.count_raised(job, task, report.raised)
+        label = call_label(task.args) if state.rules.names_raised_calls else ""
+        stage_counts.count_raised(job, task, report.raised, label)
 
 
 def count_done(

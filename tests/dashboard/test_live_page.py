@@ -1,0 +1,115 @@
+"""The dashboard of real clusters in a real Chromium. Each test leaves a screenshot in its temporary directory."""
+
+import colorsys
+import os
+import re
+import subprocess
+import time
+from contextlib import closing, contextmanager
+
+import pytest
+from tests.cli.by_hand import TASKSPRINT
+from tests.cluster.isolated import isolated_cluster
+from tests.dashboard import browser
+from tests.waiting import wait_until
+
+from tasksprint import Executor
+
+pytest.importorskip("uvicorn")
+pytestmark = [pytest.mark.skipif(not browser.PATH, reason="Chromium is not installed"), pytest.mark.slow]
+RED_PIXELS = """(canvas) => {
+  const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height)
+  return data.filter((red, at) => at % 4 === 0 && red > 1.8 * Math.max(data[at + 1], data[at + 2])).length
+}"""
+
+
+def simulate(number):
+    time.sleep(0.02)
+
+
+def wait_for(path):
+    while not os.path.exists(path):
+        time.sleep(0.01)
+
+
+@contextmanager
+def dashboard(*options):
+    command = [*TASKSPRINT, "dashboard", "--listen", "127.0.0.1:0", *options]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as server, closing(browser.Browser()) as page:
+        try:
+            page.scheme("light")
+            page.open(re.search(r"http://\S+", server.stderr.readline())[0])
+            yield page
+            assert page.errors() == []
+        finally:
+            server.kill()
+
+
+def text(selector):
+    return f"[...document.querySelectorAll('{selector}')].map((each) => each.textContent).join('|')"
+
+
+def test_a_long_map_on_a_local_executor(tmp_path, monkeypatch):
+    monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path))
+    with Executor(2) as executor, closing(executor.map(simulate, range(50_000))) as results, dashboard() as page:
+        next(results)
+        shown = page.until(f"{text('.job .number')}.match(/^([0-9,]+) of 50,000 calls.*[|]([0-9.]+) (s|min|h) left/)")
+        assert int(shown[1].replace(",", "")) < 25_000 and shown[3] != "s", "the map needs over eight minutes"
+        assert page.value("parseFloat(document.querySelector('.bar i').style.width)") < 50
+        page.value("document.querySelector('.job > button').click()")
+        page.until("document.querySelector('.tasks button')?.click() ?? true")
+        assert page.until(f"{text('.tasks td:first-child')}.match(/calls [0-9]+ to [0-9]+/)")
+        page.picture(tmp_path / "map.png")
+
+
+def test_a_call_has_the_same_number_on_the_page(tmp_path, monkeypatch):
+    monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path))
+    with Executor(2) as executor, dashboard() as page:
+        list(executor.map(abs, range(1_000)))
+        future = executor.submit(int, "x")
+        assert future.exception() and future.number != future.task
+        page.until(f"{text('.job .number')}.includes('1,000 of 1,001 calls, 1 failed')")
+        page.value("document.querySelector('.job > button').click(); document.querySelector('.tasks input').focus()")
+        page.call("Input.insertText", text=str(future.number))
+        assert page.until(text(".tasks tbody tr")).startswith(f"call {future.number}intfailed")
+        page.picture(tmp_path / "calls.png")
+
+
+def test_no_ordinary_task_has_the_colour_of_a_failure(tmp_path, monkeypatch):
+    monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path))
+    with Executor(1) as executor, dashboard() as page:
+        executor.submit(int).result()
+        page.until("document.querySelectorAll('.machine').length")
+        for scheme in ("light", "dark"):
+            page.scheme(scheme)
+            names = ["--bad", *(f"--c{number}" for number in range(8))]
+            style = "getComputedStyle(document.documentElement)"
+            bad, *others = (hue(page.value(f"{style}.getPropertyValue('{name}')")) for name in names)
+            assert min(min(abs(bad - other), 1 - abs(bad - other)) for other in others) > 0.1
+
+
+def hue(colour):
+    return colorsys.rgb_to_hls(*bytes.fromhex(colour.strip()[1:]))[0]
+
+
+@pytest.mark.faults
+def test_a_killed_client_stays_with_its_lost_calls(tmp_path):
+    with isolated_cluster(tmp_path, clients=2, slots=1) as cluster, cluster.executor() as executor:
+        options = ["--coordinators", cluster.address, "--cluster", cluster.options["cluster"]]
+        with dashboard(*options, "--secret-file", cluster.options["secret_file"]) as page:
+            future = executor.submit(wait_for, cluster.shared / "go")
+            try:
+                page.until("[...document.querySelectorAll('canvas')].some((each) => /^1 tasks/.test(each.ariaLabel))")
+                ids = cluster.client_ids()
+                (row,) = [row for row in cluster.status()["clients"] if row["ready"]]
+                (survivor,) = set(ids.values()) - {row["client"]}
+                time.sleep(3)  # The lost run must be long enough to be seen.
+                cluster.kill(row["labels"][0])
+                lost = page.until(f"{text('.dead .lost')}.match(/.*ran again.*/)?.[0]")
+            finally:
+                (cluster.shared / "go").touch()
+            assert lost.startswith(f"call {future.number} (wait_for) was lost") and lost.endswith(survivor[:6])
+            assert page.value(text(".dead .share")).startswith("died at ")
+            wait_until(lambda: page.value(f"({RED_PIXELS})(document.querySelector('.dead canvas'))") > 200)
+            assert page.value(f"({RED_PIXELS})(document.querySelector('.machine:not(.dead) canvas'))") == 0
+            page.picture(tmp_path / "killed.png")
