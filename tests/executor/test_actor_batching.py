@@ -93,6 +93,15 @@ def test_a_save_and_its_copy_may_be_cheap_beside_the_calls(size, cpu_s, calls_s,
     assert (schedule.holds_answers, schedule.awaits_copies) == (holds, awaits_copies)
 
 
+@pytest.mark.parametrize(("mode", "holds"), [("auto", False), ("always", True)])
+def test_states_that_nobody_copies_do_not_fill_the_disk(mode, holds):
+    schedule = SaveSchedule(mode)
+    schedule.limit_backlog(saving.UNSAFE_BYTES)
+    assert schedule.holds_answers
+    schedule.limit_backlog(saving.UNSAFE_BYTES + 1)
+    assert schedule.holds_answers == holds
+
+
 def test_a_save_is_due_a_second_after_the_first_change():
     schedule = SaveSchedule("periodic")
     assert schedule.due_s() == math.inf

@@ -397,8 +397,8 @@ class Executor(futures.ProcessPoolExecutor):
                 started write to its standard error.
             fetch: Whether a result is sent to this process when its call ends. If false, it stays on the cluster until
                 `result()` is called, which must happen before shutdown. `cache` and `quorum` override this option.
-            saves: When an actor is saved. With `"auto"`, each answer waits for a save while the state is small and
-                quick to pickle. With `"always"`, it does at any size. With `"periodic"`, it never does.
+            saves: When an actor is saved. With `"auto"`, each answer waits for a save while that is cheap, in itself
+                or beside the calls. With `"always"`, it does at any cost. With `"periodic"`, it never does.
             cache: A version string that enables caching. A call with the same function name, arguments and version
                 reuses the stored result.
             side_effects: Whether the call must never run on two machines at the same time.
@@ -518,9 +518,9 @@ class Executor(futures.ProcessPoolExecutor):
     def actor(self, cls: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Actor:
         """Create `cls(*args, **kwargs)` in a worker process of its own, and return a handle for calling its methods.
 
-        The calls run one at a time, in the order of submission. Each changes the object exactly once, whichever process
-        or machine fails: the actor is rebuilt from its last saved state, and the calls since then are replayed. Their
-        effects outside the object may therefore repeat.
+        The calls run one at a time, in the order of submission, except that an `async` call can wait for a later one.
+        Each changes the object exactly once, whichever process or machine fails: the actor is rebuilt from its last
+        saved state, and the calls since then are replayed. Their effects outside the object may therefore repeat.
 
         Parameters:
             cls: The class, or a function that returns the object.

@@ -151,6 +151,53 @@ class Service:
         return await asyncio.wrap_future(counter.add(1))
 
 
+class Primitives:
+    """A signal, a queue, a semaphore and a barrier in one actor, which saves the tests some processes."""
+
+    def __init__(self):
+        self.event, self.queue, self.permits = asyncio.Event(), asyncio.Queue(2), asyncio.Semaphore(1)
+        self.barrier, self.is_running = asyncio.Barrier(3), True
+
+    async def wait(self):
+        return await self.event.wait()
+
+    @tasksprint.read_only
+    async def watch(self):
+        return await self.event.wait()
+
+    def send(self, is_set=True):
+        self.event.set() if is_set else self.event.clear()
+
+    async def put(self, item):
+        await self.queue.put(item)
+
+    async def get(self, patience_s=None):
+        return await asyncio.wait_for(self.queue.get(), patience_s)
+
+    async def acquire(self):
+        await self.permits.acquire()
+
+    async def release(self):
+        self.permits.release()
+
+    async def meet(self):
+        return await self.barrier.wait()
+
+    async def poll(self, gate):
+        while self.is_running and not os.path.exists(gate):  # noqa: ASYNC110, ASYNC240
+            await asyncio.sleep(0.01)
+
+    def stop(self):
+        self.is_running = False
+
+    async def in_thread(self):
+        return await asyncio.to_thread(threading.Event().wait, 0.05)
+
+    @tasksprint.read_only
+    def pid(self):
+        return os.getpid()
+
+
 def add_all(counter, amounts):
     return [counter.add(amount).result() for amount in amounts]
 

@@ -72,13 +72,15 @@ def test_bad_calls_fail_alone(ex):
     assert counter.add(1).result() == 1
 
 
-def test_a_constructor_that_raises_fails_all_calls(ex):
+def test_a_constructor_that_raises_fails_all_calls(ex, caplog):
     counter = ex.actor(Counter, padding=-1)
+    counter.add(1), counter.add(1)
     early = counter.add(1)
     for future in (early.exception() and early, counter.get(), ex.save(counter)):
         with pytest.raises(ActorFailed, match="its constructor raised ValueError") as caught:
             future.result()
         assert isinstance(caught.value.__cause__, ValueError)
+    wait_until(lambda: caplog.text.count("its future was never read") == 1, "the failure was not logged once")
 
 
 def test_an_actor_stops_with_its_handle_or_when_it_is_killed(ex, cluster, journal, gate):

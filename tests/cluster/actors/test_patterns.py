@@ -3,68 +3,22 @@
 The pages are those under https://docs.ray.io/en/latest/ray-core/: `actors`, `actors/*` and `patterns/*`.
 """
 
-import asyncio
 import gc
 import os
-import random
 import threading
 from concurrent.futures import wait
+from importlib.util import find_spec
 from pickle import PicklingError
 
-import numpy
 import pytest
-from tests.cluster.actors.classes import Counter, add_all, notes
+from tests.cluster.actors.classes import Counter, Primitives, add_all, notes
+from tests.cluster.actors.dice import Dice, TorchDice, seed_all
 from tests.waiting import TIMEOUT_S, wait_until
 
-from tasksprint import ActorFailed, CallFailed, CallKilled, Executor, read_only
+from tasksprint import ActorFailed, CallFailed, CallKilled, Executor
 from tasksprint.executor.actors import chain
 
-
-class Primitives:
-    """A signal, a queue, a semaphore and a barrier in one actor, which saves the tests some processes."""
-
-    def __init__(self):
-        self.event, self.queue, self.permits = asyncio.Event(), asyncio.Queue(2), asyncio.Semaphore(1)
-        self.barrier, self.is_running = asyncio.Barrier(3), True
-
-    async def wait(self):
-        return await self.event.wait()
-
-    @read_only
-    async def watch(self):
-        return await self.event.wait()
-
-    def send(self, is_set=True):
-        self.event.set() if is_set else self.event.clear()
-
-    async def put(self, item):
-        await self.queue.put(item)
-
-    async def get(self, patience_s=None):
-        return await asyncio.wait_for(self.queue.get(), patience_s)
-
-    async def acquire(self):
-        await self.permits.acquire()
-
-    async def release(self):
-        self.permits.release()
-
-    async def meet(self):
-        return await self.barrier.wait()
-
-    async def poll(self, gate):
-        while self.is_running and not os.path.exists(gate):  # noqa: ASYNC110, ASYNC240
-            await asyncio.sleep(0.01)
-
-    def stop(self):
-        self.is_running = False
-
-    async def in_thread(self):
-        return await asyncio.to_thread(threading.Event().wait, 0.05)
-
-    @read_only
-    def pid(self):
-        return os.getpid()
+needs_torch = pytest.mark.skipif(not find_spec("torch"), reason="torch is not installed")
 
 
 @pytest.fixture(scope="module")
@@ -224,13 +178,6 @@ def test_only_the_exceptions_that_nobody_reads_are_logged(ex, counter, caplog):
     assert logged[:2] == ["'unread by a call'", "'unread'"] and len(logged) == 3 and "cannot be pickled" in logged[2]
 
 
-def test_a_failed_constructor_is_logged_once(ex, caplog):
-    broken = ex.actor(Counter, padding=-1)
-    broken.add(1), broken.add(2)
-    assert broken.get().exception()
-    wait_until(lambda: caplog.text.count("its future was never read") == 1, "the failure was not logged once")
-
-
 @pytest.mark.parametrize(("padding", "warnings"), [(80_000, 0), (2_000_000, 1)])
 def test_a_state_is_saved_before_each_answer_or_else_the_script_is_told(ex, tmp_path, caplog, padding, warnings):
     actor = ex.actor(Counter, padding=padding, journal=tmp_path / "journal")
@@ -241,42 +188,37 @@ def test_a_state_is_saved_before_each_answer_or_else_the_script_is_told(ex, tmp_
         assert (actor.add(3).result(), notes(tmp_path / "journal")) == (6, ["created", "1", "2", "3"])
 
 
-class Dice:
-    def __init__(self, seed=None, *, has_lock=False):
-        self.lock = has_lock and threading.Lock()
-        if seed is not None:
-            self.seed(seed)
-
-    def __setstate__(self, state):
-        vars(self).update(state)
-        self.roll()
-
-    def seed(self, seed, functions=(random.seed, numpy.random.seed)):
-        for function in functions:
-            function(seed)
-
-    def roll(self):
-        return random.gauss(), numpy.random.normal()
-
-    @read_only
-    def pid(self):
-        return os.getpid()
-
-
+@pytest.mark.parametrize("kind", [Dice, pytest.param(TorchDice, marks=[pytest.mark.slow, needs_torch])])
 @pytest.mark.parametrize("has_lock", [False, pytest.param(True, marks=pytest.mark.slow)], ids=["saved", "replayed"])
-def test_an_actor_that_seeds_draws_the_numbers_of_a_plain_object(ex, has_lock):
+def test_an_actor_that_seeds_draws_the_numbers_of_a_plain_object(ex, kind, has_lock, caplog):
     def rolls(dice, lose_process):
         found = [dice.roll() for _ in range(3)]
         lose_process()
         found += [dice.roll(), dice.seed(2), dice.roll(), dice.roll()]
         return found
 
-    actor = ex.actor(Dice, 1, has_lock=has_lock)
-    assert results(rolls(actor, lambda: os.kill(actor.pid().result(), 9))) == rolls(Dice(1), lambda: None)
+    actor = ex.actor(kind, 1, has_lock=has_lock)
+    assert results(rolls(actor, lambda: os.kill(actor.pid().result(), 9))) == rolls(kind(1), lambda: None)
+    assert "read-only" not in caplog.text
+    actor.peek().result()
+    assert "a read-only method draws from a random generator that the actor has seeded" in caplog.text
 
 
-def seed_all(seed):
-    random.seed(seed), numpy.random.seed(seed)
+@pytest.mark.slow
+def test_a_restored_actor_still_refers_to_the_global_generator_of_numpy(ex):
+    class Demand(Dice):
+        def draw(self):
+            return self.distribution.rvs()
+
+        def hold(self, distribution):
+            self.distribution = distribution
+
+    distribution, actor = pytest.importorskip("scipy.stats").norm(), ex.actor(Demand)
+    actor.hold(distribution)
+    ex.save(actor).result()
+    os.kill(actor.pid().result(), 9)
+    actor.seed(4), seed_all(4)
+    assert actor.draw().result() == distribution.rvs()
 
 
 @pytest.mark.slow
@@ -297,8 +239,10 @@ def test_the_seed_of_an_initializer_holds_for_calls_and_actors():
 
 
 @pytest.mark.slow
-def test_shutdown_does_not_wait_for_a_call_that_nothing_can_wake():
-    with Executor(1) as executor:
+def test_shutdown_does_not_wait_for_a_call_that_nothing_can_wake(tmp_path):
+    with Executor(1, name="queue", folder=tmp_path) as executor:
         future = executor.named_actor("queue", Primitives).get()
-        executor.submit(id, executor.get_actor("queue"))
     assert "none can come" in str(future.exception(0))
+    with Executor(1, name="queue", folder=tmp_path) as executor:
+        queue = executor.get_actor("queue")
+        assert results([queue.put("a"), queue.get()]) == [None, "a"]

@@ -144,14 +144,14 @@ class ActorChain(Resident):
     def kill(self, call: MethodCall) -> bool:
         """Kill the step that has the call. Return False if the call is in no step."""
         step = next((step for step in self.flight if any(each is call for each in step.calls)), None)
-        call.is_killed |= step is not None or call.is_suspended
+        # A call whose answer waits for a save keeps that answer, unless it turns out to be suspended.
+        is_held = any(each is call for held in self._states.held for each in held.calls)
+        call.is_killed |= step is not None or is_held or call.is_suspended
         if step is not None:
             self.calls.kill(step.task)
         elif call.is_suspended:
             self._poll_suspended()
-        # It is too late to kill a call whose answer waits for a save, or a restart.
-        is_held = any(each is call for step in self._states.held for each in step.calls)
-        return call.is_killed or is_held or isinstance(call, Restart)
+        return call.is_killed or isinstance(call, Restart)  # It is too late to kill a restart.
 
     def drop(self) -> None:
         """Stop the actor once its calls have ended."""
@@ -521,6 +521,8 @@ class ActorChain(Resident):
         calls = self._suspended.ended_in(step)
         if step.op == steps.CHANGE and calls:
             self._states.answered = step.task
+            if not step.calls:  # A step without calls has ended suspended ones.
+                self._schedule.changed(self.now_s, 0.0)
             if any(calls) and step.task > self._states.safe:
                 self._warn_of_replays()
         answers.give(self, step, calls)
@@ -548,6 +550,7 @@ class ActorChain(Resident):
             is_logged = json.loads(end.values["saved"]) == "logged"
             cpu_s, calls_s = times.get("cpu", 0.0), times.get("calls", 0.0)
             schedule.saved(took_s, end.size, is_logged=is_logged, cpu_s=cpu_s, calls_s=calls_s)
+            schedule.limit_backlog(end.size * (len(states.tasks) - 1))
             states.unsafe_s = self.now_s if states.is_safe else states.unsafe_s
             states.tasks.append(step.task)
             states.awaited += [(step.task, call) for call in step.calls]

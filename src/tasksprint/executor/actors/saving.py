@@ -23,6 +23,7 @@ INTERVAL_S = 1.0
 INTERVAL_MAX_S = 3_600.0
 # A state is not quick to save if SLOW_SAVES in a row exceed one of these times. A busy machine alone should not count.
 QUICK_CPU_S, QUICK_S, SLOW_SAVES = 0.025, 0.25, 3
+UNSAFE_BYTES = 1 << 30
 COPY_S = 0.1  # The assumed time until a large state is safe, before it has been measured.
 
 
@@ -70,6 +71,10 @@ class SaveSchedule:
         self.holds_answers = self.mode == "always" or (self.mode == "auto" and is_cheap)
         self.awaits_copies = self.mode == "always" or (not is_logged and self.copy_s <= share_s)
         self.interval_s = max(INTERVAL_S, COST_FACTOR * (took_s + size / STORED_BYTES_PER_S))
+
+    def limit_backlog(self, unsafe_bytes: int) -> None:
+        """Stop saving after each step while too many states wait for a client that can copy them."""
+        self.holds_answers &= self.mode == "always" or unsafe_bytes <= UNSAFE_BYTES
 
     def failed(self, took_s: float) -> None:
         """Record that the object could not be pickled. It is tried again less and less often, once it has changed."""

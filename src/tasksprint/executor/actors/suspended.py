@@ -55,6 +55,9 @@ class SuspendedCalls:
         if self.calls and (self.killed() or self._checks.bit_count() == 1):
             self._poll()
         elif self.calls and not self._actor.flight and self._is_hopeless():
+            for call in self.calls.values():
+                call.is_killed = True
+            self._poll()  # A named actor must not keep them.
             while self.calls:
                 call = self.calls.popitem()[1]
                 self._residents.reject(

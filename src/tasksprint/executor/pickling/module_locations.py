@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import importlib.util
 import os
-import site
 import sys
-import sysconfig
 from contextlib import suppress
-from functools import cache
 from importlib.machinery import PathFinder
 from typing import NamedTuple
+
+from tasksprint.worker.pickling.user_paths import is_user_path
 
 _NEVER_USER_MODULES = frozenset(["__main__", "__mp_main__", "tasksprint", *sys.builtin_module_names])
 
@@ -33,28 +32,6 @@ def is_user_module(name: str, location: Location | None) -> bool:
     if location.file:
         return is_user_path(location.file, name.count(".") + (location.folders is not None))
     return location.folders is not None and all(is_user_path(each, name.count(".")) for each in location.folders)
-
-
-@cache
-def is_user_path(path: str, depth: int) -> bool:
-    """Return whether a path is outside all installation directories.
-
-    `depth` is the number of package directories between the path and its entry in `sys.path`.
-    """
-    if "/site-packages/" in path or "/dist-packages/" in path or path.startswith(_installed()):
-        return False
-    try:  # A directory with a .dist-info entry was filled by `pip install --target`, so it counts as installed.
-        return not any(entry.endswith(".dist-info") for entry in os.listdir(path.rsplit("/", depth + 1)[0] or "/"))
-    except OSError:
-        return True
-
-
-@cache
-def _installed() -> tuple[str, ...]:
-    """Return the directories of the standard library and installed packages, which every machine should have."""
-    names = ("stdlib", "platstdlib", "purelib", "platlib")
-    folders = {sysconfig.get_path(name) for name in names} | {*site.getsitepackages(), site.getusersitepackages()}
-    return tuple(f"{folder.rstrip('/')}/" for folder in folders if folder)
 
 
 def location_of(name: str) -> Location | None:

@@ -10,29 +10,26 @@ from __future__ import annotations
 import os
 import sys
 import threading
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from enum import Enum
 from functools import lru_cache
 from importlib import import_module
-from importlib.machinery import ModuleSpec
 from itertools import islice
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.actors.changed_settings import ChangedSettings
 from tasksprint.worker.actors.fingerprints import ExactTraversal
+from tasksprint.worker.caller_code.import_hook import ImportHook
 from tasksprint.worker.caller_code.object_graph import has_identity
 from tasksprint.worker.pickling import blobs, transient
+from tasksprint.worker.pickling.user_paths import is_user_path
 
 MISSING: Any = object()
 # The threads of these packages serve whoever uses them, and are started again on demand.
 _SERVICE_THREADS = ("tasksprint.", "concurrent.futures.", "multiprocessing.", "tqdm.", "joblib.", "loky.", "fsspec.")
 _POOL_MODULES = ("concurrent.futures.", "threading", "queue", "asyncio.", "tasksprint.")
-_LIBRARIES = (
-    os.path.dirname(os.__file__) + os.sep,
-    os.path.dirname(os.path.dirname(os.path.dirname(__file__))) + os.sep,
-)
 ROUTES_MAX = 20_000
 
 # The way to an object: a module's name, and then the names of attributes, or keys in tuples of their own.
@@ -76,16 +73,12 @@ class Content(NamedTuple):
 _NOTHING = Content(MISSING, b"")
 
 
-@lru_cache(4096)
-def _is_users(file: object) -> bool:
-    if not isinstance(file, str) or os.sep not in file or file.startswith(_LIBRARIES) or "-packages" + os.sep in file:
+def _is_users(module: object) -> bool:
+    fields = vars(module) if type(module) is ModuleType else {}
+    name, file = str(fields.get("__name__")), fields.get("__file__")
+    if not isinstance(file, str) or os.sep not in file or name.partition(".")[0] == "tasksprint":
         return False
-    return not any(_has_installed_packages(root) for root in sys.path if root and file.startswith(root + os.sep))
-
-
-@lru_cache(64)
-def _has_installed_packages(folder: str) -> bool:
-    return os.path.isdir(folder) and any(name.endswith(".dist-info") for name in os.listdir(folder))
+    return is_user_path(file, name.count(".") + ("__path__" in fields))
 
 
 @lru_cache(4096)
@@ -112,15 +105,17 @@ class OutsideState:
         self._threads: set[threading.Thread] = set()
         self._modules: tuple[int, list[ModuleType]] = (0, [])  # The size of `sys.modules`, and the user's modules.
         self._routes: tuple[object, dict[int, Route]] = (None, {})  # A value of `_known`, and its routes.
-        self._is_accepting = self._is_finding = False
+        self._is_accepting = False
+        self._hook = ImportHook(self._importing)
+        self._hook.watches_outermost = True
 
     def begin(self) -> None:
         """Record the state of a process that has been set up, and in which the actor has not run yet."""
-        if self not in sys.meta_path:
+        if self._hook not in sys.meta_path:
             self._known = self._scan()
             self.accept_threads()
             self.settings.begin()
-            sys.meta_path.insert(0, self)
+            self._hook.watch(set())
 
     @contextmanager
     def accepting(self) -> Iterator[None]:
@@ -136,7 +131,7 @@ class OutsideState:
             self._known, self._is_accepting = self._scan() | changed, False
             self.accept_threads(but=threads)
             # What other hooks do around an import must count as part of it, so this one has to come first.
-            sys.meta_path[:] = [self, *(each for each in sys.meta_path if each is not self)]
+            self._hook.watch(set())
 
     def changed(self) -> dict[Place, Content]:
         """Return the places that the actor has changed, with their current contents."""
@@ -165,8 +160,7 @@ class OutsideState:
 
     def _scan(self) -> dict[Place, Content]:
         if self._modules[0] != len(sys.modules):
-            modules = [each for each in list(sys.modules.values()) if type(each) is ModuleType]
-            self._modules = len(sys.modules), [each for each in modules if _is_users(vars(each).get("__file__"))]
+            self._modules = len(sys.modules), [*filter(_is_users, list(sys.modules.values()))]
         found: dict[Place, Content] = {}
         traversal, owners = ExactTraversal(), list[Any](dict.fromkeys([sys.modules["__main__"], *self._modules[1]]))
         for owner in owners:
@@ -183,28 +177,15 @@ class OutsideState:
                     owners.append(value)
         return found
 
-    def find_spec(self, name: str, path: Sequence[str] | None = None, target: Any = None) -> ModuleSpec | None:
-        """Find a module as the other finders do. If it is the user's, record its state once it has been executed."""
-        if self._is_finding or threading.current_thread() is not threading.main_thread():
-            return None
-        self._is_finding = True
-        try:
-            finders = [each for each in sys.meta_path if hasattr(each, "find_spec")]
-            spec = next(filter(None, (each.find_spec(name, path, target) for each in finders)), None)
-        finally:
-            self._is_finding = False
-        if spec is not None and _is_users(spec.origin) and hasattr(spec.loader, "exec_module"):
-            loader: Any = spec.loader
-            execute = loader.exec_module
-
-            def execute_and_record(module: ModuleType) -> None:
-                loader.exec_module = execute  # The loader may serve other modules too.
-                with self.accepting():
-                    execute(module)
-                self.imported.append(name)
-
-            loader.exec_module = execute_and_record
-        return spec
+    @contextmanager
+    def _importing(self, name: str) -> Iterator[None]:
+        """Record the state of a user's module once it has been executed."""
+        if threading.current_thread() is not threading.main_thread() or not _is_users(sys.modules.get(name)):
+            yield
+            return
+        with self.accepting():
+            yield
+        self.imported.append(name)
 
 
 def _routes(values: Mapping[Place, Any]) -> dict[int, Route]:
@@ -234,11 +215,11 @@ def is_library(module: ModuleType) -> bool:
     """Return whether a module is not the user's, and can be imported by its name."""
     fields = vars(module)
     is_importable = fields.get("__spec__") is not None and sys.modules.get(module.__name__) is module
-    return is_importable and module.__name__ != "__main__" and not _is_users(fields.get("__file__"))
+    return is_importable and module.__name__ != "__main__" and not _is_users(module)
 
 
 def is_users_class(kind: type) -> bool:
-    return kind.__module__ == "__main__" or _is_users(getattr(sys.modules.get(kind.__module__), "__file__", None))
+    return kind.__module__ == "__main__" or _is_users(sys.modules.get(kind.__module__))
 
 
 def follow(route: Route) -> Any:
