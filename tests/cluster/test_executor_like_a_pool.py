@@ -11,7 +11,7 @@ import traceback
 import pytest
 from tests.waiting import TIMEOUT_S, wait_until
 
-from tasksprint import Executor
+from tasksprint import Executor, Pool
 
 KEPT = {}
 
@@ -58,22 +58,35 @@ def hang(marker):
         time.sleep(10 * TIMEOUT_S)
 
 
+def interrupt(marker, waiting_in):
+    def is_waiting():
+        stack = traceback.walk_stack(sys._current_frames()[threading.main_thread().ident])
+        return marker.exists() and any(frame.f_code.co_name == waiting_in for frame, _ in stack)
+
+    wait_until(is_waiting, "the script waits for a call that has started")
+    signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+
+def test_an_interrupted_pool_frees_its_workers(tmp_path):
+    with Pool(1) as pool:
+        cases = [lambda path: pool.map(hang, [""] * 300 + [path] * 20, 1), lambda path: pool.apply(hang, [path])]
+        for number, case in enumerate([*cases, lambda path: pool.starmap(hang, [[path]] * 20)]):
+            threading.Thread(target=interrupt, args=(tmp_path / str(number), "wait")).start()
+            with pytest.raises(KeyboardInterrupt):
+                case(str(tmp_path / str(number)))
+            assert pool.apply_async(os.getpid).get(TIMEOUT_S)
+        pool.close()
+        pool.join()
+
+
 def test_an_interrupted_map_frees_its_workers(tmp_path):
-    def interrupt(marker):
-        def is_waiting():
-            stack = traceback.walk_stack(sys._current_frames()[threading.main_thread().ident])
-            return marker.exists() and any(frame.f_code.co_name == "_take" for frame, _ in stack)
-
-        wait_until(is_waiting, "the script waits for a call that has started")
-        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
-
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         with Executor(1) as ex:
             for case, (executor, quick) in enumerate([(ex, 0), (ex, 300), (ex.options(timeout_s=9_999), 0)]):
                 marker = tmp_path / str(case)
                 results = executor.map(hang, [""] * quick + [str(marker)] * 20)
-                threading.Thread(target=interrupt, args=(marker,)).start()
+                threading.Thread(target=interrupt, args=(marker, "_take")).start()
                 with pytest.raises(KeyboardInterrupt):
                     list(results)
                 assert ex.submit(os.getpid).result(TIMEOUT_S)

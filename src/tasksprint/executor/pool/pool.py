@@ -14,7 +14,7 @@ from tasksprint.api.connect import OpenCluster
 from tasksprint.executor.executor import Executor, submission_of
 from tasksprint.executor.pool.dispatcher import Dispatcher
 from tasksprint.executor.pool.iterators import ResultIterator
-from tasksprint.executor.pool.results import ApplyResult, AsyncResult, ErrorCallback, MapResult
+from tasksprint.executor.pool.results import ApplyResult, AsyncResult, ErrorCallback, Killable, MapResult
 from tasksprint.executor.requests import name_of
 from tasksprint.executor.settings import DefaultSeed
 from tasksprint.worker.integrations.pool_functions import Chunk, Plain, StarChunk
@@ -111,7 +111,7 @@ class Pool:
             ValueError: The Pool is closed or terminated.
             Exception: The exception of the call.
         """
-        return self.apply_async(func, args, kwds).get()
+        return _outcome(self.apply_async(func, args, kwds))
 
     def apply_async(
         self,
@@ -157,7 +157,7 @@ class Pool:
             ValueError: The Pool is closed or terminated, or `chunksize` is less than 1.
             Exception: The exception of the first call that failed.
         """
-        return self.map_async(func, iterable, chunksize).get()
+        return _outcome(self.map_async(func, iterable, chunksize))
 
     def map_async(
         self,
@@ -201,7 +201,7 @@ class Pool:
             ValueError: The Pool is closed or terminated, or `chunksize` is less than 1.
             Exception: The exception of the first call that failed.
         """
-        return self.starmap_async(func, iterable, chunksize).get()
+        return _outcome(self.starmap_async(func, iterable, chunksize))
 
     def starmap_async(
         self,
@@ -353,6 +353,10 @@ class Pool:
     def _check_running(self) -> None:
         if self._state != "RUN":
             raise ValueError("Pool not running")
+
+
+def _outcome(result: AsyncResult[_T]) -> _T:
+    return result.get_or_kill() if isinstance(result, Killable) else result.get()  # A subclass may return another type.
 
 
 def _check_chunksize(chunksize: int) -> None:

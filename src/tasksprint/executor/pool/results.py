@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import threading
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from tasksprint.executor.map.items import Outcome
@@ -114,7 +115,33 @@ class AsyncResult(Generic[_T]):
         return f"<AsyncResult of {self._name}>"
 
 
-class ApplyResult(AsyncResult[_T]):
+class Killable(AsyncResult[_T]):
+    """A result whose calls can be stopped."""
+
+    _is_killed = False
+    _stop: Callable[[], None] | None = None  # Cancels or kills the calls that have been submitted.
+
+    def get_or_kill(self) -> _T:
+        """Wait for a result that only the caller knows of. An interrupt kills the calls, as in `Executor.map`."""
+        try:
+            self.wait()
+        except KeyboardInterrupt:
+            self._kill()
+            raise
+        return self.get()
+
+    def _kill(self) -> None:
+        self._is_killed = True
+        if (stop := self._stop) is not None:
+            stop()
+        self._dispatcher.finish(self)
+
+    def _finish(self, value: Any, error: BaseException | None) -> None:
+        self._stop = None  # It refers to the calls, which refer to this object.
+        super()._finish(value, error)
+
+
+class ApplyResult(Killable[_T]):
     """The result of one call."""
 
     def start(self, function: Plain, args: Iterable[Any], kwds: Any) -> None:
@@ -127,16 +154,19 @@ class ApplyResult(AsyncResult[_T]):
             self._dispatcher.finish(self)
             raise
         else:
+            self._stop = partial(self._dispatcher.executor.kill, future)
             future.add_done_callback(self._on_done)
 
     def _on_done(self, call: Outcome) -> None:
+        if self._is_killed:
+            return
         if (error := call.exception()) is None:
             self._finish(call.result(), None)
         else:
             self._finish(None, errors.converted(error, self._name))
 
 
-class MapResult(AsyncResult[list[_T]]):
+class MapResult(Killable[list[_T]]):
     """The result of a map. Even if a call fails, it becomes ready only when all calls have ended."""
 
     def start(self, function: Plain, arguments: Iterable[Any], *, are_chunks: bool) -> None:
@@ -149,13 +179,14 @@ class MapResult(AsyncResult[list[_T]]):
         self._left = 0
         self._dispatcher.begin(self)
         try:
-            submit = self._dispatcher.submitter(function, Arrays(LARGE_ARRAY_BYTES), self._on_done).submit
+            submitter = self._dispatcher.submitter(function, Arrays(LARGE_ARRAY_BYTES), self._on_done)
+            self._stop = partial(submitter.cancel, self._calls, kills=True)
             for each in arguments:
-                self._calls.append(submit((each,)))
+                self._calls.append(submitter.submit((each,)))
         except Exception as error:
             self._count(len(self._calls), error)
         except BaseException:
-            self._dispatcher.finish(self)
+            self._kill()
             raise
         else:
             self._count(len(self._calls), None)
@@ -166,6 +197,8 @@ class MapResult(AsyncResult[list[_T]]):
         self._set_ready()
 
     def _on_done(self, calls: Sequence[Outcome]) -> None:
+        if self._is_killed:
+            return
         error = next((each for call in calls if (each := call.exception()) is not None), None)
         self._count(-len(calls), None if error is None else errors.converted(error, self._name))
 
