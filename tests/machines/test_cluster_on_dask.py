@@ -43,10 +43,12 @@ with SGECluster(cores=2, processes=1, memory="2G", walltime="0:0:25", **options)
 print(json.dumps([found, list({slots for _, slots in clients})]))
 """
 KILLED = """
-import sys
+import os, sys
 from tasksprint import Cluster, Executor
 
+os.environ.update(OF_SCRIPT="script", OF_BOTH="script", CUDA_DEVICE_ORDER="script")
 with Cluster.dask(sys.argv[1]) as cluster, Executor(cluster) as ex:
+    assert list(ex.map(os.getenv, ["OF_SCRIPT", "OF_BOTH", "CUDA_DEVICE_ORDER"])) == ["script", "machine", None]
     print(ex.submit(len, bytes(1 << 20)).result(), cluster.secret_file, flush=True)
     ex.submit(__import__("time").sleep, 1000).result()
 """
@@ -92,6 +94,7 @@ def living(host: Host) -> int:
 def test_nothing_is_left_of_a_killed_script(network: Network) -> None:
     desk, other = network.host("desk"), network.host("other")
     address, module = f"tcp://{other.address}:8786", [sys.executable, "-m"]
+    other.environment["OF_BOTH"] = "machine"
     other.spawn(*module, "distributed.cli.dask_scheduler", "--host", other.address, "--no-dashboard")
     other.spawn(*module, "distributed.cli.dask_worker", address, "--nthreads", "1", "--no-nanny", "--no-dashboard")
     desk.run(sys.executable, "-c", f"import distributed; distributed.Client({address!r}, timeout={TIMEOUT_S})")

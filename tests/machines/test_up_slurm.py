@@ -46,13 +46,14 @@ class GatedNode(Node):
 KINDS = """
 import os, pathlib, subprocess, sys, time
 from tasksprint import Cluster, Executor
+from tasksprint.programs.slurm_allocation import VARIABLES  # These describe the job's resources.
 
 def meet(folder):
     (folder / os.uname().nodename).touch()
     while len(os.listdir(folder)) < 2:
         time.sleep(0.1)
     assert float(os.environ["TASKSPRINT_END_TIME"]) > time.time()
-    return [name for name in os.environ if name.startswith("SLURM_")]
+    return [name for name in os.environ if name.startswith("SLURM_") and name not in VARIABLES]
 
 def print_queue():
     print(sorted(subprocess.check_output(["squeue", "-hr", "-pall", "-tPD,R", "-o%D %b"], text=True).splitlines()))

@@ -30,6 +30,7 @@ from tasksprint.api.slurm_process import SlurmProcess
 from tasksprint.api.status import LIVE, add_client_activity, list_clients, printable_query
 from tasksprint.apps import APPS
 from tasksprint.local.cluster import LocalCluster
+from tasksprint.programs import site_variables
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import LOGIN
@@ -66,8 +67,6 @@ class Cluster:
         ClusterError: The secret file cannot be used, or the cluster rejects the secret.
     """
 
-    _is_own = True  # Whether this object has started the cluster. That holds unless `__init__` has made it.
-
     def __init__(
         self,
         address: str | None = None,
@@ -81,7 +80,7 @@ class Cluster:
         if address is None:
             address = os.environ.get("TASKSPRINT_COORDINATORS") or LOGIN
         self._address = resolve_address(address, cluster, secret_file)
-        self._is_local = self._is_own = False
+        self._is_local = False
         self._open(BlockingConnection(self._address.connect(round(timeout * 1000))), list_members)
 
     @classmethod
@@ -116,6 +115,7 @@ class Cluster:
             data_dir=data_dir,
             in_memory=True,
             restart_stopped=False,
+            environment=site_variables.inherited(site_variables.of_script()),
         )
 
         async def wait_for_clients(connection: ClusterConnection) -> None:
@@ -127,7 +127,8 @@ class Cluster:
         self = cls.__new__(cls)
         self._is_local = True
         self._open(BlockingConnection(start_local(local), local), wait_for_clients)
-        self._address = ClusterAddress(tuple(local.coordinators), local.identity.cluster, local.folder / "secret")
+        addresses, secret_file = tuple(local.coordinators), local.folder / "secret"
+        self._address = ClusterAddress(addresses, local.identity.cluster, secret_file, is_own=True)
         return self
 
     @classmethod
@@ -202,7 +203,7 @@ class Cluster:
         """Return the address for an Executor. It refers to this Cluster, which therefore stays open."""
         if not self._finalizer.alive:
             raise RuntimeError(CLOSED)
-        return replace(self._address, is_own=self._is_own, owner=self)
+        return replace(self._address, owner=self)
 
     def _call(self, work: Callable[[ClusterConnection], Awaitable[_T]], timeout: float | None = None) -> _T:
         """Run `work(connection)` and return its result.

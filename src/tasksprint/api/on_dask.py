@@ -22,6 +22,8 @@ from tasksprint.api.connect import ClusterAddress
 from tasksprint.local.errors import LocalError
 from tasksprint.local.member_file import MemberFile
 from tasksprint.local.owned_host import STOP_S, OwnedHost
+from tasksprint.programs import site_variables
+from tasksprint.programs.child import MACHINE_VARIABLES
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import write_private
@@ -46,6 +48,8 @@ class ClusterOnDask:
             raise TypeError(f"expected a Dask cluster, a Dask client or an address, not {type(scheduler).__name__}")
         self._security = getattr(scheduler, "security", None)
         self._name = f"dask-{secrets.token_hex(3)}"
+        # A worker has its own installation and devices.
+        self._variables = site_variables.of_script([*MACHINE_VARIABLES, *site_variables.matching(["PYTHON*", "LD_*"])])
 
     @asynccontextmanager
     async def start(self) -> AsyncIterator[ClusterConnection]:
@@ -60,11 +64,11 @@ class ClusterOnDask:
             except LocalError as error:
                 raise ClusterError(str(error)) from None
             secret = _saved_secret(home)
-            self.address = ClusterAddress((ready["address"],), self._name, home / "secret")
+            self.address = ClusterAddress((ready["address"],), self._name, home / "secret", is_own=True)
             # The token need not expire, because the cluster ends with the script.
             token = tokens.make_token(secret, self._name, tokens.Claims("dask", CLIENT, 0), [ready["address"]])
             dask.subscribe_topic(self._name, lambda event: _logger.warning("%s", event[1]))
-            for plugin in _plugins(self._name, tokens.write(token), dask.id):
+            for plugin in _plugins(self._name, tokens.write(token), dask.id, self._variables):
                 await dask.register_plugin(plugin)
             stack.push_async_callback(self._stop_clients, dask)
             yield await stack.enter_async_context(self.address.connect())
@@ -101,7 +105,7 @@ def _saved_secret(home: Path) -> bytes:
     return secret
 
 
-def _plugins(cluster: str, token: str, owner: str) -> list[Any]:
+def _plugins(cluster: str, token: str, owner: str, variables: dict[str, str]) -> list[Any]:
     """Return the plugins for Dask's scheduler and workers. They are pickled by value, so those need no TaskSprint."""
     from distributed import SchedulerPlugin, WorkerPlugin
 
@@ -129,7 +133,7 @@ def _plugins(cluster: str, token: str, owner: str) -> list[Any]:
             try:
                 from tasksprint.local.owned_host import beside_worker
 
-                self.host, arguments = beside_worker(cluster, worker)
+                self.host, arguments = beside_worker(cluster, worker, variables)
                 await self.host.start(arguments, token)
             except Exception as error:
                 worker.log_event(cluster, f"no client could be started beside the Dask worker {worker.name}: {error}")

@@ -65,7 +65,8 @@ class SlurmProcess:
     def address(self) -> ClusterAddress:
         """Wait until the coordinator is ready, and return its address. Raises ClusterError."""
         ready = self._ready.result()
-        return ClusterAddress((ready.address,), self._name, Path(ready.secret_file), lambda: self._addresses)
+        secret_file = Path(ready.secret_file)
+        return ClusterAddress((ready.address,), self._name, secret_file, lambda: self._addresses, is_own=True)
 
     def close(self) -> None:
         """Cancel the allocations and delete the cluster, and wait for that. A failure is logged."""

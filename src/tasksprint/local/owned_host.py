@@ -11,6 +11,7 @@ import json
 import os
 import tempfile
 import time
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from tasksprint.local.errors import LocalError
 from tasksprint.local.log import exit_reason
 from tasksprint.programs.child import describe_exit
 from tasksprint.programs.processes import Child, SystemProcesses
+from tasksprint.programs.site_variables import inherited
 
 STOP_S = 15.0
 
@@ -25,11 +27,11 @@ STOP_S = 15.0
 class OwnedHost:
     """A `tasksprint host` process that belongs to the current process."""
 
-    def __init__(self, cluster: str, name: str, home: Path | None = None, **variables: str) -> None:
+    def __init__(self, cluster: str, name: str, home: Path | None = None, variables: Mapping[str, str] = {}) -> None:
         """`home` is a temporary directory for the host's data. It is removed when the host or this process ends."""
         self._identity_options = ["--cluster", cluster, "--name", name]
         self._processes = SystemProcesses()
-        self._variables = variables
+        self._variables = dict(variables)
         if home is not None:
             self._processes.remove_folder(home)
             self._variables["TASKSPRINT_HOME"] = str(home)
@@ -92,11 +94,14 @@ class OwnedHost:
                     await asyncio.shield(self._ended)
 
 
-def beside_worker(cluster: str, worker: Any) -> tuple[OwnedHost, list[str]]:
-    """Return a temporary host whose client has the resources and lifetime of a Dask worker, and its arguments."""
+def beside_worker(cluster: str, worker: Any, of_script: Mapping[str, str]) -> tuple[OwnedHost, list[str]]:
+    """Return a temporary host whose client has the resources and lifetime of a Dask worker, and its arguments.
+
+    Its programs inherit the variables `of_script`.
+    """
     home = Path(tempfile.mkdtemp(prefix="tasksprint-", dir=worker.local_directory)).absolute()
     variables = {"TASKSPRINT_END_TIME": str(int(time.time() + worker.lifetime))} if worker.lifetime else {}
     arguments = ["--no-coordinator", "--join", "-", f"--client=--slots={worker.state.nthreads}"]
     if memory := worker.memory_manager.memory_limit:
         arguments.append(f"--client=--memory={memory}")
-    return OwnedHost(cluster, "worker", home, **variables), arguments
+    return OwnedHost(cluster, "worker", home, inherited(of_script) | variables), arguments

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Mapping
 from fnmatch import fnmatchcase
 
 from tasksprint.sdk import inheritance
@@ -23,6 +23,8 @@ FOR_INSTALLER = (
 # These say where to install, which is not the site's choice here.
 NOT_FOR_INSTALLER = ("PIP_USER", "PIP_TARGET", "PIP_PREFIX", "PIP_ROOT", "PIP_PYTHON", "PIP_REQUIRE_V*", "UV_PYTHON")
 NEVER_PASSED = ("TASKSPRINT_*",)  # The rules for these are elsewhere, and withhold the path of the secret.
+# These describe the script's own session or Slurm job, and would mislead a call.
+OF_SESSION = (*NEVER_PASSED, "SLURM_*", "SSH_CONNECTION", "PWD", "OLDPWD")
 
 
 def parse_names(text: str) -> list[str]:
@@ -43,6 +45,21 @@ def matching(patterns: Iterable[str], without: Iterable[str] = NEVER_PASSED) -> 
         return any(fnmatchcase(name, pattern) for pattern in some)
 
     return {name: os.environ[name] for name in os.environ if matches(name, patterns) and not matches(name, without)}
+
+
+def of_script(withheld: Collection[str] = ()) -> dict[str, str]:
+    """Return the variables of this process that the calls get on a cluster that it starts."""
+    names = [name for name in os.environ if re.fullmatch(r"[A-Za-z]\w*", name, re.ASCII) and name not in withheld]
+    return {name: value for name, value in matching(["*"], OF_SESSION).items() if name in names}
+
+
+def inherited(variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the environment with which a daemon on this machine passes the script's `variables` to its programs.
+
+    A variable that this machine has keeps the machine's value. The values stay out of the cluster's log.
+    """
+    names = ",".join(filter(None, [os.environ.get(inheritance.PASSED), *variables]))
+    return {**{name: os.environ.get(name, value) for name, value in variables.items()}, inheritance.PASSED: names}
 
 
 def passed_on() -> dict[str, str]:

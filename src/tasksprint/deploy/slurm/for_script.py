@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 import select
 import sys
 import time
@@ -26,7 +25,7 @@ from tasksprint.deploy.deployment import Deployment, load_deployment, stop_deplo
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.slurm import autoscaler, batch, commands, elastic, heartbeat
 from tasksprint.local.errors import LocalError
-from tasksprint.sdk import inheritance
+from tasksprint.programs import site_variables
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import write_private
 from tasksprint.wire import queries
@@ -151,19 +150,8 @@ def _report(line: str) -> None:
         print(f"tasksprint: {line}", file=sys.stderr, flush=True)
 
 
-def _pass_variables() -> None:
-    """Let programs inherit the script's variables, as with `sbatch`.
-
-    Only the names are passed on. Each client takes the values from its Slurm job, so they never enter the log, and a
-    variable that Slurm sets for the machine has the machine's value.
-    """
-    withheld = {*commands.misleading_variables(os.environ), *batch.UNSET.split(), "PWD", "OLDPWD"}
-    names = [name for name in os.environ if re.fullmatch(r"(?!SLURM_)[A-Za-z]\w*", name, re.ASCII)]
-    passed = [os.environ.get(inheritance.PASSED, ""), *(name for name in names if name not in withheld)]
-    os.environ[inheritance.PASSED] = ",".join(filter(None, passed))
-
-
 if __name__ == "__main__":
-    _pass_variables()
+    # Each client takes the values from its Slurm job, so a variable that Slurm sets has the machine's value.
+    os.environ.update(site_variables.inherited(site_variables.of_script(commands.misleading_variables(os.environ))))
     with open(0, "rb", buffering=0, closefd=False) as stream:  # A buffer could swallow what follows the request.
         ScriptCluster(msgspec.json.decode(stream.readline(), type=Request)).run()
