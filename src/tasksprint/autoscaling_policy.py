@@ -178,6 +178,12 @@ def unserved(rules: Mapping[str, Rules], memories: Mapping[str, Memory], demand:
     return [need for need, _ in demand.tasks if _kind_for(rules, memories, need) is None]
 
 
+def kinds_in_demand(rules: Mapping[str, Rules], memories: Mapping[str, Memory], demand: Demand) -> list[str]:
+    """Return the kinds of allocation that some task counts for."""
+    wanted = {_kind_for(rules, memories, need) for need, _ in demand.tasks}
+    return [kind for kind in rules if kind in wanted]
+
+
 def _kind_for(rules: Mapping[str, Rules], memories: Mapping[str, Memory], need: Need) -> str | None:
     """Return the kind that is to run tasks with this need, or None if none can.
 

@@ -357,3 +357,7 @@ assert ANNOUNCED_BYTES <= CHUNK_BYTES and OFFERED_BYTES + 64 * KIB < FRAME_BYTES
 assert SLOT_BYTES < SNAPSHOT_EVERY_BYTES < JOURNAL_SEGMENT_BYTES
 assert FETCHES_MAX * (SMALL_PIECE_BYTES + KIB) < FRAME_BYTES
 assert LINE_BYTES < CHILD_BUFFER_BYTES
+
+# The longest pause between two rounds of an autoscaler, and the time after which it has therefore seen a waiting task.
+AUTOSCALER_ROUND_S: Final = 10.0
+AUTOSCALER_REACTS_S: Final = AUTOSCALER_ROUND_S + 1

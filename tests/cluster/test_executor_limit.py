@@ -41,6 +41,7 @@ def test_two_executors_share_a_limit_and_other_calls_use_the_free_slots(with_exe
         return began, time.monotonic()
 
     def use(one, two):
+        caplog.set_level("INFO", "tasksprint")
         mapped = one.options(limit=("db", 2)).map(query, range(12), timeout=TIMEOUT_S)
         wait_until(lambda: len(list(tmp_path.glob("began-*"))) >= 2, "two calls run")
         futures = [two.options(limit=("db", 2)).submit(query, number) for number in range(12, 20)]

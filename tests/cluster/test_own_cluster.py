@@ -1,5 +1,6 @@
 """An Executor on a `Cluster` that its script has started, as with `Cluster.slurm`, and on one that it has not."""
 
+import linecache
 import logging
 import os
 import re
@@ -13,10 +14,15 @@ from tasksprint.dashboard import timeline
 from tasksprint.worker import working_directory
 from tasksprint.worker.pickling import notices
 
+SIZE = "fifty-five thousand"
+
 
 @pytest.fixture(scope="module")
-def cluster():
-    with Cluster.local(slots=1) as started:
+def cluster(tmp_path_factory):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("STUDY_SIZE", SIZE)
+        started = Cluster.local(slots=1, folder=tmp_path_factory.mktemp("cluster"))
+    with started:
         yield started
 
 
@@ -78,6 +84,26 @@ def test_calls_log_at_the_levels_of_the_script(cluster, capfd, caplog):
     assert capfd.readouterr().err == "shown\n"
 
 
+def test_calls_get_the_variables_of_the_script_without_the_log(cluster):
+    with Executor(cluster) as ex:
+        assert ex.submit(lambda: len(os.environ["STUDY_SIZE"])).result() == len(SIZE)
+    logged = [path for path in cluster.secret_file.parent.glob("coordinator*/**/*") if path.is_file()]
+    assert logged and not any(SIZE.encode() in path.read_bytes() for path in logged)
+
+
+def test_calls_that_crash_alike_cause_one_warning_at_the_line_of_the_executor(cluster, tmp_path, caplog):
+    def crash_once(number):
+        if number % 100 == 0 and not (marker := tmp_path / str(number)).exists():
+            marker.touch()
+            os._exit(3)
+
+    with Executor(cluster) as ex:
+        list(ex.options(retries=1).map(crash_once, range(101)))
+    (record,) = caplog.records
+    assert re.fullmatch(r"call 1 \(.*crash_once\).* because a try has failed: .* code 3", record.getMessage())
+    assert linecache.getline(record.pathname, record.lineno).strip() == "with Executor(cluster) as ex:"
+
+
 def test_a_pool_makes_enough_chunks_for_the_machines_that_may_come(cluster):
     def chunks(pool):
         """Count the copies of the function, since the items of a chunk share one."""
@@ -90,7 +116,8 @@ def test_a_pool_makes_enough_chunks_for_the_machines_that_may_come(cluster):
 def test_an_ended_job_still_shows_its_failed_calls(cluster):
     with Executor(cluster) as ex:
         assert ex.submit(int, "x").exception() and ex.submit(int, "1").result()
-    (job,) = [each for each in cluster.jobs() if each.tasks_failed]
+    job = cluster.jobs()[-1]
+    assert job.tasks_failed == 1
     assert re.search(r"1 of 2 calls failed \(call 1 \(int\) raised ValueError", cluster.job(job.id).why())
 
 

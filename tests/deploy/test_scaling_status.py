@@ -1,8 +1,6 @@
-"""How the autoscaler's status reaches users: in an Executor's warnings, in `status` and in the metrics."""
+"""What the autoscaler's status says, and how it appears in `status` and in the metrics."""
 
 from __future__ import annotations
-
-from typing import Any
 
 import msgspec
 import pytest
@@ -10,12 +8,13 @@ import pytest
 from tasksprint.autoscaling_policy import Allocation, Memory, Phase, Rules
 from tasksprint.cli.jobs.autoscaler_status import show_autoscaler
 from tasksprint.deploy.slurm.commands import Element
-from tasksprint.deploy.slurm.scaling_status import describe
-from tasksprint.executor.runtime.stall_warnings import StallWarnings
+from tasksprint.deploy.slurm.scaling_status import Queue, describe
+from tasksprint.view.placement import gpu_labels
 from tasksprint.view.placement.demand import ClientLoad, Demand
 from tasksprint.view.state.records import Need
 from tasksprint.wire.scaling import AllocationStatus, ScalingStatus
 
+CPU = Need(1, (), 0)
 STATUS = msgspec.to_builtins(
     ScalingStatus(
         5, {"live": 0, "pending": 1, "without_client": 0}, [AllocationStatus("7_0", "gpu", "PENDING", "QOS", 0, 60)],
@@ -24,36 +23,45 @@ STATUS = msgspec.to_builtins(
 )  # fmt: skip
 
 
-def job_status(why: str, error: str = "", *, is_stuck: bool = True) -> dict[str, Any]:
-    rows = [{"task": 1, "code": "no_client", "reason": "waits"}] * is_stuck
-    return {"autoscaler": {"why": why, "error": error}, "unplaceable_tasks": rows, "unplaceable": ["task 1 waits"]}
+def described(queue: Queue, *needs: Need, **unstartable: str) -> ScalingStatus:
+    rules = {"": Rules(0, 5, 60, slots=4), "gpu": Rules(0, 5, 60, slots=4, labels=tuple(gpu_labels.offered(1)))}
+    demand = Demand([(need, 1) for need in needs], [])
+    return describe("lab", rules, dict.fromkeys(rules, Memory()), 0, queue, demand, "", unstartable)
 
 
-def test_an_executor_warns_once_for_each_reason_unless_the_wait_is_short(caplog: pytest.LogCaptureFixture) -> None:
-    warnings = StallWarnings({}, None)
-    for why, stalled_s in (("starting", 1), ("Priority", 7), ("Priority", 12), ("Resources", 17), ("Priority", 22)):
-        warnings.read(job_status(why), stalled_s)
-    assert caplog.messages == ["task 1 waits; Priority", "task 1 waits; Resources"]
+def pending(*reasons: str) -> Queue:
+    return [
+        (Element("7", number, "PENDING", reason), Allocation(f"7_{number}", number, Phase.PENDING))
+        for number, reason in enumerate(reasons)
+    ]
 
 
-def test_an_executor_warns_of_an_error_at_once_even_if_it_has_machines(caplog: pytest.LogCaptureFixture) -> None:
-    warnings = StallWarnings({}, None)
-    for error, is_stuck in (("first", True), ("first", False), ("second", False), ("second", False)):
-        warnings.read(job_status(error, error, is_stuck=is_stuck), 1)
-    assert caplog.messages == ["task 1 waits; first", "the cluster may get fewer machines than it needs: second"]
+def test_waiting_in_the_queue_is_no_problem() -> None:
+    status = described(pending("Priority", "PartitionTimeLimit"), CPU)
+    assert status.queued == "waiting for Slurm job 7_0, which is pending (Priority)"
+    assert not status.problem and not status.fatal
 
 
-def test_an_executor_warns_again_if_a_task_loses_its_machine(caplog: pytest.LogCaptureFixture) -> None:
-    warnings = StallWarnings({}, None)
-    for is_stuck in (True, True, False, True):
-        warnings.read(job_status("", is_stuck=is_stuck), 10)
-    assert caplog.messages == ["task 1 waits"] * 2
+@pytest.mark.parametrize("reason", ["PartitionTimeLimit", "QOSMaxWallDurationPerJobLimit", "AssocMaxCpuPerJobLimit"])
+def test_a_request_that_slurm_never_grants_is_fatal(reason: str) -> None:
+    assert reason in described(pending(reason), CPU).fatal
+    assert not described(pending("QOSMaxJobsPerUserLimit"), CPU).fatal
+
+
+def test_a_kind_that_cannot_start_is_fatal_only_while_no_other_is_needed() -> None:
+    gpu = Need(1, tuple(gpu_labels.offered(1)), 0)
+    verdicts = [described([], *needs, gpu="typo").fatal for needs in ([gpu], [gpu, CPU], [CPU], [])]
+    assert verdicts == ["typo", "", "", ""]
+
+
+def test_a_task_that_fits_no_kind_is_a_problem() -> None:
+    assert described([], Need(64, (), 0)).problem == "no kind of allocation has 64 slots"
 
 
 def test_an_allocation_whose_client_has_joined_is_not_shown_as_pending() -> None:
     queue = [(Element("7", 0, "PENDING", "Priority", 60, 60), Allocation("7_0", 0, Phase.PENDING, clients=("a",)))]
     demand = Demand([], [ClientLoad("a", Need(1, (), 0), 0, False)])
-    status = describe("lab", {"": Rules(0, 5, 60)}, {"": Memory()}, 0, queue, demand, "")
+    status = describe("lab", {"": Rules(0, 5, 60)}, {"": Memory()}, 0, queue, demand, "", {})
     assert (status.allocations[0].state, status.allocations[0].reason, status.why) == ("RUNNING", "", "")
 
 

@@ -305,6 +305,24 @@ def test_an_allocation_that_ends_between_two_rounds_has_not_failed_if_it_joined(
     assert not coordinator.status.error and [call[0] for call in stubs.calls].count("sbatch") == 2
 
 
+@pytest.mark.parametrize(
+    ("state", "has_joined", "is_fatal"), [("FAILED", False, True), ("PREEMPTED", False, False), ("FAILED", True, False)]
+)
+def test_a_failed_start_is_fatal_unless_it_was_bad_luck(stubs: Stubs, state: str, has_joined: bool, is_fatal: bool):
+    stubs.answers, coordinator = {"sbatch": ["7"], "squeue": ["", "", f"7 0 {state} None|1:00|1:00"]}, Coordinator()
+    elastic.settings_for(checked({"max": 1, "slots": 4})).save("lab")
+    if has_joined:  # An earlier autoscaler has left this file.
+        (autoscaler.login_folder("lab") / "joined-").touch()
+
+    async def rounds(slurm: Slurm) -> None:
+        scaler = autoscaler.Autoscaler("lab", slurm, print)
+        for _ in range(2):
+            await scaler.scale(coordinator)
+
+    with_slurm(rounds)
+    assert coordinator.status.problem and bool(coordinator.status.fatal) == is_fatal
+
+
 def test_a_job_runs_this_installation_whatever_its_path_and_directory(tmp_path: Path) -> None:
     (tmp_path / "tasksprint.py").write_text("raise SystemExit(9)")
     command = ["/bin/sh", "-c", f"{batch.this_installation()} --version"]

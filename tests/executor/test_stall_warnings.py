@@ -1,79 +1,81 @@
-"""A call that no machine can run fails on a local cluster, and causes one warning on a remote cluster."""
+"""What an Executor says while its calls do not start: nothing alarming about routine waits, and each cause once."""
 
 from __future__ import annotations
 
-import asyncio
-import json
 import logging
 from typing import Any
 
 import pytest
 
-from tasksprint.executor.runtime import stall_warnings
-from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.executor.runtime.stall_warnings import StallWarnings
 
 NEEDS = "is to run, but no live client has what it needs: 200 slots"
-WHY = [f"task 2 (f) {NEEDS}", "task 3 (f) is to run, but no client is alive"]
-ROWS = [
-    {"task": 2, "code": "no_suitable_client", "reason": NEEDS},
-    {"task": 3, "code": "no_client", "reason": "is to run, but no client is alive"},
-]
-STATUS = {"unplaceable": WHY, "unplaceable_tasks": ROWS}
+UNFIT = {"task": 2, "code": "no_suitable_client", "reason": NEEDS}
+NO_CLIENT = {"task": 1, "code": "no_client", "reason": "is to run, but no client is alive"}  # An internal task.
 CALLS: Any = {2: "call 1 (f)", 3: "call 2 (f)"}
+LONG_S = 60
 
 
-def run_checks(times: int, fail: Any) -> list[str]:
-    """Run the stall check until it has made `times` queries, and return the queries."""
-    asked: list[str] = []
-
-    async def scenario() -> None:
-        enough = asyncio.Event()
-
-        class FakeConnection:
-            query = ClusterConnection.query
-
-            async def answer(self, make: Any) -> bytes:
-                asked.append(make(1).what)
-                if len(asked) == times:
-                    enough.set()
-                return json.dumps(STATUS).encode()
-
-        explaining = asyncio.create_task(stall_warnings.report_stalls(FakeConnection(), "abc", CALLS, fail))  # type: ignore[arg-type]
-        await enough.wait()
-        explaining.cancel()
-
-    asyncio.run(scenario())
-    return asked
+def status(*rows: dict[str, Any], live: int = 0, **autoscaler: str) -> dict[str, Any]:
+    scaling = {"autoscaler": {"counts": {"live": live}, "problem": "", **autoscaler}} if autoscaler else {}
+    return {"unplaceable_tasks": rows, "unplaceable": [f"task {row['task']}" for row in rows], **scaling}
 
 
-def test_each_reason_for_a_stall_is_logged_once(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    monkeypatch.setattr(stall_warnings, "CHECK_S", 0)
-    with caplog.at_level(logging.WARNING, "tasksprint"):
-        assert run_checks(3, None) == ["job:abc"] * 3
-    expected = [f"call 1 (f) {NEEDS}", "call 2 (f) is to run, but no client is alive"]
-    assert sorted(record.getMessage() for record in caplog.records) == expected
+class Script:
+    def __init__(self, *, is_local: bool = False, is_own: bool = False) -> None:
+        self.failed: list[Any] = []
+        fail, fail_all = lambda *what: self.failed.append(what), self.failed.append
+        self.warnings = StallWarnings(CALLS, fail, fail_all, is_local=is_local, is_own=is_own)
+
+    def sees(self, *statuses: dict[str, Any], after_s: float = LONG_S) -> list[Any]:
+        for each in statuses:
+            self.warnings.read(each, after_s)
+        return self.failed
 
 
-def test_a_call_that_no_machine_can_run_fails_on_a_local_cluster(monkeypatch, caplog) -> None:
+def test_each_cause_is_logged_once_while_it_lasts_and_in_terms_of_calls(caplog) -> None:
+    later = status({**UNFIT, "task": 3}, {**NO_CLIENT, "task": 3})
+    Script().sees(status(UNFIT, NO_CLIENT), later, status(), status(UNFIT))
+    assert caplog.messages == [f"call 1 (f) {NEEDS}", f"call 1 (f) {NO_CLIENT['reason']}", f"call 1 (f) {NEEDS}"]
+
+
+def test_a_call_that_no_machine_can_run_fails_on_a_local_cluster(caplog) -> None:
     """A call does not fail merely because the only client is restarting."""
-    monkeypatch.setattr(stall_warnings, "CHECK_S", 0)
-    failed: list[tuple[Any, str]] = []
-    run_checks(3, lambda call, why: failed.append((call, why)))
-    assert failed == [("call 1 (f)", NEEDS)]
+    assert Script(is_local=True).sees(status(UNFIT, NO_CLIENT), after_s=1) == [("call 1 (f)", NEEDS)]
     assert not caplog.records
 
 
-@pytest.mark.parametrize(("fail", "expected"), [(None, ["call 1 (f) first", "call 1 (f) second"]), (print, [])])
-def test_each_death_of_a_remote_client_causes_one_warning(caplog, fail, expected) -> None:
-    warnings = stall_warnings.StallWarnings(CALLS, fail)
-    for reason in ("first", "first", "second"):
-        rows = [{"task": task, "code": "client_died", "reason": reason} for task in (1, 2, 3)]
-        warnings.read({"restarted_tasks": rows}, 1)
-    assert caplog.messages == expected
+def test_waiting_for_an_autoscaler_is_worth_one_neutral_line(caplog) -> None:
+    caplog.set_level(logging.INFO, "tasksprint")
+    script, draining = Script(), {**UNFIT, "code": "draining"}
+    script.sees(status(NO_CLIENT, queued="soon"), status(UNFIT, queued=""), after_s=1)
+    script.sees(*(status(NO_CLIENT, UNFIT, queued=text) for text in ("Priority", "Resources")))
+    script.sees(status(draining, live=1, queued=""), status(NO_CLIENT))  # A new leader has no report yet.
+    assert caplog.record_tuples == [("tasksprint", logging.INFO, "Priority")]
 
 
-def test_an_outage_behind_a_tunnel_does_not_promise_the_grace_time(caplog) -> None:
-    stall_warnings.StallWarnings(CALLS, None).warn_of_outage(["127.0.0.1:7101"])
-    assert "tunnel at 127.0.0.1:7101" in caplog.text and "`name`" in caplog.text and "grace_s" not in caplog.text
+def test_an_autoscaler_that_adds_no_suitable_machine_causes_a_warning(caplog) -> None:
+    Script().sees(status(UNFIT, live=1, queued=""))
+    assert caplog.messages == [f"call 1 (f) {NEEDS}"]
+
+
+def test_each_problem_of_the_autoscaler_causes_one_warning_at_once(caplog) -> None:
+    troubled = [status(NO_CLIENT, problem="first", fatal="first"), status(problem="first"), status(problem="second")]
+    assert not Script().sees(*troubled, after_s=1)
+    assert [text.rpartition(": ")[2] for text in caplog.messages] == ["first", "second"]
+
+
+def test_calls_fail_without_a_warning_if_the_scripts_own_cluster_cannot_start_their_machine(caplog) -> None:
+    hopeless = {"problem": "typo", "fatal": "typo"}
+    assert not Script(is_own=True).sees(status(NO_CLIENT, **hopeless), after_s=1)
+    assert Script(is_own=True).sees(status(NO_CLIENT, **hopeless)) == ["the cluster cannot start a machine: typo"]
+    ((call, reason),) = Script(is_own=True).sees(status(UNFIT, live=1, **hopeless))
+    assert call == "call 1 (f)" and reason.endswith("typo") and not caplog.records
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+def test_an_outage_behind_a_tunnel_does_not_promise_the_grace_time(caplog, is_own) -> None:
+    script = Script(is_own=is_own)
+    for _ in range(2):
+        script.warnings.warn_of_outage(["127.0.0.1:7101"])
+    assert caplog.text.count("tunnel at 127.0.0.1:7101") == (not is_own) and "grace_s" not in caplog.text

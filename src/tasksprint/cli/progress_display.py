@@ -43,7 +43,11 @@ class ProgressDisplay(ABC):
 
 def hint(report: dict[str, Any]) -> str:
     """Return a one-line reason why the job in a status report is stalled, or "" if its tasks are merely slow."""
-    waiting = report.get("unplaceable") or []
+    waiting, autoscaler = report.get("unplaceable") or [], report.get("autoscaler", {})
+    if waiting and (reason := autoscaler.get("problem") or autoscaler.get("queued")):
+        return str(reason)
+    if "queued" in autoscaler and all(row["code"] == "no_client" for row in report["unplaceable_tasks"]):
+        waiting = []  # The autoscaler is about to submit a machine.
     if waiting:
         more = f" (and {len(waiting) - 1} more kinds of task)" if len(waiting) > 1 else ""
         return f"{waiting[0]}{more}"

@@ -27,7 +27,7 @@ from tasksprint.executor.runtime.call_runner import CallRunner
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.named_calls import NamedCalls
 from tasksprint.executor.runtime.open_calls import OpenCalls
-from tasksprint.executor.runtime.stall_warnings import report_stalls
+from tasksprint.executor.runtime.stall_warnings import StallWarnings, report_stalls
 from tasksprint.executor.runtime.stored_data import StoredData
 from tasksprint.executor.runtime.thread import SessionThread
 from tasksprint.executor.settings import ExecutorSettings
@@ -186,8 +186,9 @@ class Session:
                 self.open_calls.numbers, self.data.numbers = itertools.count(first), itertools.count(first)
                 self.residents.find_earlier()
             self.named.adopt_running()
-            fail = runner.fail_same_options if job.is_local else None
-            stalls = report_stalls(cluster.connection, job.calls.job_id, runner.by_task, fail)
+            job.calls.on_restart = runner.on_restart
+            kind = {"is_local": job.is_local, "is_own": job.settings.on_own_cluster}
+            stalls = report_stalls(job, StallWarnings(runner.by_task, runner.fail_same_options, self._break, **kind))
             self._shutdown_task = asyncio.create_task(self._shut_down())
             tasks += [self._shutdown_task, asyncio.create_task(self._receive_ends()), asyncio.create_task(stalls)]
             self.opened.set_result(None)

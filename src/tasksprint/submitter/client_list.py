@@ -20,8 +20,7 @@ class ClientList:
     def __init__(self, query: Callable[[queries.Query], Awaitable[Any]]) -> None:
         self._query = query
         self._rows: dict[str, dict[str, Any]] = {}
-        self.is_autoscaled = False
-        self.spare_slots = 0  # The slots that the cluster's autoscaler would add at once if there were tasks for them.
+        self.autoscaler: dict[str, Any] = {}  # The status of the cluster's autoscaler, if it has one.
         self._asking = asyncio.Lock()
         self._sent = self._answered = 0  # The numbers of the latest query, and of the one that `_rows` comes from.
         self._asked_s = -math.inf
@@ -39,8 +38,7 @@ class ClientList:
                 self._sent += 1
                 status = await self._query(queries.ClusterStatus())
                 self._rows = {row["client"]: row for row in status["clients"]}
-                self.is_autoscaled = bool(status.get("autoscaler"))
-                self.spare_slots = status.get("autoscaler", {}).get("spare_slots", 0)
+                self.autoscaler = status.get("autoscaler", {})
                 self._answered, self._asked_s = self._sent, now_s
         return self._rows
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import Any
@@ -37,7 +37,7 @@ from tasksprint.view.state.records import (
     Task,
 )
 from tasksprint.view.tasks import time_limits, vote_status, vote_tally
-from tasksprint.view.vocabulary import DEATH_CAUSES, Obstacle, call_label
+from tasksprint.view.vocabulary import DEATH_CAUSES, DIED, EXPIRED, Obstacle, call_label
 
 PAUSES_SHOWN = 3  # The maximum number of paused clients (in backoff after failures) that one explanation lists.
 NEEDS_SHOWN = 20  # The maximum number of resource requirements that are listed because no client meets them.
@@ -279,7 +279,7 @@ def restarted(job: JobState) -> list[int]:
 
 def restarted_row(job: JobState, number: int) -> dict[str, object]:
     task = job.tasks[number]
-    code = "time_limit" if number in job.cut_off else "client_died"
+    code = EXPIRED if number in job.cut_off else DIED
     return {"task": number, "name": task.spec.name, "code": code, "reason": restart_text(job, task)}
 
 
@@ -316,13 +316,12 @@ def idle(job: JobState) -> str:
     return "every task has ended, every event is answered and no timer is set: the scheduler has not called finish"
 
 
-def needs(task: Task) -> str:
-    spec = task.spec
-    cores = f"{spec.cores} slots" if spec.cores > 1 else "a slot" if spec.cores else "no slot"
-    chosen, count = sorted(set(gpu_labels.others(spec.labels))), gpu_labels.wanted(spec.labels)
-    labels = f" and the labels {', '.join(chosen)}" if chosen else ""
-    labels += f" and {count} GPU{'s' * (count > 1)}" if count else ""
-    return cores + (f" and {spec.memory / MIB:.0f} MiB of memory" if spec.memory else "") + labels
+def needs(slots: int, labels: Sequence[str], memory: int) -> str:
+    cores = f"{slots} slots" if slots > 1 else "a slot" if slots else "no slot"
+    chosen, count = sorted(set(gpu_labels.others(labels))), gpu_labels.wanted(labels)
+    text = f" and the labels {', '.join(chosen)}" if chosen else ""
+    text += f" and {count} GPU{'s' * (count > 1)}" if count else ""
+    return cores + (f" and {memory / MIB:.0f} MiB of memory" if memory else "") + text
 
 
 def lacking(state: ClusterState, task: Task) -> str:
@@ -487,7 +486,8 @@ def obstacle(state: ClusterState, job: JobState, task: Task) -> tuple[Obstacle, 
             )
         if task.spec.cores and not any(state.clients[client_id].slots for client_id in state.live_clients):
             return Obstacle.NO_CLIENT, "no client with slots is alive"
-        return Obstacle.NO_SUITABLE_CLIENT, f"no live client has what it needs: {needs(task)}{lacking(state, task)}"
+        needed = needs(task.spec.cores, task.spec.labels, task.spec.memory)
+        return Obstacle.NO_SUITABLE_CLIENT, f"no live client has what it needs: {needed}{lacking(state, task)}"
     if time_limits.is_refused_by_all(state, job, task):
         return Obstacle.TIME_LIMIT, "it waits for a new allocation, because the present ones end too soon for it"
     if task_queues.held_back(job):

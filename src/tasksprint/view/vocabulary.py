@@ -15,6 +15,21 @@ CALLER_GONE = "its caller has gone"
 DEATH_CAUSES = "the likely causes are the time limit of a batch job and a lack of memory"
 # The name of the tasks that carry the calls which running calls make to actors. Placement depends on it.
 MAIL = "actor mail"
+TIME_REMEDY = "request a longer time limit, or let it save checkpoints"  # This is part of the replicated state too.
+# The causes of a restart in which the client has ended: at its time limit, on request, or without notice.
+EXPIRED, LEFT, DIED = "time_limit", "client_left", "client_died"
+
+
+class Restart(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """Why a task starts again."""
+
+    index: int  # The log entry.
+    task: int
+    cause: str  # EXPIRED, LEFT, DIED, or the kind of a failed try.
+    detail: str = ""  # The error of a failed try.
+    left: int = 0  # How many more times the cause may strike before the task fails, or 0 if that is not counted.
+    client: str = ""
+    address: str = ""
 
 
 class ActorState(StrEnum):

@@ -16,6 +16,7 @@ from tasksprint.limits import CLIENT_TIMEOUT_MS, CORES_MAX, RUNNING_MAX
 from tasksprint.paxos.messages import AnyMessage
 from tasksprint.view.client_changes import AnyChange
 from tasksprint.view.operations import AnyReport, Held, JobSpec, Running
+from tasksprint.view.vocabulary import Restart
 from tasksprint.wire import queries
 from tasksprint.wire.fetch_messages import Announcement as Announcement
 from tasksprint.wire.fetch_messages import Fetch as Fetch
@@ -481,6 +482,7 @@ class CallsEnded(WireMessage, tag="calls_ended", frozen=True, gc=False):
     # The number of the job's newest event at a moment when the batch `number` had already been applied.
     latest: int = 0
     is_recalling: bool = False  # Whether clients have yet to say if they give back tasks that the caller withdraws.
+    restarts: list[Restart] = []  # Those since the last message. The first on a connection repeats earlier ones.
 
 
 class UploadRequest(WireMessage, tag="calls_wanted", frozen=True, gc=False):

@@ -34,6 +34,11 @@ class ScalingStatus(Struct, frozen=True):
     why: Sentence = ""  # Why the cluster has fewer machines than its tasks need, including `error`, or "".
     error: Sentence = ""  # The latest error, until the action that failed has succeeded.
     spare_slots: Count = 0  # The slots that the autoscaler would request at once if there were tasks for them.
+    queued: Sentence = ""  # Which allocation is on its way, as a neutral line for a user who waits, or "".
+    problem: Sentence = ""  # The part of `why` that is not routine, or "".
+    fatal: Sentence = ""  # Why none of the waiting tasks can be expected to get a new machine, or "".
+    # For each client whose allocation has recently ended, the allocation's id and the batch system's state for it.
+    ended: Annotated[dict[Text, tuple[Text, Text]], Meta(max_length=ALLOCATIONS_LISTED)] = {}
 
 
 class ReportScaling(WireMessage, tag="scaling", frozen=True):

@@ -1,5 +1,6 @@
 """What happens to calls, maps, checkpoints and streams when they take long, or a node, client or leader dies."""
 
+import logging.handlers
 import random
 import time
 from itertools import islice
@@ -28,7 +29,11 @@ def draw():
 
 def test_a_call_runs_again_when_its_machine_dies(simulate):
     def script(ex):
+        logging.getLogger("tasksprint").addHandler(handler := logging.handlers.BufferingHandler(9))
         assert ex.submit(lambda: event("started") or 1).result() == 1
+        ex.shutdown()
+        (record,) = handler.buffer
+        assert "restarts, because the client on" in record.getMessage() and "2 more machines" in record.getMessage()
 
     assert simulate(script, {"started": crash("started")}) == ["started", "started"]
 

@@ -44,6 +44,7 @@ from tasksprint.view.operations import (
     unpack_calls,
 )
 from tasksprint.view.results import result_cache
+from tasksprint.view.tasks import restarts
 from tasksprint.wire import messages as wire
 
 # The time from a caller's disconnect to the end of its job. It is scaled in proportion to the election timeout, since a
@@ -80,6 +81,7 @@ class Caller:
     heard: int = 0
     acked: int = 0  # The number of the caller's last batch of decisions that was acknowledged.
     is_recalling: bool = False  # What the last message told the caller (see `wire.CallsEnded`).
+    restarts_index: int = 0  # The log entry up to which the caller has been sent the restarts of its tasks.
     last_received_ms: int = 0  # The cluster time of the caller's last message.
     # For each task that waits for an upload from the caller, the attempt for which the upload was requested.
     asked: dict[int, int] = field(default_factory=dict)
@@ -186,8 +188,10 @@ class Callers:
             self._send_ends(caller, state, number, [])
 
     def _send_ends(self, caller: Caller, job: JobState, batch: int, ends: list[wire.CallEnd]) -> None:
-        caller.acked, caller.is_recalling = batch, withdrawals.is_recalling(self._core.machine.world, job)
-        message = wire.CallsEnded(job.number, batch, caller.sent, ends, job.last_event, caller.is_recalling)
+        world = self._core.machine.world
+        caller.acked, caller.is_recalling = batch, withdrawals.is_recalling(world, job)
+        again, caller.restarts_index = restarts.since(world, job, caller.restarts_index), world.index
+        message = wire.CallsEnded(job.number, batch, caller.sent, ends, job.last_event, caller.is_recalling, again)
         self._send(caller.link, message)
 
     # --- Messages to the caller ---

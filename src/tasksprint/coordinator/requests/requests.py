@@ -559,6 +559,6 @@ def _job_answer(machine: Machine, job: JobState, query: queries.JobQuery, progre
             return asdict(explain_job(machine, job, progress))
         case queries.Explain():
             return asdict(explain_task(machine, job, query.task, progress))
-    scaling = progress.autoscaler
-    autoscaler = {} if scaling is None else {"autoscaler": {"why": scaling.why, "error": scaling.error}}
+    scaling, shown = progress.autoscaler, ("counts", "why", "error", "queued", "problem", "fatal")
+    autoscaler = {} if scaling is None else {"autoscaler": {name: getattr(scaling, name) for name in shown}}
     return {**machine.status_job(job), **progress.calls(job.number), "running": progress.rows(job), **autoscaler}

@@ -4,6 +4,7 @@ It runs inside the `tasksprint host` process on Slurm's login machine, and uses 
 
 - `scaling.json` has the settings (see `settings`).
 - `submitting` exists while the outcome of a submission is unknown.
+- `joined-KIND` exists once a client of that kind of allocation has joined.
 - `stop` is created by `tasksprint down`, possibly on another login machine.
 """
 
@@ -13,6 +14,7 @@ import asyncio
 import math
 import time
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -25,8 +27,10 @@ from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.slurm import batch, commands, heartbeat, scaling_status
 from tasksprint.deploy.slurm.batch import BatchOptions
 from tasksprint.deploy.slurm.commands import Element, Slurm
+from tasksprint.deploy.slurm.endings import Endings
 from tasksprint.deploy.slurm.heartbeat import login_folder
 from tasksprint.deploy.slurm.settings import job_name, list_elements, load_settings
+from tasksprint.limits import AUTOSCALER_ROUND_S
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.units import counted
@@ -35,12 +39,13 @@ from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
 
 # The bounds on the pause between two rounds that run `squeue`, which is otherwise a quarter of the idle timeout.
-ROUND_MIN_S, ROUND_MAX_S = 5.0, 10.0
+ROUND_MIN_S, ROUND_MAX_S = 5.0, AUTOSCALER_ROUND_S
 # While there are neither tasks nor allocations, the coordinator is asked often, so that the first task does not wait
 # for a round, and Slurm is asked rarely.
 QUIET_ROUND_S, QUIET_S = 1.0, 120.0
 STOP_POLL_S = 0.2
 START_POLL_S = 0.5  # How often the directories of the allocations without a client are checked between rounds.
+BAD_LUCK = ("PREEMPTED", "NODE_FAIL", "BOOT_FAIL")  # The final states of a job that are not the fault of its options.
 PHASES = {"PENDING": Phase.PENDING, "CONFIGURING": Phase.PENDING, "COMPLETING": Phase.ENDING}
 
 
@@ -82,6 +87,8 @@ class Autoscaler:
         self._quiet_until_s = self._next_check_s = 0.0
         # The errors that have not been resolved yet, latest last, by the action that has failed and the kind's name.
         self._errors: dict[tuple[str, str], str] = {}
+        self._unstartable: dict[str, str] = {}  # The error of each kind that has only ever failed to start.
+        self._endings = Endings()
         self._last_message = ""
         # The reasons that Slurm last gave for why jobs are pending. Only new reasons are logged.
         self._reasons: set[str] = set()
@@ -145,7 +152,8 @@ class Autoscaler:
     async def _publish(self, connection: ClusterConnection, demand: Demand) -> None:
         error = next(reversed(self._errors.values()), "")
         state = (self._rules, self._memories, time.monotonic(), self._queue, demand)
-        status = scaling_status.describe(self._cluster, *state, error)
+        status = scaling_status.describe(self._cluster, *state, error, self._unstartable)
+        status = replace(status, ended=self._endings.by_client())
         clients = [] if error else autoscaling_policy.replaceable(self._memories, [one for _, one in self._queue])
         await connection.answer(lambda request: wire.ReportScaling(request, status, clients))
 
@@ -157,14 +165,16 @@ class Autoscaler:
         now_s = time.monotonic()
         if not has_work and now_s < self._quiet_until_s:
             return
-        elements = await list_elements(self._slurm, self._cluster, self._settings.clusters)
+        listing = partial(list_elements, self._slurm, self._cluster, self._settings.clusters)
+        elements = await listing()
         self._quiet_until_s = 0 if has_work or elements else now_s + QUIET_S
         reasons = {element.reason for element in elements if element.state == "PENDING"} - {"None"}
         for reason in sorted(reasons - self._reasons):
             self._log(f"allocations are waiting in Slurm's queue (reason: {reason})")
         self._reasons = reasons
-        self._queue = [(element, self._allocation(element)) for element in elements]
-        before = {kind: self._with_joins(memory) for kind, memory in self._memories.items()}
+        earlier, self._queue = self._queue, [(element, self._allocation(element)) for element in elements]
+        await self._endings.update(earlier, self._queue, partial(listing, "--states=all"))
+        before = {kind: self._with_joins(kind, memory) for kind, memory in self._memories.items()}
         queue = [one for _, one in self._queue]
         self._memories, plans = autoscaling_policy.decide_for_kinds(self._rules, before, now_s, queue, demand)
         for kind, plan in plans.items():
@@ -200,19 +210,31 @@ class Autoscaler:
             kind=kind, is_suspended=phase is Phase.RUNNING and element.state != "RUNNING",
         )  # fmt: skip
 
-    def _with_joins(self, memory: Memory) -> Memory:
+    def _with_joins(self, kind: str, memory: Memory) -> Memory:
         """Record the clients that have joined, including those that have left again since the last round."""
         joined = [number for number in memory.unproven if batch.joined_file(self._cluster, number).exists()]
+        if joined or any(one.kind == kind and one.clients for _, one in self._queue):
+            with suppress(OSError):  # A full disk must not stop the round.
+                self._joined_file(kind).touch()
         return autoscaling_policy.after_joins(memory, joined)
+
+    def _joined_file(self, kind: str) -> Path:
+        return login_folder(self._cluster) / f"joined-{kind}"
 
     def _check_starts(self, kind: str, before: Memory) -> None:
         """Record an error if an allocation has ended before its client joined, until a later one has joined."""
         memory = self._memories[kind]
         if memory.failed_starts > before.failed_starts:
-            log = batch.log_summary(batch.machine_log(self._cluster, min(before.unproven - memory.unproven)))
+            number = min(before.unproven - memory.unproven)
+            # The logs of a script's cluster are deleted with it, so it is no use to name them.
+            describe = batch.last_line if self._settings.is_temporary else batch.log_summary
+            log = describe(batch.machine_log(self._cluster, number))
             self._fail("start", kind, f"an allocation ended before its client joined: {log}", self._retry_text(kind))
+            if not self._joined_file(kind).exists() and self._endings.states.get(number) not in BAD_LUCK:
+                self._unstartable[kind] = self._errors["start", kind]
         elif not memory.failed_starts:
             self._errors.pop(("start", kind), None)
+            self._unstartable.pop(kind, None)
 
     async def _submit(self, kind: str, numbers: list[int]) -> None:
         cluster, options = self._cluster, self._settings.kinds[kind].options

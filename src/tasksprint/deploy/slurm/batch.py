@@ -196,6 +196,8 @@ def last_line(path: Path) -> str:
     with suppress(OSError), open(path, "rb") as log:
         log.seek(max(0, path.stat().st_size - LOG_END_BYTES))
         text = log.read().decode(errors="replace")
+    # Slurm's notice that it has cancelled the job would hide what the job was doing.
+    text = re.sub(r"\n.*\*\*\* (JOB|STEP) \S+ ON \S+ CANCELLED AT \S+ \*\*\*", "", text)
     before, marker, failure = text.strip().rpartition(shell_lines.SETUP_FAILED)
     if not marker or "\n" in failure:
         return text.strip().rpartition("\n")[2].removeprefix("tasksprint: ") or "its log is empty"

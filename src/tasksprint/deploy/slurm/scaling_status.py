@@ -1,40 +1,53 @@
 """Describes an autoscaler's allocations for the cluster's users, and says why there are not more of them.
 
-The sentences contain no counts or times, because an Executor repeats its warning whenever they change.
+A `problem` contains no counts or times, because an Executor repeats its warning whenever that changes.
 """
 
 from __future__ import annotations
 
 import math
+import re
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
-from tasksprint.autoscaling_policy import PENDING_MAX, Allocation, Memory, Phase, Rules, unserved
+from tasksprint.autoscaling_policy import PENDING_MAX, Allocation, Memory, Phase, Rules, kinds_in_demand, unserved
 from tasksprint.deploy.slurm import batch
 from tasksprint.deploy.slurm.commands import Element
 from tasksprint.limits import NAME_CHARS
 from tasksprint.names import plain
 from tasksprint.view.placement.demand import Demand
+from tasksprint.view.status import needs
 from tasksprint.wire.scaling import ALLOCATIONS_LISTED, SENTENCE_CHARS, AllocationStatus, ScalingStatus
 
 STARTING_S = 30.0  # An allocation that has had no client for longer is described with the end of its log.
+# The reasons for which a job stays pending until somebody changes the request or Slurm's configuration
+# (https://slurm.schedmd.com/job_reason_codes.html). PartitionNodeLimit may only mean that hosts are down.
+NEVER_STARTS = re.compile(
+    r"Partition(Config|TimeLimit)|BadConstraints|MaxMemPerLimit|DependencyNeverSatisfied|(Account|QOS)NotAllowed"
+    r"|(Assoc|QOS)Max\w+Per(Job|Node)(Limit)?|QOSMin\w+"
+)
 Queue = Sequence[tuple[Element, Allocation]]
 
 
 def describe(
     cluster: str, rules: Mapping[str, Rules], memories: Mapping[str, Memory], now_s: float, queue: Queue,
-    demand: Demand, error: str,
+    demand: Demand, error: str, unstartable: Mapping[str, str],
 ) -> ScalingStatus:  # fmt: skip
-    """Return the status after a round. `rules` and `memories` have an entry for each kind of allocation."""
+    """Return the status after a round. `rules` and `memories` have an entry for each kind of allocation.
+
+    `unstartable` has the error of each kind whose allocations have failed without a client ever joining.
+    """
     live = {client.id for client in demand.clients}
     rows = [_row(element, one, len(live.intersection(one.clients))) for element, one in queue]
     groups = [_group(one, row) for (_, one), row in zip(queue, rows, strict=True)]
     absent = [pair for pair, group in zip(queue, groups, strict=True) if group == "without_client"]
     pending = [pair for pair, group in zip(queue, groups, strict=True) if group == "pending"]
     in_use = Counter(row.kind for row in rows if row.clients)
-    reasons = [*(_waiting(kind, pending) for kind in rules), _without_client(cluster, memories, now_s, absent), error]
-    if unserved(rules, memories, demand):
-        reasons.append("the autoscaler has no kind of allocation that fits some of the tasks")
+    hopeless = {kind: _why_hopeless(kind, queue, unstartable) for kind in kinds_in_demand(rules, memories, demand)}
+    lacking = [needs(need.slots, need.labels, need.memory) for need in unserved(rules, memories, demand)]
+    unfit = [f"no kind of allocation has {text}" for text in lacking[:1]]
+    starting = _without_client(cluster, memories, now_s, absent)
+    reasons = [*(_waiting(kind, pending) for kind in rules), starting, error, *unfit]
     if not any(reasons) and demand.tasks and any(in_use[kind] >= rules[kind].maximum for kind in rules):
         reasons.append("the autoscaler has reached its maximum")
     slots = rules[""].slots or max((offer.slots for offer in memories[""].offers), default=0)
@@ -42,10 +55,29 @@ def describe(
         maximum=sum(one.maximum for one in rules.values()),
         counts={group: groups.count(group) for group in ("live", "pending", "without_client")},
         allocations=sorted(rows, key=lambda row: bool(row.clients))[:ALLOCATIONS_LISTED],
-        why=plain("; ".join(filter(None, reasons)))[:SENTENCE_CHARS],
-        error=plain(error)[:SENTENCE_CHARS],
+        why=_sentence(reasons),
+        error=_sentence([error]),
         spare_slots=max(0, min(PENDING_MAX, rules[""].maximum - in_use[""])) * rules[""].hosts * slots,
+        queued=_sentence([_coming(one) for one in rows if not one.clients][:1]),
+        problem=_sentence([error, *hopeless.values(), *unfit]),
+        fatal=_sentence(hopeless.values()) if all(hopeless.values()) else "",
     )
+
+
+def _sentence(parts: Iterable[str]) -> str:
+    return plain("; ".join(dict.fromkeys(filter(None, parts))))[:SENTENCE_CHARS]
+
+
+def _coming(row: AllocationStatus) -> str:
+    return f"waiting for Slurm job {row.id}, which is {row.state.lower()}" + (row.reason and f" ({row.reason})")
+
+
+def _why_hopeless(kind: str, queue: Queue, unstartable: Mapping[str, str]) -> str:
+    """Return why no allocation of this kind can be expected to start, or ""."""
+    own = [element for element, one in queue if one.kind == kind and one.phase is not Phase.ENDING]
+    if own and all(element.state == "PENDING" and NEVER_STARTS.fullmatch(element.reason) for element in own):
+        return f"Slurm cannot grant the request ({own[0].reason}): change its `time`, its size or its partition"
+    return "" if own else unstartable.get(kind, "")
 
 
 def _row(element: Element, one: Allocation, clients: int) -> AllocationStatus:

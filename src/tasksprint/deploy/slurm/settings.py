@@ -80,9 +80,9 @@ def job_selections(cluster: str, clusters: tuple[str, ...]) -> list[list[str]]:
     return [[*commands.cluster_options(name), f"--name={job_name(cluster)}"] for name in clusters or ("",)]
 
 
-async def list_elements(slurm: Slurm, cluster: str, clusters: tuple[str, ...]) -> list[Element]:
+async def list_elements(slurm: Slurm, cluster: str, clusters: tuple[str, ...], *filters: str) -> list[Element]:
     """Return the Slurm jobs of the TaskSprint cluster `cluster`, searching the Slurm clusters named in `clusters`."""
     found: dict[str, Element] = {}
     for selection in job_selections(cluster, clusters):
-        found |= {element.id: element for element in await slurm.find(*selection)}
+        found |= {element.id: element for element in await slurm.find(*selection, *filters)}
     return list(found.values())

@@ -17,6 +17,7 @@ STALL_S = 1.0
 # On a local cluster, an actor or stream that is needed and has no slot fails once those that hold the slots have been
 # idle for this long. Its caller is then most likely waiting for it.
 DEADLOCK_S = 10.0
+WITHOUT_MACHINE = (ActorState.NO_CLIENT, ActorState.UNPLACEABLE, ActorState.WAITING)
 
 
 class Watcher:
@@ -68,9 +69,10 @@ class Watcher:
         if any(row["state"] in (ActorState.BUSY, ActorState.RECOVERING) for row in rows.values()):
             self._busy_s = now_s
         for each in due:
-            if each.error is None and each.number in rows:
-                each.on_report(rows[each.number], now_s - self._oldest[each][1])
-                self._handle(each, rows[each.number])
+            if each.error is None and (row := rows.get(each.number)):
+                each.on_report(row, waited_s := now_s - self._oldest[each][1])
+                if not (row["state"] in WITHOUT_MACHINE and await self._job.awaits_machine(waited_s)):
+                    self._handle(each, row)
         for number in sorted(self.orphans):
             if number not in rows or rows[number]["stream"] or not rows[number]["steps"]:
                 self.orphans.remove(number)

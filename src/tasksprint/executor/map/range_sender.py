@@ -35,6 +35,7 @@ from tasksprint.executor.map.range_calls import ItemsCall
 from tasksprint.executor.runtime.call_runner import CallRunner
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.open_calls import OpenCalls
+from tasksprint.view.vocabulary import Restart, split_failure
 
 # The number of `map` tasks per worker that may be in flight, on a local and on a remote cluster.
 LOCAL_WINDOW, REMOTE_WINDOW = 3, 6
@@ -391,6 +392,8 @@ class RangeSender:
         again, rest = self._distribute(call, found), call.items[len(found) :]
         if rest and range_calls.apply_crash(rest[0], error):
             self._announce([rest.pop(0)])
+        elif rest:
+            self._job.restarts.add(rest[0], Restart(0, call.task, *split_failure(error)))
         self._close_task(call, again + rest)
 
 

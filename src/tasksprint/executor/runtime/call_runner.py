@@ -21,7 +21,7 @@ from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.executor.runtime.result_copies import fetch_copy
 from tasksprint.submitter.caller_job import End
 from tasksprint.view.operations import WITHDRAWN, StartTask
-from tasksprint.view.vocabulary import split_failure
+from tasksprint.view.vocabulary import Restart, split_failure
 from tasksprint.wire.results import Piece
 from tasksprint.worker.pickling import blobs
 
@@ -136,6 +136,11 @@ class CallRunner:
             self._on_call_end(call, End(call.task, "killed", {}, "", 0, ""))
         elif call.task:
             self._job.calls.kill(call.task)
+
+    def on_restart(self, restart: Restart) -> None:
+        if (call := self.by_task.get(restart.task)) is not None:
+            items = getattr(call, "items", None) or [call]  # One task may run several calls of a `map`.
+            self._job.restarts.add(items[0], restart, len(items))
 
     # --- Tasks that have ended ---
 

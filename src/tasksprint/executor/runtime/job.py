@@ -12,9 +12,10 @@ from concurrent.futures import Future
 from tasksprint.executor.runtime.backends import NODE, Backend, OpenBackend
 from tasksprint.executor.runtime.log_poller import LogPoller
 from tasksprint.executor.runtime.output_relay import OutputRelay
+from tasksprint.executor.runtime.restart_warnings import RestartWarnings
 from tasksprint.executor.runtime.thread import SessionThread
 from tasksprint.executor.settings import ExecutorSettings
-from tasksprint.limits import NAME_CHARS
+from tasksprint.limits import AUTOSCALER_REACTS_S, NAME_CHARS
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.client_list import ClientList
 from tasksprint.submitter.errors import ClusterError
@@ -41,6 +42,7 @@ class ExecutorJob:
         # The session's thread, after `open`:
         self.calls: CallerJob
         self.clients: ClientList
+        self.restarts: RestartWarnings
         self._output: OutputRelay
         self._handlers: dict[int, Callable[[End], None]] = {}  # What to call at the end of each task.
 
@@ -53,10 +55,12 @@ class ExecutorJob:
         self.calls.parent_folder, self.first_task = cluster.folder, self.calls.next_task
         self.calls.is_temporary = self.backend.is_temporary
         self.clients = ClientList(self.calls.query)
+        self.restarts = RestartWarnings(self.thread, self.clients)
         self._output = OutputRelay(self.thread, self.log_poller, self._on_task_end, shows_all=settings.on_own_cluster)
 
     async def close(self) -> None:
         try:
+            self.restarts.report()
             await self._output.close()
         finally:
             await self.calls.close()
@@ -67,8 +71,8 @@ class ExecutorJob:
     async def count_slots(self) -> None:
         # Include what an autoscaler can add. It sees only the calls that were sent, and `map` sends a few per worker.
         live = sum(row["slots"] for row in (await self.clients.get()).values())
-        self.workers = live + self.clients.spare_slots or 1
-        self.may_grow = not live or self.clients.is_autoscaled or self.settings.on_own_cluster
+        self.workers = live + self.clients.autoscaler.get("spare_slots", 0) or 1
+        self.may_grow = not live or bool(self.clients.autoscaler) or self.settings.on_own_cluster
 
     async def follow_slots(self, is_busy: Callable[[], bool]) -> None:
         while True:
@@ -80,7 +84,20 @@ class ExecutorJob:
     def log_poller(self, what: str, take: Callable[[bytes], int]) -> LogPoller:
         return LogPoller(self.clients, self.cluster.result().connection.identity, self.calls.job_id, what, take)
 
+    async def awaits_machine(self, waited_s: float) -> bool:
+        """Return whether a wait for a machine is routine, or is reported by `stall_warnings`. Raises ClusterError."""
+        if self.is_local:
+            return False
+        has_slots = any(row["slots"] for row in (await self.clients.get()).values())
+        if autoscaler := self.clients.autoscaler:
+            return waited_s < AUTOSCALER_REACTS_S or bool(autoscaler.get("queued") or autoscaler.get("problem"))
+        return self.settings.on_own_cluster and not has_slots
+
     # --- Tasks ---
+
+    @property
+    def unfinished(self) -> int:
+        return len(self._handlers)
 
     def start(
         self, task: StartTask, on_end: Callable[[End], None], prints: bool | None = None, name: object = None

@@ -1,4 +1,7 @@
-"""Warns the user about calls that are stuck because of missing machines, or because other jobs use up their limit."""
+"""Tells the user why calls are not starting, and fails those that never can.
+
+On a cluster that gets its machines on demand, waiting for one is routine, and worth one neutral line in all.
+"""
 
 from __future__ import annotations
 
@@ -8,112 +11,122 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from tasksprint.executor.futures import Call
-from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.executor.runtime.job import ExecutorJob
+from tasksprint.limits import AUTOSCALER_REACTS_S
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
+from tasksprint.user_warnings import tell_user
 from tasksprint.view.vocabulary import MAIL, Obstacle
 from tasksprint.wire import queries
 
 # The time without progress after which the cluster is asked for the reason. The delay doubles after each query, from
-# CHECK_S up to CHECK_MAX_S.
-CHECK_S, CHECK_MAX_S = 1.0, 30.0
-# With an autoscaler, it is normal to wait this long for a machine. It is also the longest delay, as the reason changes.
-AUTOSCALED_S = 5.0
+# CHECK_S up to CHECK_MAX_S, or up to GROWING_MAX_S if machines come and go.
+CHECK_S, CHECK_MAX_S, GROWING_MAX_S = 1.0, 30.0, 5.0
+ROUTINE = (Obstacle.NO_CLIENT, Obstacle.DRAINING, Obstacle.TIME_LIMIT)  # An autoscaler removes these by itself.
 _logger = logging.getLogger("tasksprint")
 
-Fail = Callable[[Call[Any], str], None]
 
-
-async def report_stalls(
-    connection: ClusterConnection, job_id: str, calls: dict[int, Call[Any]], fail: Fail | None
-) -> None:
-    """Watch for stalls until cancelled, and report each reason once.
-
-    Parameters:
-        connection: The connection to the cluster.
-        job_id: The Executor's job.
-        calls: The calls on the cluster by task number, oldest first.
-        fail: Called with a call that no machine can run and the reason, instead of logging a warning. It is given only
-            for a local cluster, which cannot gain machines.
-    """
-    warnings = StallWarnings(calls, fail)
-    last, stalled_s, delay_s, due_s = (0, 0), 0.0, CHECK_S, CHECK_S
+async def report_stalls(job: ExecutorJob, warnings: StallWarnings) -> None:
+    """Watch for stalls until cancelled, and pass the job's status to `warnings`."""
+    connection = job.cluster.result().connection
+    last, stalled_s, delay_s, due_s = None, 0.0, CHECK_S, CHECK_S
     while True:
         await asyncio.sleep(CHECK_S)
-        now = len(calls), next(reversed(calls), 0)  # Any progress changes this pair.
-        if not now[0] or now != last:
+        now = job.unfinished, job.calls.next_task, job.restarts.count  # Any progress changes these.
+        if not job.unfinished or now != last:
             last, stalled_s, delay_s, due_s = now, 0.0, CHECK_S, CHECK_S
             continue
         stalled_s += CHECK_S
         if stalled_s < due_s:
             continue
         try:
-            warnings.read(await connection.query(queries.JobStatus(job_id)), stalled_s)
+            warnings.read(await connection.query(queries.JobStatus(job.calls.job_id)), stalled_s)
         except ClusterUnavailable:
             warnings.warn_of_outage(connection.tunnels)
         except ClusterError:
             pass  # The calls' futures report that the job is over.
-        delay_s = min(2 * delay_s, AUTOSCALED_S if warnings.is_autoscaled else CHECK_MAX_S)
+        delay_s = min(2 * delay_s, GROWING_MAX_S if warnings.may_grow else CHECK_MAX_S)
         due_s = stalled_s + delay_s
 
 
 class StallWarnings:
-    """Turns the status of a stalled job into warnings that have not been given yet."""
+    """Turns the status of a stalled job into messages that have not been given yet.
 
-    def __init__(self, calls: dict[int, Call[Any]], fail: Fail | None) -> None:
-        self._calls, self._fail = calls, fail
-        self._reported: set[tuple[int, str]] = set()
-        self._reported_restarts: set[tuple[int, str]] = set()
-        self._has_reported_limit = self._has_reported_outage = False
-        self._autoscaler_error = ""  # The latest one that was reported.
-        self.is_autoscaled = False
+    Parameters:
+        calls: The calls on the cluster by task number, oldest first.
+        fail: Fails a call that no machine can ever run, and the calls like it, with a reason.
+        fail_all: Breaks the Executor, with a reason.
+        is_local: Whether the cluster is the Executor's own on this machine, which cannot gain machines.
+        is_own: Whether the script has started the cluster as a `Cluster`, so that nobody else would repair it.
+    """
+
+    def __init__(
+        self, calls: dict[int, Call[Any]], fail: Callable[[Call[Any], str], None], fail_all: Callable[[str], None], *,
+        is_local: bool, is_own: bool,
+    ) -> None:  # fmt: skip
+        self._calls, self._fail, self._fail_all = calls, fail, fail_all
+        self._is_local, self._is_own = is_local, is_own
+        self._causes: set[str] = set()  # The causes that were reported, and have lasted since.
+        self._told: set[str] = set()  # The kinds of routine waiting that the user knows of.
+        self.may_grow = is_own
 
     def read(self, status: dict[str, Any], stalled_s: float) -> None:
-        autoscaler = status.get("autoscaler", {})
-        self.is_autoscaled, self._has_reported_outage = bool(autoscaler), False
-        why, error = autoscaler.get("why", ""), autoscaler.get("error", "")
-        # A task that has got a machine is reported again if it loses it.
-        stuck = {row["task"] for row in status.get("unplaceable_tasks", ())}
-        self._reported = {key for key in self._reported if key[0] in stuck}
-        if error or not autoscaler or stalled_s >= AUTOSCALED_S:
-            rows = zip(status.get("unplaceable_tasks", ()), status.get("unplaceable", ()), strict=False)
-            for row, sentence in rows:
-                self._report_unplaceable(row, sentence, why and f"; {why}")
-                self._autoscaler_error = error
-        if error not in ("", self._autoscaler_error):
-            self._autoscaler_error = error
-            _logger.warning("the cluster may get fewer machines than it needs: %s", error)
-        for row in status.get("restarted_tasks", ()):
-            self._report_restart(row)
-        # Waiting for a limit is normal, so one warning is enough.
-        for row in status.get("limited_tasks", ()) if self._fail is None else ():
-            if not self._has_reported_limit and (call := self._calls.get(row["task"])) is not None:
-                self._has_reported_limit = True
-                _logger.warning("%s %s", call, row["reason"])
-
-    def _report_restart(self, row: dict[str, Any]) -> None:
-        call, has_died = self._calls.get(row["task"]), row.get("code") == "client_died"
-        # A death restarts every call that the client had, so one of them stands for all.
-        key = (0 if has_died else row["task"], row["reason"])
-        if key not in self._reported_restarts and not (has_died and (call is None or self._fail is not None)):
-            self._reported_restarts.add(key)
-            _logger.warning("%s %s", call or f"task {row['task']}", row["reason"])
-
-    def _report_unplaceable(self, row: dict[str, Any], sentence: str, suffix: str) -> None:
-        call, reason = self._calls.get(row["task"]), row["reason"] + suffix
+        autoscaler, has_waited = status.get("autoscaler", {}), stalled_s >= AUTOSCALER_REACTS_S
+        self.may_grow |= bool(autoscaler)
         # A task that collects the calls of actors is for one client, and is killed once that has left.
-        if (row["task"], reason) in self._reported or row.get("name") == MAIL:
-            return
-        self._reported.add((row["task"], reason))
-        if call is not None and self._fail is not None and row["code"] == Obstacle.NO_SUITABLE_CLIENT:
-            self._fail(call, reason)
-        # Do not warn that a local cluster has no client, since its client is just still starting.
-        elif self._fail is None or row["code"] != Obstacle.NO_CLIENT:
-            _logger.warning("%s", f"{call} {reason}" if call is not None else sentence + suffix)
+        pairs = zip(status.get("unplaceable_tasks", ()), status.get("unplaceable", ()), strict=False)
+        stuck = [(row, sentence) for row, sentence in pairs if row.get("name") != MAIL]
+        warnings = {}
+        if self._is_own and autoscaler.get("fatal"):
+            if has_waited:  # An earlier verdict may be about other calls.
+                self._give_up([row for row, _ in stuck], autoscaler)
+        elif problem := autoscaler.get("problem", autoscaler.get("error")):
+            warnings[problem] = f"the cluster lacks machines that the calls need: {problem}"
+        else:
+            is_coming = bool(autoscaler) and (bool(autoscaler.get("queued")) or not has_waited)
+            for row, sentence in () if is_coming else stuck:
+                warnings |= self._obstacle(row, sentence, is_autoscaled=bool(autoscaler))
+            has_no_client = any(row["code"] == Obstacle.NO_CLIENT for row, _ in stuck)
+            if has_waited and autoscaler.get("queued") and (stuck or not autoscaler["counts"]["live"]):
+                self._tell("machine", autoscaler["queued"])
+            elif has_waited and self._is_own and has_no_client and not autoscaler:
+                self._tell("machine", "waiting for a machine to join the cluster")
+        for cause in (cause for cause in warnings if cause not in self._causes):
+            _logger.warning("%s", warnings[cause])
+        self._causes = set(warnings)
+        for row in () if self._is_local else status.get("limited_tasks", ()):
+            if (call := self._calls.get(row["task"])) is not None:
+                self._tell("limit", f"{call} {row['reason']}")
+
+    def _obstacle(self, row: dict[str, Any], sentence: str, *, is_autoscaled: bool) -> dict[str, str]:
+        """Return the warning about a task that no client can run by its cause, unless none is due."""
+        call, code = self._calls.get(row["task"]), row["code"]
+        if not self._calls or (is_autoscaled and code in ROUTINE):
+            return {}
+        if code == Obstacle.NO_CLIENT:  # This holds up all calls, even if the row is about an internal task.
+            first = next(iter(self._calls.values()))
+            return {} if self._is_local or self.may_grow else {code: f"{first} {row['reason']}"}
+        if call is not None and self._is_local and code == Obstacle.NO_SUITABLE_CLIENT:
+            self._fail(call, row["reason"])
+            return {}
+        return {row["reason"]: sentence if call is None else f"{call} {row['reason']}"}
+
+    def _give_up(self, rows: list[dict[str, Any]], autoscaler: dict[str, Any]) -> None:
+        if not autoscaler["counts"]["live"]:
+            self._fail_all(f"the cluster cannot start a machine: {autoscaler['fatal']}")
+        for row in rows:
+            if row["code"] == Obstacle.NO_SUITABLE_CLIENT and (call := self._calls.get(row["task"])) is not None:
+                self._fail(call, f"needs a machine that the cluster cannot start: {autoscaler['fatal']}")
+
+    def _tell(self, kind: str, text: str) -> None:
+        if kind not in self._told:
+            self._told.add(kind)
+            tell_user(text)
 
     def warn_of_outage(self, tunnels: Sequence[str]) -> None:
-        if self._fail is not None or self._has_reported_outage:
+        # The script restarts the coordinators that it has started.
+        if self._is_local or self._is_own or "outage" in self._causes:
             return
-        self._has_reported_outage = True
+        self._causes.add("outage")
         if tunnels:
             _logger.warning(
                 "no coordinator answers through the tunnel at %s. If it has closed, open it again: the calls of an "

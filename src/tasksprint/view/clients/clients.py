@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from tasksprint.limits import CLIENTS_REMEMBERED
+from tasksprint.limits import CLIENT_DEATHS, CLIENTS_REMEMBERED
 from tasksprint.names import ONLY
 from tasksprint.view.client_changes import GiveBack
 from tasksprint.view.clients import draining
@@ -20,8 +20,9 @@ from tasksprint.view.results import checkpoints, result_copies
 from tasksprint.view.state.bitsets import TaskSet
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import AGAIN, ASIDE, DONE, READY, Attempt, Client, JobState, process_of
-from tasksprint.view.tasks import attempts, dependencies, tasks, time_limits
+from tasksprint.view.tasks import attempts, dependencies, restarts, tasks, time_limits
 from tasksprint.view.tasks.reports import session, smallest_window
+from tasksprint.view.vocabulary import DIED, EXPIRED, LEFT
 
 NONCES_KEPT = 8
 # The maximum number of possibly lost results to check per log entry. Checking that many takes about 10 ms if all of
@@ -43,7 +44,7 @@ def register(state: ClusterState, operation: Register) -> None:
     nonces: list[int] = []
     if old is not None:
         if old.alive:
-            end_session(state, old, counts=was_heard(state, old))
+            end_session(state, old, counts=was_heard(state, old), has_died=was_heard(state, old))
         state.dead.pop(old.id, None)
         nonces = [one for one in [*old.nonces, old.nonce] if one != operation.nonce][-NONCES_KEPT:]
     client = Client(
@@ -127,11 +128,17 @@ def leave(state: ClusterState, operation: Leave) -> None:
     if client is None:
         state.refuse("no such session")
         return
-    for number, task_number, ran_ms in operation.running if time_limits.has_expired(state, client) else ():
+    has_expired = time_limits.has_expired(state, client)
+    for number, task_number, ran_ms in operation.running:
         job = state.try_work_on(number)
         task = job.tasks.get(task_number) if job is not None else None
-        if job is not None and task is not None and (error := time_limits.interrupt(state, job, task, client, ran_ms)):
+        if job is None or task is None:
+            continue
+        if has_expired and (error := time_limits.interrupt(state, job, task, client, ran_ms)):
             tasks.fail(state, job, task, error)
+        elif task_number in client.attempts.get(number, ()):
+            cause, left = (EXPIRED, time_limits.chances_left(job, task_number)) if has_expired else (LEFT, 0)
+            restarts.record(state, job, task, client, cause, left=left)
     state.current_job = NO_JOB
     mark_dead(state, client, counts=False)
 
@@ -143,7 +150,7 @@ def mark_dead(state: ClusterState, client: Client, *, counts: bool) -> None:
     is false if the client left on purpose.
     """
     silent_ms = state.time_ms - max(client.heard_ms, state.amnesty_ms)
-    end_session(state, client, counts=counts and was_heard(state, client))
+    end_session(state, client, counts=counts and was_heard(state, client), has_died=counts)
     if counts:
         fields = {"client": client.id, "silent_ms": silent_ms}
         state.news.append(("client %(client)s counts as dead: it was silent for %(silent_ms)s ms", fields))
@@ -169,11 +176,11 @@ def was_heard(state: ClusterState, client: Client) -> bool:
     return client.heard_by == state.ballot
 
 
-def end_session(state: ClusterState, client: Client, *, counts: bool) -> None:
+def end_session(state: ClusterState, client: Client, *, counts: bool, has_died: bool) -> None:
     """End a client's session, reassign its attempts, and queue a check of whether the results that it held are lost.
 
     If `counts` is true, the death counts against the tasks that the client was running, because one of them may have
-    killed the client.
+    killed the client. If `has_died` is true, their callers are told.
     """
     client.alive = False
     state.live_clients.pop(client.id, None)
@@ -185,7 +192,7 @@ def end_session(state: ClusterState, client: Client, *, counts: bool) -> None:
     client.holds, client.needed_results = {}, {}
     for job_number in sorted(ended):
         for task_number in sorted(ended[job_number]):
-            end_attempt(state, client, state.work_on(job_number), task_number, counts=counts)
+            end_attempt(state, client, state.work_on(job_number), task_number, counts=counts, has_died=has_died)
     state.current_job = NO_JOB
     for job_number in sorted(needed_results):
         state.backlog.lost.setdefault(job_number, TaskSet()).update(needed_results[job_number])
@@ -197,11 +204,15 @@ def end_session(state: ClusterState, client: Client, *, counts: bool) -> None:
     events.clients_changed(state, "client_dead", client.id)
 
 
-def end_attempt(state: ClusterState, client: Client, job: JobState, task_number: int, *, counts: bool) -> None:
+def end_attempt(
+    state: ClusterState, client: Client, job: JobState, task_number: int, *, counts: bool, has_died: bool
+) -> None:
     attempt = client.attempts[job.number].get(task_number)
     if attempt is not None:
-        counts = counts and attempt.kind in (READY, ASIDE)
-        tasks.client_died(state, job, job.tasks[task_number], attempt, counts=counts)
+        task, may_have_run = job.tasks[task_number], attempt.kind in (READY, ASIDE)
+        tasks.client_died(state, job, task, attempt, counts=counts and may_have_run)
+        if has_died and may_have_run:
+            restarts.record(state, job, task, client, DIED, left=CLIENT_DEATHS - task.deaths)
 
 
 def check_lost_results(state: ClusterState) -> None:

@@ -35,9 +35,11 @@ from tasksprint.view.state.records import (
     Supply,
     TaskSpec,
 )
+from tasksprint.view.vocabulary import Restart
 
 DIGESTS_KEPT = 4_096
 NEWS_KEPT = 100
+RESTARTS_KEPT = 2_000
 NO_JOB = 0  # Job numbers start at 1.
 
 # A log message: a %-style format string with named fields, and the values of the fields.
@@ -252,6 +254,7 @@ class ClusterState:
         # Messages about clients, such as joins and deaths, for the leader to write to its own log file. Only messages
         # since the current leader took over are kept.
         self.news: deque[News] = deque(maxlen=NEWS_KEPT)
+        self.restarts: deque[tuple[int, Restart]] = deque(maxlen=RESTARTS_KEPT)  # Each with its job's number.
         self.digests: deque[tuple[int, bytes]] = deque(maxlen=DIGESTS_KEPT)
         # For each (client, job), the set of results that the client holds, if the snapshot in progress has yet to write
         # that set.

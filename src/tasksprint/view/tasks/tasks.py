@@ -41,7 +41,7 @@ from tasksprint.view.state.records import (
     Task,
     TaskSpec,
 )
-from tasksprint.view.tasks import attempts, dependencies, failover, tombstones
+from tasksprint.view.tasks import attempts, dependencies, failover, restarts, tombstones
 from tasksprint.view.vocabulary import DEATH_CAUSES, call_label
 
 READ_MAX = (1 << 63) - 1
@@ -336,6 +336,8 @@ def fail_over(
         return False
     if kind == "unfit":
         backoff.begin(state, job, client, kind, error)
+    if kind == "disk":
+        restarts.record(state, job, task, client, kind, error)
     move_away(state, job, task, attempt, client)
     return True
 
@@ -359,6 +361,9 @@ def try_failed(state: ClusterState, job: JobState, task: Task, attempt: Attempt,
         tries = "the only try" if task.tries == 1 else f"the last of {task.tries} tries"
         fail(state, job, task, f"{task.error} ({tries})")
     else:
+        # An exception is the call's own business, and so is the retry that the user has asked for.
+        if kind in ("crash", "timeout") and attempt.client in state.clients:
+            restarts.record(state, job, task, state.clients[attempt.client], kind, error)
         place_again(state, job, task)
 
 

@@ -31,6 +31,7 @@ from tasksprint.view.results.checkpoint_ids import attempt_of
 from tasksprint.view.rules import UNLIMITED
 from tasksprint.view.state.cluster_state import ClusterState
 from tasksprint.view.state.records import OPEN, READY, Client, ClientPool, CutOff, JobState, Task
+from tasksprint.view.vocabulary import TIME_REMEDY
 
 # A client that leaves this early has expired, because batch systems warn in advance. Short allocations get less.
 EARLY_MIN_MS, EARLY_MAX_MS = 5_000, 150_000
@@ -43,7 +44,6 @@ REPLACEABLE_MS = 40_000  # How long an autoscaler's offer to replace a client ho
 # RUN_FACTOR times the job's mean run time.
 RUNS_TRUSTED, RUN_FACTOR = 10, 10
 CANDIDATES = 16  # Twice this many clients are compared for a task that needs time, unless all of them refuse it.
-REMEDY = "request a longer time limit, or let it save checkpoints"
 
 
 def set_limit(state: ClusterState, client: Client, left_ms: int) -> None:
@@ -86,7 +86,7 @@ def interrupt(state: ClusterState, job: JobState, task: Task, client: Client, ra
         return ""
     return (
         f"time_limit: {record.chances} allocations reached their time limit while it ran, for up to "
-        f"{record.longest_ms // 1_000} s: {REMEDY}"
+        f"{record.longest_ms // 1_000} s: {TIME_REMEDY}"
     )
 
 
@@ -163,14 +163,19 @@ def _end_ms(client: Client) -> int:
     return client.ends_ms or UNLIMITED
 
 
+def chances_left(job: JobState, number: int) -> int:
+    """Return how many more whole allocations may be too short for the task, the last of which fails it."""
+    return max(TIME_LIMIT_CHANCES - job.cut_off.get(number, CutOff(0, 0)).chances, 1)
+
+
 def restart_text(job: JobState, number: int) -> str:
     """Return a phrase about the task's interruptions by time limits, or "" if there were none."""
     record = job.cut_off.get(number)
     if record is None:
         return ""
-    left = max(TIME_LIMIT_CHANCES - record.chances, 1)
+    left = chances_left(job, number)
     return (
         f"was restarted after up to {record.longest_ms // 1_000} s, because its allocation reached its time limit. It "
         f"fails if {left} {'more ' * bool(record.chances)}whole allocation{'s are' if left > 1 else ' is'} too short "
-        f"for it: {REMEDY}"
+        f"for it: {TIME_REMEDY}"
     )
