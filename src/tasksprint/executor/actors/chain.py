@@ -536,7 +536,7 @@ class ActorChain(Resident):
         elif self._states.problem:
             self.warn("unsaved", f"cannot be saved: {self._states.problem}. {UNSAVED_ADVICE}")
         elif schedule.mode == "auto" and not schedule.holds_answers:
-            self.warn("replays", REPLAYS.format("its state is too large or too slow to save each time", SAVES_ADVICE))
+            self.warn("replays", REPLAYS.format("saving it after each call costs too much", SAVES_ADVICE))
         elif schedule.mode == "auto" and not (self._states.is_safe or self.residents.job.backend.is_temporary):
             self.warn("replays", REPLAYS.format("copying its state to a second client takes too long", SAVES_ADVICE))
 
@@ -674,7 +674,8 @@ class ActorChain(Resident):
         self._states.tasks, self._states.safe = row["saves"], row["safe"]
         self._tail = self._confirmed = Link(row["last"], row["last"] in self._states.tasks)
         self._states.answered = 0 if row["last"] == row["safe"] else row["last"]
-        self._schedule.holds_answers &= row.get("recovery") == "saved" or self._schedule.mode == "always"
+        if self._schedule.holds_answers and row.get("recovery") == "replay":
+            self._describe()  # The next save shows whether that is still so, and why.
         if not self._tail.may_have_state and row["last"] != self.number:
             self._schedule.changed(self.now_s, 0.0)
         self.send_soon()
