@@ -297,6 +297,58 @@ def test_a_library_sets_itself_up_and_finishes_its_own_import(tmp_path):
     assert (done.stdout, done.stderr) == ("(['orders'], 5) 1\n", "")
 
 
+MAPPER = """
+class Mapped(type):
+    def __init__(cls, name, bases, body):
+        cls.rows = (each for each in body.get("columns", ()))
+class Model(metaclass=Mapped): ...
+class Template:
+    def __new__(cls, text):
+        return object.__new__(cls)
+    def __init__(self, text):
+        self.text, self.values = text, {}
+"""
+DEFINITIONS = """
+import enum, os, sqlite3, sys, mapper, tasksprint
+os.environ["HAS_RUN"] = __name__
+class Colour(enum.Enum): RED = 1
+class Item(mapper.Model):
+    columns, limit = [Colour.RED], 1
+    def rate(self): return RATE
+RATE, page, TOOLS = 1, mapper.Template("{a}"), {"database": sqlite3.connect(":memory:"), "size": 1}
+def plain(): return TOOLS["size"], Colour.RED.name, os.environ.get("HAS_RUN") == "__mp_main__"
+def query(): return TOOLS["database"].execute("select 5").fetchone(), TOOLS["size"]
+def render(): return page.text.format(**page.values)
+def item(): return next(Item.rows) is Colour.RED, Item().rate(), Item.limit, Item()
+"""
+
+
+def test_a_guarded_script_is_imported_only_for_what_cannot_be_copied(cluster, tmp_path):
+    text = """
+        if __name__ == "__main__":
+            RATE, TOOLS["size"], Item.limit, page.values["a"] = 2, 3, 4, "first"
+            with tasksprint.Executor(sys.argv[1], environment={"PYTHONPATH": os.environ["PYTHONPATH"]}) as ex:
+                one = ex.options(labels=["client-1"])
+                print(*(one.submit(each).result() for each in (plain, query, render)))
+                page.values["a"] = "second"
+                *found, made = one.submit(item).result()
+                print(one.submit(render).result(), found, type(made) is Item)
+    """
+    (library := cluster.shared / "site-packages").mkdir(exist_ok=True)
+    (library / "mapper.py").write_text(MAPPER)
+    text = DEFINITIONS + textwrap.dedent(text)
+    done = script(tmp_path, text, cluster.address, PYTHONPATH=str(library), **cluster.variables)
+    assert (done.stdout, done.stderr) == ("(3, 'RED', False) ((5,), 3) first\nsecond [True, 2, 4] True\n", "")
+
+
+def test_without_a_guard_the_error_names_the_global_and_the_remedy(tmp_path):
+    (library := tmp_path / "site-packages").mkdir()
+    (library / "mapper.py").write_text(MAPPER)
+    text = "with tasksprint.Executor(1) as ex:\n    for each in (query, render): print(ex.submit(each).exception())"
+    lines = script(tmp_path, DEFINITIONS + text, PYTHONPATH=str(library)).stdout.splitlines()
+    assert [re.findall("global '(.*?)'.*in a module", line) for line in lines] == [["TOOLS"], ["page"]]
+
+
 def test_a_mapreduce_job_sees_the_changes_to_a_module(cluster, tmp_path):
     (tmp_path / "weights.py").write_text("FACTOR = 2 * 3\ndef weigh(line): return [(line, FACTOR)]")
     (tmp_path / "input.txt").write_text("a\n")

@@ -53,6 +53,11 @@ class Drops:
     def area(self):
         return 12
 
+    def square(self, number):
+        if number not in self.cache:
+            self.cache[number] = number**2
+        return self.cache[number]
+
 
 class Restarts:
     """Pickles only the function that makes its value."""
@@ -104,6 +109,23 @@ def test_a_dropped_cache_lock_or_connection_is_not_lost():
     connection.execute("CREATE TABLE only_in_memory (x)")
     assert lost(Drops(dropped=connection)) == [".dropped"]
     connection.close()
+
+
+@pytest.mark.parametrize("name", ["table", "cache", "_memo", "lazy", "_hash"])
+@pytest.mark.parametrize(
+    ("body", "is_lost"),
+    [
+        ("if key not in self.{0}: self.{0}[key] = 2 * key", False),
+        ("self.{0}[key] = key", True),
+        ("if key in self.{0}: self.{0}[key] += 1", True),
+    ],
+)
+def test_what_the_methods_do_makes_an_attribute_a_cache_and_not_its_name(name, body, is_lost):
+    exec(f"def use(self, key):\n    {body}\n    return self.{{0}}[key]".format(name), methods := {})
+    kind = type("Model", (), {"use": methods["use"], "__module__": __name__})
+    original, copy = kind(), kind()
+    setattr(original, name, {1: 2})
+    assert lost_state(original, copy) == [f".{name}"] * is_lost
 
 
 def test_a_file_that_is_opened_again_must_have_the_same_position():

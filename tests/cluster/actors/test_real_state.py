@@ -86,10 +86,20 @@ def test_a_loss_between_two_checks_is_reported_although_a_cache_is_dropped_too(l
             if losing == "__setstate__":
                 self.count %= 10
 
+        def cube(self, number):
+            if number not in self.cache:
+                self.cache[number] = number**3
+            return self.cache[number]
+
+        def square(self, number):
+            if number not in self.saved_cache:
+                self.saved_cache[number] = number**2
+            return self.saved_cache[number]
+
         def add(self):
             self.count += 1
             if self.count == 7:
-                self.saved_cache[7] = 49
+                self.square(7)
 
     actor = local.actor(Limited)
     for _ in range(9):

@@ -23,7 +23,6 @@ COUNT = 0
 LOOKED_UP = "found"
 THRESHOLD = 5
 RUNS = []
-UNSENDABLE = (number for number in range(3))
 NAMES = {number: str(number) for number in range(50_000)}
 UserId = typing.NewType("UserId", int)
 
@@ -226,6 +225,7 @@ def check_a_handle_from_put_can_be_a_global(ex):
 
 
 if __name__ == "__main__":
+    UNSENDABLE = (number for number in range(3))
     decimal.getcontext().prec = 3
     numpy.seterr(divide="raise")
     checks.run(checks.executor(initializer=prepare, initargs=(7, numpy.ones(200_000))))

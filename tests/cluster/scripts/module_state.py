@@ -45,6 +45,11 @@ class Forgetful:
     def __reduce__(self):
         return Forgetful, ()
 
+    def twice(self, key):
+        if key not in self._cache:
+            self._cache[key] = 2 * key
+        return self._cache[key]
+
 
 class Table:
     rows = [Element("first")]
@@ -78,7 +83,6 @@ GRID = numpy.zeros((3, 3))
 EDGE = GRID[:, 0]
 increase, current = counter()
 TOOLS = Element("tools")
-TOOLS.database, TOOLS.map = sqlite3.connect(":memory:"), multiprocessing.pool.ThreadPool(1).map
 COSTLY = {1: 2}
 SIMULATORS = {"a": Forgetful()}
 
@@ -348,6 +352,7 @@ def check_imports_that_extend_a_module_are_repeated(ex):
 if __name__ == "__main__":
     import mimetypes
 
+    TOOLS.database, TOOLS.map = sqlite3.connect(":memory:"), multiprocessing.pool.ThreadPool(1).map
     mimetypes.suffix_map[".xz2"] = ".xz"
     numpy.set_printoptions(precision=2)
     module("heavy", "import time\ntime.sleep(0)")

@@ -36,6 +36,7 @@ class Subject:
     owner: Owner
     version: int = 0  # It distinguishes a class from earlier ones of the same name.
     is_partial: bool = False  # Whether the parts that cannot be pickled become placeholders.
+    has_resource: bool = False  # Whether one of those can be closed, as a connection can.
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
     references: Mapping[int, Any] | None = None
     parts: Parts = field(default_factory=dict)
@@ -108,20 +109,22 @@ class _DefinitionPickler(pickles.Pickler):
         subject.memo = self.memo
 
     def reducer_override(self, value: Any) -> Any:
-        reduced = by_value.reduce_lock(value)
-        if reduced is not NotImplemented:
-            return reduced
         if not self._subject.is_partial:
-            return super().reducer_override(value)
+            return self._overridden(value)
         try:
             if type(value) in (MethodType, BuiltinMethodType) and not isinstance(value.__self__, ModuleType | None):
                 self._reduce(value.__self__)  # Unpickling a method would use its object.
             return self._reduce(value)
         except Exception as error:
+            self._subject.has_resource |= hasattr(type(value), "close")
             return Unsendable, (self._explain(value, error),)
 
+    def _overridden(self, value: Any) -> Any:
+        reduced = by_value.reduce_lock(value)
+        return super().reducer_override(value) if reduced is NotImplemented else reduced
+
     def _reduce(self, value: Any) -> Any:
-        reduced = super().reducer_override(value)
+        reduced = self._overridden(value)
         if reduced is not NotImplemented or issubclass(type(value), (*script.NAMED, dict, list, set, str, bytes)):
             return reduced
         reducer: Callable[[Any], Any] | None = self.dispatch_table.get(type(value))

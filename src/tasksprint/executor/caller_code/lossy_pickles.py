@@ -6,6 +6,7 @@ import io
 import pickle
 import sys
 from collections.abc import Iterable
+from types import FunctionType
 from typing import Any
 
 from tasksprint.executor.caller_code.paths import path_to
@@ -17,6 +18,10 @@ from tasksprint.worker.pickling import blobs, by_value
 CHECKED_OBJECTS = 100
 CHECKED_BYTES = 4 << 20
 _FAITHFUL = frozenset(["ndarray", "set", "bytearray", "deque", "function", "cell", "partial", "lock", "RLock"])
+
+
+class NotLoadable(Exception):
+    """A part can be pickled, but its pickle cannot be loaded."""
 
 
 def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
@@ -35,13 +40,16 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
         pickler = _Pickler(stream)
         try:
             pickler.dump(part)
-            unpickler = pickle.Unpickler(io.BytesIO(stream.getvalue()))
-            unpickler.persistent_load = pickler.kept.__getitem__  # type: ignore[method-assign]
-            copy = unpickler.load()
         except Exception:  # Its smaller parts are tried next.
             continue
         finally:
             left_bytes -= stream.tell()
+        unpickler = pickle.Unpickler(io.BytesIO(stream.getvalue()))
+        unpickler.persistent_load = pickler.kept.__getitem__  # type: ignore[method-assign]
+        try:
+            copy = unpickler.load()
+        except Exception as error:
+            raise NotLoadable from error
         covered.update(pickler.memo.copy())
         if lost := lost_state(part, copy):
             return path_to(root, part) + lost[0]
@@ -52,7 +60,10 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
 def _may_lose(kind: type) -> bool:
     if hasattr(kind, "__get__"):  # A method or property is part of a class's definition.
         return False
-    return graph.has_own_pickling(kind) if graph.is_open(kind) else kind.__name__ not in _FAITHFUL
+    if not graph.is_open(kind):
+        return kind.__name__ not in _FAITHFUL
+    hooks = (getattr(kind, name, None) for name in ("__new__", "__getattr__"))  # Unpickling calls these too.
+    return graph.has_own_pickling(kind) or any(type(each) is FunctionType for each in hooks)
 
 
 class _Pickler(by_value.Pickler):

@@ -117,12 +117,18 @@ class ModuleObjects:
             self._steps = leaf, {id(each): step for step, each in graph.fields_of(self.nodes[leaf].value).items()}
         return self._number(value, leaf, self._steps[1][id(value)]) if id(value) in self._steps[1] else None
 
-    def number_in_library(self, value: Any) -> int | None:
-        """Return the number of an object that is a global of a library, or None."""
-        place = library_objects.place_of(value) if type(value) is not FunctionType else None
-        if place is None or (root := self.root_at(place)) is None:
+    def number_in_library(self, value: Any, *, has_state: bool) -> int | None:
+        """Return the number of an object that is a global of a library, or None.
+
+        Without `has_state`, its record is a mere reference, and the worker's object stays as it is.
+        """
+        if type(value) is FunctionType or (place := library_objects.place_of(value)) is None:
             return None
-        return self._number(value, root, place.name)
+        if has_state:
+            return None if (root := self.root_at(place)) is None else self._number(value, root, place.name)
+        if (key := (id(value), _REFERENCE)) not in self.numbers:
+            self._add(NumberedObject(value, graph.NAMED, -1, "", self._next, True, key=key, name=place))
+        return self.numbers[key]
 
     def _add(self, node: NumberedObject) -> int:
         number, self._next = self._next, self._next + 1
@@ -142,7 +148,7 @@ class ModuleObjects:
         if holder.place is None and graph.has_identity(kind):
             # The script may change what an attribute that it names leads to.
             is_inside = (holder.is_internal or self._is_of_library(holder)) and step not in self.mentioned
-            number = self._reference(value, parent, step) if is_inside else self.number_in_library(value)
+            number = self.number_in_library(value, has_state=not is_inside)
             if number is not None:
                 return number
         is_at_top = issubclass(kind, script.NAMED) and _is_defined_at_top(value)
@@ -161,18 +167,6 @@ class ModuleObjects:
         if node.kind == graph.LEAF and issubclass(kind, dict | list | tuple) and _length(value) <= INDEXED_ITEMS:
             self._in_leaves.update(dict.fromkeys(map(id, _objects_in(value)), number))
         return number
-
-    def _reference(self, value: Any, parent: int, step: Step) -> int | None:
-        """Return the number of a mere reference to a library's global, or None if the value is not such a global.
-
-        What only the library's own objects lead to is its internal state, such as a flag that says that it is set up.
-        """
-        if type(value) is FunctionType or (place := library_objects.place_of(value)) is None:
-            return None
-        if (key := (id(value), _REFERENCE)) in self.numbers:
-            return self.numbers[key]
-        node = NumberedObject(value, graph.NAMED, parent, step, self.nodes[parent].root, True, key=key, name=place)
-        return self._add(node)
 
     def _is_of_library(self, node: NumberedObject) -> bool:
         """Return whether an object is a library's function, or an instance of a library's class that has methods."""

@@ -60,14 +60,17 @@ class ModuleSnapshots:
 
     # --- For the script's globals ---
 
-    def number_of(self, value: Any) -> int | None:
-        """Return the number of an object if a module owns it. `cover` must have been called."""
-        if value is os.environ and not (self._owner and self._owner.is_local):  # The workers' own has other variables.
-            return None
-        number = self._objects.numbers.get(id(value))
-        if number is None:
-            number = self._objects.number_in_leaf(value)
-        return self._objects.number_in_library(value) if number is None else number
+    def numbers_of(self, parts: dict[int, Any], whole: Any) -> dict[int, int]:
+        """Return the numbers of those parts of a global that modules own, by `id`. `cover` must have been called."""
+        objects, found = self._objects, {}
+        for key, part in parts.items():
+            if part is os.environ and not (self._owner and self._owner.is_local):  # A worker has other variables.
+                continue
+            number = objects.numbers[key] if key in objects.numbers else objects.number_in_leaf(part)
+            # The script names the library's globals that it changes. The others are the library's internal state.
+            if number is not None or (number := objects.number_in_library(part, has_state=part is whole)) is not None:
+                found[key] = number
+        return found
 
     def cover(self) -> None:
         """Number the objects of all user modules, and of the parts of libraries that the script names."""

@@ -19,6 +19,7 @@ from typing import Any
 from tasksprint.executor.caller_code.imported_code import read_source
 from tasksprint.executor.caller_code.library_objects import is_library
 from tasksprint.executor.caller_code.script_code import REGISTRIES, Import, ScriptCode
+from tasksprint.executor.caller_code.script_source import is_guard
 from tasksprint.executor.pickling import bytecode
 from tasksprint.executor.pickling.module_locations import may_be_user_module
 
@@ -123,7 +124,7 @@ def _host(module: str, *, is_assigned: bool = False) -> str:
 def _top_level(body: Iterable[ast.AST]) -> Iterator[ast.stmt]:
     """Yield the statements that an import executes."""
     for node in body:
-        if isinstance(node, ast.If) and "__main__" in ast.unparse(node.test):
+        if is_guard(node):
             continue
         if isinstance(node, ast.stmt):
             yield node

@@ -21,15 +21,17 @@ from typing import Any
 
 import xxhash
 
-from tasksprint.executor.caller_code import definitions, lossy_pickles
+from tasksprint.executor.caller_code import definitions, lossy_pickles, script_source
 from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.imported_code import functions_of
+from tasksprint.executor.caller_code.library_objects import is_library
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.pickling import bytecode, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, are_same, plain, travelling
 from tasksprint.user_warnings import warn_user
 from tasksprint.worker.caller_code import script
-from tasksprint.worker.pickling import blobs
+from tasksprint.worker.caller_code.script_import import SOURCE
+from tasksprint.worker.pickling import blobs, by_value
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The size limit for an optional global. A global is optional if the call's code does not name it, but may look it up
@@ -59,6 +61,8 @@ class _Global:
     lenders: dict[str, _Global] = field(default_factory=dict)
     generation: int = 0  # The generation of the modules' records to which it refers, or 0 if there are none.
     is_partial: bool = False  # Whether it has placeholders.
+    is_doubtful: bool = False  # Whether a worker may have to take it from an import of the script.
+    needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
     class_ref: weakref.ref[type] | None = None  # The value, if it is a class.
 
 
@@ -118,7 +122,21 @@ class ScriptGlobals:
                 needed |= self._reach(changes.names, checked)
             if has_modules and changes.data:
                 needed[script.CHANGES] = checked.setdefault(script.CHANGES, self._current_changes())
+            if has_modules and any(each.is_doubtful for each in needed.values()) and (source := self._source(needed)):
+                optional[SOURCE] = source
             return self._table(needed, optional and {name: it for name, it in optional.items() if name not in needed})
+
+    def _source(self, needed: Checked) -> _Global | None:
+        """Return the definition with which a worker can import the script, or None if it must not."""
+        doubtful = {name.partition(".")[0] for name, each in needed.items() if each.is_doubtful}
+        if (described := script_source.describe(doubtful)) is None:
+            return None
+        classes = {name: each.needs_import for name, each in needed.items() if _is_generated(_value_of(name))}
+        made = plain((*described, classes))
+        made.modules, known = script_source.modules(), self._globals.get(SOURCE)
+        if known is not None and known.digest == made.digest():
+            return known
+        return self._replace(SOURCE, _Global(made.digest(), made.digest(), travelling(made, self._owner)))
 
     def _current_changes(self) -> _Global:
         changes = self._snapshots.changes
@@ -222,7 +240,23 @@ class ScriptGlobals:
         finally:
             self._in_progress.discard(name)
         found.identity, found.stamp = id(value), stamp
+        if found is not known:
+            others = (each.is_doubtful for each in found.lenders.values())
+            found.is_doubtful |= found.is_partial or _is_generated(value) or any(others)
+            found.class_ref = weakref.ref(value) if issubclass(type(value), type) else None
         return self._replace(name, found)
+
+    def _is_left_to_import(self, subject: Subject) -> bool:
+        """Return whether a global is a class that only an import of the script can create."""
+        name, value = subject.name, subject.value
+        is_hollow = _is_generated(value) and script_source.needs_its_body(value)
+        if not is_hollow and not (_is_generated(value) and subject.is_partial):
+            return False
+        if script_source.can_import(name):
+            return True
+        if is_hollow:
+            self._warn(name, f"a copy of the class {name} may lose what its body defines: move the class into a module")
+        return False
 
     def _placeholder(self, value: Any, known: _Global | None, error: pickle.PicklingError) -> _Global:
         """Return the definition of a global of which no part can be pickled."""
@@ -258,11 +292,13 @@ class ScriptGlobals:
             self._warn_of_cost(subject.name, spent_s)
             return known
         found = _Global(digest, self._version(digest), made, is_partial=subject.is_partial)
-        if _stamp(value) is None:
+        if self._is_left_to_import(subject):
+            found.pickled = replace(plain(_Placeholder(f"the class {subject.name} cannot be copied")), names=made.names)
+            found.needs_import = True
+        elif _stamp(value) is None:
             self._link(subject, found, checked)
         found.is_partial &= Unsendable.__name__.encode() in found.pickled.data
         found.pickled = travelling(found.pickled, self._owner)
-        found.class_ref = weakref.ref(value) if issubclass(type(value), type) else None
         return found
 
     def _version(self, digest: bytes) -> bytes:
@@ -290,9 +326,7 @@ class ScriptGlobals:
         references: dict[int, Any] = {}
         if wanted:
             self._snapshots.cover()
-            references = {
-                key: it for key, part in wanted.items() if (it := self._snapshots.number_of(part)) is not None
-            }
+            references = self._snapshots.numbers_of(wanted, value)
         self._snapshots.link(subject.name, list(references.values()))
         found.generation = self._snapshots.generation if references else 0
         if id(value) not in references:
@@ -307,7 +341,7 @@ class ScriptGlobals:
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
         if not (is_named and script.name_in(sys.modules["__main__"], value)):
             found.parts = {key: place for key, (place, _) in own.items()}
-        self._warn_of_loss(subject, own)
+        self._check_copy(subject, own, found)
 
     def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
         """Return references to those of the wanted objects that other globals have."""
@@ -336,27 +370,41 @@ class ScriptGlobals:
         return references
 
     def _warn_of_cost(self, name: str, spent_s: float) -> None:
-        if spent_s < SLOW_CHECK_S or self._wasted_s[name] > WASTED_S:
-            return
-        self._wasted_s[name] += spent_s
+        self._wasted_s[name] += spent_s if spent_s >= SLOW_CHECK_S else 0
         if self._wasted_s[name] > WASTED_S:
-            warn_user(
+            self._warn(
+                f"cost of {name}",
                 f"each call that is submitted takes {spent_s * 1000:.0f} ms to check whether the global {name!r} has "
-                "changed: submit the calls with one map(), or pass the value as an argument from put() or in initargs"
+                "changed: submit the calls with one map(), or pass the value as an argument from put() or in initargs",
             )
 
-    def _warn_of_loss(self, subject: Subject, parts: Parts) -> None:
-        if subject.name in self._warned or not parts:
+    def _check_copy(self, subject: Subject, parts: Parts, found: _Global) -> None:
+        in_order = (part for _, part in sorted(parts.values(), key=lambda it: it[0]))
+        try:
+            path = lossy_pickles.first_loss(subject.value, in_order) if subject.name not in self._warned else None
+        except lossy_pickles.NotLoadable:
+            path, found.is_doubtful = None, True
+        if path is None:
             return
-        path = lossy_pickles.first_loss(
-            subject.value, (part for _, part in sorted(parts.values(), key=lambda it: it[0]))
-        )
-        if path is not None:
-            self._warned.add(subject.name)
-            warn_user(
+        # The state of a library's client, such as a database engine, is outside it. A new one is as good.
+        if (
+            subject.has_resource
+            and is_library(type(subject.value).__module__)
+            and script_source.can_import(subject.name)
+        ):
+            found.pickled = plain(_Placeholder(f"{subject.describe(subject.value)} cannot be copied"))
+            found.parts, found.lenders, found.shared = {}, {}, set()
+        else:
+            self._warn(
+                subject.name,
                 f"{subject.name}{path} is not the same in the workers as in the script, because its pickle leaves it "
-                f"out: create the global {subject.name!r} in an initializer, or in a module that the calls import"
+                f"out: create the global {subject.name!r} in an initializer, or in a module that the calls import",
             )
+
+    def _warn(self, topic: str, text: str) -> None:
+        if topic not in self._warned:
+            self._warned.add(topic)
+            warn_user(text, RuntimeWarning)
 
     def _replace(self, name: str, found: _Global) -> _Global:
         if self._globals.get(name) is not found:
@@ -394,6 +442,11 @@ def _value_of(name: str) -> Any:
     top, _, attribute = name.partition(".")
     value = _namespace().get(top)
     return vars(value).get(attribute, _ABSENT) if issubclass(type(value), type) else _ABSENT
+
+
+def _is_generated(value: Any) -> bool:
+    is_class = issubclass(type(value), type) and script.name_in(sys.modules["__main__"], value)
+    return bool(is_class) and by_value.is_generated(value)
 
 
 def _inner_candidates(subject: Subject, wanted: set[int]) -> list[str]:

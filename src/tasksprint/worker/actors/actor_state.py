@@ -198,7 +198,7 @@ class _StatePickler(ResultPickler):
         with suppress(AttributeError):
             for name, each in object.__getattribute__(value, "__dict__").items():
                 first = next(iter(each), None) if type(each) in _KEYED else None
-                if type(first) is int and first > _ADDRESS_MIN and not transient.is_cache(name):
+                if type(first) is int and first > _ADDRESS_MIN and not transient.is_cache(type(value), name):
                     self._indexes.append((f"{type(value).__qualname__}.{name}", each))
 
     def _shares_its_dict(self, value: Any) -> bool:

@@ -161,10 +161,12 @@ class ExactTraversal(_Traversal):
         if type(state) is not dict:
             return state
         derived = transient.derived(kind)
-        return {name: each for name, each in state.items() if name not in derived and not transient.is_cache(name)}
+        return {
+            name: each for name, each in state.items() if name not in derived and not transient.is_cache(kind, name)
+        }
 
 
 def _state_in(local: threading.local) -> dict[str, Any]:
-    """Return the current thread's variables, apart from the caches and connections that it creates on demand."""
-    kinds: dict[str, type] = {name: type(each) for name, each in vars(local).items() if not transient.is_cache(name)}
+    """Return the current thread's variables, apart from the connections that it creates on demand."""
+    kinds: dict[str, type] = {name: type(each) for name, each in vars(local).items()}
     return {name: vars(local)[name] for name, kind in kinds.items() if not transient.is_handle(kind)}

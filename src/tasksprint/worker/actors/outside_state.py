@@ -83,7 +83,7 @@ def _is_users(module: object) -> bool:
 
 @lru_cache(4096)
 def _is_watched(name: object) -> bool:
-    return isinstance(name, str) and not name.startswith(("__", "_abc_")) and not transient.is_cache(name)
+    return isinstance(name, str) and not name.startswith(("__", "_abc_"))
 
 
 def content_of(value: Any, traversal: ExactTraversal) -> Content:

@@ -63,7 +63,7 @@ class ImportedModules:
                 self._records.imported_by_script = pickle.load(stream)
         self.imports, self._module_count = imports, 0
         self._hook.watch({*self._records.roots, *imports.settings, *imports.unrepeated})
-        self._hook.watches_outermost = bool(imports.repeated)
+        self._hook.watches_outermost = bool(imports.repeated or self._records.roots)
 
     def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
         with self._working():
@@ -80,6 +80,8 @@ class ImportedModules:
         """Do the work for all modules that have been imported since the last time."""
         if len(sys.modules) == self._module_count or self._user_imports:
             return
+        if not being_imported() <= {just_imported}:  # The end of the outermost import leads here again.
+            return
 
         def is_ready(name: str) -> bool:
             return name in sys.modules and (name == just_imported or _is_complete(name))
@@ -87,8 +89,7 @@ class ImportedModules:
         with self._working():
             while len(sys.modules) != self._module_count:
                 self._module_count = len(sys.modules)
-                if being_imported() <= {just_imported}:  # Otherwise the end of the outermost import leads here again.
-                    self._repeat_imports(is_ready)
+                self._repeat_imports(is_ready)
                 for name in filter(is_ready, self.imports.settings.keys() - self._settings.keys()):
                     self._apply_settings(name)
                 for name in filter(is_ready, list(self._records.roots)):

@@ -1,10 +1,10 @@
 """The caller's script in a worker process: one `__main__` module that all calls share, as in a process pool.
 
-A node never runs the script. Instead, each call comes with a *table* of the script's globals that it can reach. Each
-global is pickled separately as a *definition*, with a digest of its contents. A global is loaded only when its digest
-differs from the one that was loaded before, so whatever the initializer or an earlier call has done to it stays until
-the caller changes it. Arguments and results then refer to the script's functions and classes by name, as plain
-`pickle` does. `executor.caller_code.script_globals` builds the tables.
+Each call comes with a *table* of the script's globals that it can reach. Each global is pickled separately as a
+*definition*, with a digest of its contents. A global is loaded only when its digest differs from the one that was
+loaded before, so whatever the initializer or an earlier call has done to it stays until the caller changes it.
+Arguments and results then refer to the script's functions and classes by name, as plain `pickle` does. The script
+itself runs only if a copy fails (`script_import`). `executor.caller_code.script_globals` builds the tables.
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ from functools import partial, reduce
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.worker.pickling import blobs, by_value, exceptions, unpickling
+from tasksprint.worker.caller_code import script_import
+from tasksprint.worker.caller_code.script_import import SOURCE
+from tasksprint.worker.pickling import blobs, by_value, exceptions, given, unpickling, unsendable
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The maximum size of the copy of a function or class that is attached to a result, in case the script that reads the
@@ -36,6 +38,10 @@ class Definition(NamedTuple):
     # True if no code refers to the global by name, so that a failure to load it is ignored.
     is_optional: bool = False
     is_partial: bool = False  # True if some parts are placeholders, without which it may not load.
+
+
+class _NotImported(Exception):
+    """A global cannot be taken from an import of the script."""
 
 
 class Script:
@@ -59,6 +65,10 @@ class Script:
         self._classes: dict[str, tuple[int, type, dict[str, bytes]]] = {}
         self._fallbacks: dict[str, bytes] = {}
         self.is_frozen = False  # Whether a global that has been loaded is never replaced, as in an actor's process.
+        self._imported: dict[str, Any] | None = None  # The globals that an import of the script has created.
+        self._taken: set[str] = set()  # Those of them that are used instead of copies.
+        self._originals: dict[int, tuple[Unsendable, Any]] = {}  # What each placeholder stands for, by its `id`.
+        self._depth = 0  # The number of definitions that are being loaded.
 
     def offer(self, table: Mapping[str, Definition]) -> None:
         """Make `table` the source of the globals that pickles refer to."""
@@ -80,6 +90,10 @@ class Script:
         for name in names:
             definition = self._table[name]
             if name == CHANGES or self._is_loaded(name):
+                continue
+            if name == SOURCE:
+                for each in self._taken:
+                    script_import.repeat(self.value(SOURCE)[1].get(each) or [], vars(self.module).get(each))
                 continue
             if definition.blob is None:
                 self._loaded[name] = (definition.digest, None)
@@ -104,20 +118,80 @@ class Script:
         """Return the value of one of the globals that came with the current call, loading it first if necessary."""
         if self._is_loaded(name):
             return self._loaded[name][1]
+        definition, top = self._table[name], name.partition(".")[0]
+        is_class = SOURCE in self._table and name != SOURCE and top in self.value(SOURCE)[2]
+        if is_class and (self._imported is not None or (self.value(SOURCE)[2][top] and not definition.is_optional)):
+            with suppress(_NotImported):
+                return self._take(name)
+        try:
+            return self._load(name)
+        except (MemoryError, ModuleNotFoundError, given.InputFailed):
+            raise
+        except Exception as error:
+            # Unpickling has used a placeholder. That need not concern a call that does not use the global.
+            if isinstance(error, by_value.UnpicklableType) and definition.is_partial and not self._is_loaded(name):
+                return self.define(name, Unsendable(str(error).removesuffix(f". {unsendable.REMEDY}")))
+            if definition.is_optional or name == SOURCE:
+                raise
+            with suppress(_NotImported):
+                return self._take(name)
+            if self._depth:
+                raise
+            text = f"the global {name!r} of the script fails with {type(error).__name__}: {error}. {unsendable.REMEDY}"
+            raise pickle.UnpicklingError(text) from error
+
+    def _load(self, name: str) -> Any:
         unpickler = self.open(self._table[name])
         unpickler.persistent_load = partial(self._referred, name)  # type: ignore[method-assign]
         parts = {}
+        self._depth += 1
         try:
             value = unpickler.load()
             with suppress(EOFError):
                 parts = unpickler.load()
-        except by_value.UnpicklableType as error:  # Unpickling has used a placeholder.
-            if not self._table[name].is_partial or self._is_loaded(name):
-                raise
-            value = Unsendable(str(error))
+        finally:
+            self._depth -= 1
         if not self._is_loaded(name):
             self._parts[name] = parts
+        self._taken.discard(name)
         return self.define(name, value)
+
+    def _from_import(self, name: str) -> Any:
+        """Return a global as an import of the script creates it. Raise `_NotImported` if that would not be right."""
+        top, *rest = name.split(".")
+        code, assignments, generated = self.value(SOURCE) if SOURCE in self._table else (b"", {}, {})
+        if not code or assignments.get(top, []) is None:
+            raise _NotImported
+        if self._imported is None:
+            copied = {key: each[1] for key, each in self._classes.items() if not by_value.is_generated(each[1])}
+            self._imported = script_import.run(code, vars(self.module), copied)
+            for key, each in self._imported.items():
+                if issubclass(type(each), type) and name_in(self.module, each) == key and key not in generated:
+                    self._classes.setdefault(key, (0, each, {}))
+            for key in generated.keys() & self._loaded.keys():  # The imported objects belong to the imported classes.
+                with suppress(_NotImported):
+                    self._take(key)
+        if top not in self._imported:
+            raise _NotImported
+        return reduce(getattr, rest, self._imported[top])
+
+    def _take(self, name: str) -> Any:
+        value = self._from_import(name)
+        if "." not in name:
+            script_import.repeat(self.value(SOURCE)[1].get(name, []), value)
+            self._taken.add(name)
+        self._loaded.pop(name, None)
+        return self.define(name, value)
+
+    def original(self, placeholder: Unsendable) -> Any:
+        """Return the object for which a placeholder stands, from an import of the script, or None."""
+        loaded = {name: each[1] for name, each in self._loaded.items() if name in self._table and not self._depth}
+        for name, copy in loaded.items() if id(placeholder) not in self._originals else ():
+            if self._table[name].is_partial and script_import.holds(copy, placeholder):
+                with suppress(_NotImported):
+                    imported = self._take(name) if copy is placeholder else self._from_import(name)
+                    self._originals |= {id(pair[0]): pair for pair in script_import.graft(copy, imported)}
+        return self._originals.get(id(placeholder), (None, None))[1]
 
     def _referred(self, borrower: str, reference: Any) -> Any:
         """Return the object of a module, or the part of another global, to which a definition refers."""
@@ -151,6 +225,8 @@ class Script:
         """Set a global of the script to a class. The existing class object is reused, unless the caller has executed
         the `class` statement again.
         """
+        if name in self._classes and self._classes[name][0] == 0:  # An import of the script has created it.
+            self._classes[name] = (version, *self._classes[name][1:])
         if name not in self._classes or self._classes[name][0] != version:
             self._classes[name] = (version, by_value.build_class(make, arguments), {})
         return self.define(name, self._classes[name][1])
@@ -187,7 +263,7 @@ _replaced: list[ModuleType] = []  # Keeps the node's original __main__ alive, si
 def install(script: Script) -> None:
     """Make the script the `__main__` module of this process."""
     global _current
-    _current = script
+    _current, unsendable.find_original = script, script.original
     _replaced.append(sys.modules["__main__"])
     sys.modules["__main__"] = sys.modules["__mp_main__"] = script.module
 

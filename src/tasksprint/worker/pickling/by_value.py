@@ -208,6 +208,13 @@ def skeleton_of(value: type) -> tuple[Callable[..., type], tuple[Any, ...]]:
     return skeleton, (meta, name, bases, namespace)
 
 
+def is_generated(kind: type) -> bool:
+    """Return whether a third-party metaclass or base class has taken part in creating a class."""
+    makers = [type(kind), *(each for each in kind.__mro__[1:] if "__init_subclass__" in vars(each))]
+    homes = {each.__module__.partition(".")[0] for each in makers}
+    return bool(homes - sys.stdlib_module_names - {"__main__", "__mp_main__"})
+
+
 class _TypeOf:
     """A placeholder that is unpickled as `type(value)`, for a metaclass that cannot be imported."""
 

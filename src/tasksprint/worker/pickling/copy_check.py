@@ -253,11 +253,11 @@ class _Walk:
             others, derived = _attributes(new), transient.derived(kind)
             for name, each in list(islice(attributes.items(), self._affordable(len(attributes)))):
                 if name not in derived:
-                    self._attribute(each, others.get(name, _MISSING), name)
+                    self._attribute(kind, each, others.get(name, _MISSING), name)
         if layout.slots and kind not in (FunctionType, MethodType, FrameType) and not _is_from(kind, "numpy", "dtype"):
             descriptors = _layout(cast(type, type(new))).slots
             for name, descriptor in layout.slots.items():
-                self._attribute(_read(descriptor, old), _read(descriptors.get(name), new), name)
+                self._attribute(kind, _read(descriptor, old), _read(descriptors.get(name), new), name)
 
     def _other_type(self, old: Any, new: Any) -> None:
         """Compare two classes, or an object with a copy that is missing or of another type."""
@@ -274,10 +274,12 @@ class _Walk:
         else:
             self._differs()
 
-    def _attribute(self, old: Any, new: Any, name: Any) -> None:
+    def _attribute(self, kind: type, old: Any, new: Any, name: Any) -> None:
         if old is new or old is _MISSING or (is_blank(old) and (new is _MISSING or name == "_fill_value")):
             return
-        if not (transient.is_cache(name) and (is_blank(new) or is_blank(old) or name.startswith("_"))):
+        if not (
+            transient.is_cache(kind, name) and (is_blank(new) or is_blank(old) or transient.is_internal(kind, name))
+        ):
             self._part(old, new, _ATTRIBUTE, name)
 
     def _contents(self, old: Any, new: Any, native: type) -> None:
@@ -303,7 +305,9 @@ class _Walk:
         elif kind is FrameType:  # The position and the variables of a generator.
             self._part((old.f_lasti, dict(old.f_locals)), (new.f_lasti, dict(new.f_locals)), _SAME, None)
         elif kind is CellType:
-            self._attribute(_read(CellType.cell_contents, old), _read(CellType.cell_contents, new), "cell_contents")
+            self._attribute(
+                kind, _read(CellType.cell_contents, old), _read(CellType.cell_contents, new), "cell_contents"
+            )
         elif _is_from(kind, "numpy", "ndarray") or _is_from(kind, "numpy", "generic"):
             self._array(old, new)
         elif _is_from(kind, "torch", "Tensor"):
@@ -436,7 +440,7 @@ class _Walk:
         for name, getter in layout.getters.items():
             value = _read(getter, old)
             # A new object of the same type, such as a transpose, is derived from this one.
-            if value is not _MISSING and not transient.is_cache(name) and type(value) is not type(old):
+            if value is not _MISSING and not transient.is_cache(native, name) and type(value) is not type(old):
                 self._part(value, _read(getter, new), _ATTRIBUTE, name, is_computed=True)
         with suppress(TypeError, ValueError, BufferError), memoryview(old) as one, memoryview(new) as other:
             if "O" not in one.format:

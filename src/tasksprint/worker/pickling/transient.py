@@ -1,17 +1,20 @@
 """The parts of an object that are not its state, so that a faithful copy may lack them or have new ones.
 
-These are caches, locks, handles to things outside the process, and the bookkeeping of some common libraries. Types are
-recognized by name, so that nothing has to be imported.
+These are caches, locks, handles to things outside the process, and the bookkeeping of some common libraries. Libraries'
+types and attributes are recognized by name, so that nothing has to be imported. The user's names mean nothing.
 """
 
 from __future__ import annotations
 
+import dis
 import io
+import os
 import re
 import sys
 from contextlib import suppress
 from functools import lru_cache
-from itertools import islice
+from itertools import islice, pairwise
+from types import FunctionType
 from typing import Any
 
 ROWS_MAX = 10_000  # The number of rows of a database that are compared.
@@ -34,6 +37,7 @@ _TYPES = frozenset(
 # Clients of databases and services, by convention. A class that drops one opens it again.
 _is_client = re.compile(r"(Connection|ConnectionPool|PoolManager|Cursor|Lock)$").search
 _is_cache = re.compile(r"cache|memo(?!r)|(^|_)lazy|^_*hash(_?(value|code))?_*$|^_mhash$|^_warned", re.IGNORECASE).search
+_MUTATORS = ("append", "extend", "add")  # These methods of containers accumulate values.
 # The descriptors of extension types that give an address, or that build an interface when they are read.
 is_address = re.compile(r"^__|(^|_)(address|addr|ptr|pointer|handle|cdata|ctypes|cffi|capsule)$").search
 # The extension types of these modules put addresses or caches into their pickles, but their descriptors show all.
@@ -65,7 +69,7 @@ def is_handle(kind: type) -> bool:
     return any(
         base.__module__ in _MODULES
         or _name(base) in _TYPES
-        or (base.__module__ != "__main__" and _is_client(base.__name__) and not base.__dictoffset__)
+        or (_is_client(base.__name__) and not base.__dictoffset__ and _is_of_library(base))
         for base in kind.__mro__
     )
 
@@ -87,10 +91,69 @@ def derived(kind: type) -> frozenset[str]:
     names: set[str] = set()
     for base in kind.__mro__:
         names.update(_DERIVED.get(_name(base), "").split())
-        names.update(name for name, each in vars(base).items() if _is_cache(type(each).__name__))
+        names.update(name for name, each in vars(base).items() if _is_cached_property(type(each)))
     return frozenset(names)
 
 
-def is_cache(name: object) -> bool:
-    """Return whether an attribute's name says that it is a cache."""
-    return isinstance(name, str) and _is_cache(name) is not None
+def _is_cached_property(kind: type) -> bool:
+    if _is_of_library(kind):
+        return _is_cache(kind.__name__) is not None
+    # Such a descriptor stores its result in the instance, where the result then hides it.
+    getter = getattr(kind, "__get__", None)
+    stores = type(getter) is FunctionType and {"__dict__", "setattr", "vars"} & set(getter.__code__.co_names)
+    return bool(stores) and not hasattr(kind, "__set__")
+
+
+@lru_cache(4096)
+def is_cache(kind: type, name: object) -> bool:
+    """Return whether an attribute of this class's instances is filled again when it is missing.
+
+    A library says so by the attribute's name. For the user's code, the evidence is a method that tests the attribute,
+    assigns it or one of its items, and returns a value, while no other method but a special one uses it.
+    """
+    methods = [
+        function
+        for base in kind.__mro__
+        if not _is_of_library(base)
+        for each in vars(base).values()
+        if type(function := each.fget if type(each) is property else each) is FunctionType
+        if name in function.__code__.co_names
+    ]
+    if not methods:
+        has_library = any(
+            _is_of_library(base) and base.__module__ not in sys.stdlib_module_names for base in kind.__mro__
+        )
+        return isinstance(name, str) and (has_library or _is_of_library(kind)) and _is_cache(name) is not None
+    users = [each for each in methods if each.__name__ not in ("__init__", "__getstate__", "__setstate__")]
+    uses = {_use_of(each, name) for each in users}
+    return "fills" in uses and uses <= {"fills", "resets"}
+
+
+def is_internal(kind: type, name: str) -> bool:
+    """Return whether an attribute is private to a library."""
+    return name.startswith("_") and any(_is_of_library(base) for base in kind.__mro__[:-1])
+
+
+def _use_of(method: FunctionType, name: object) -> str:
+    """Return "fills" if a method stores a missing value in an attribute, "resets" if it only empties it, or ""."""
+    steps = [each for each in dis.get_instructions(method) if each.opname != "EXTENDED_ARG"]
+    follows = [after for step, after in pairwise(steps) if step.opname == "LOAD_ATTR" and step.argval == name]
+    stored = [steps[at - 2] for at, it in enumerate(steps) if it.opname == "STORE_ATTR" and it.argval == name]
+    is_blank = all(it.opname.startswith(("LOAD_CONST", "BUILD_")) and not it.argval for it in stored)
+    if is_blank and all(each.argval == "clear" for each in follows):
+        return "resets"
+    operations = {each.opname for each in steps}
+    # An augmented assignment, as in `self.counts[key] += 1`, ends with SWAP. Its result depends on the old value.
+    is_updated = any(step.opname == "BINARY_OP" and after.opname == "SWAP" for step, after in pairwise(steps))
+    is_mutated = any(each.opname in ("LOAD_METHOD", "LOAD_ATTR") and each.argval in _MUTATORS for each in follows)
+    stores = "STORE_SUBSCR" in operations or stored
+    tests = "CHECK_EXC_MATCH" in operations or any(each.startswith("POP_JUMP") for each in operations)
+    returns = any(after.opname == "RETURN_VALUE" and step.opname != "LOAD_CONST" for step, after in pairwise(steps))
+    return "fills" if stores and tests and returns and not (is_updated or is_mutated) else ""
+
+
+@lru_cache(1024)
+def _is_of_library(kind: type) -> bool:
+    top = str(kind.__module__).partition(".")[0]
+    file = getattr(sys.modules.get(top), "__file__", None) or ""
+    return top in sys.stdlib_module_names or f"-packages{os.sep}" in file

@@ -1,9 +1,10 @@
-"""The placeholder for a part of a global that cannot be pickled. It fails a call only if the call uses it."""
+"""The placeholder for a part of a global that cannot be pickled. It matters only if a call uses it."""
 
 from __future__ import annotations
 
 import sys
-from typing import Any, NoReturn
+from collections.abc import Callable
+from typing import Any
 
 from tasksprint.worker.pickling import notices
 from tasksprint.worker.pickling.by_value import UnpicklableType
@@ -11,10 +12,13 @@ from tasksprint.worker.pickling.by_value import UnpicklableType
 _OPERATIONS = """call bool len iter next contains getitem setitem delitem enter exit aenter aexit aiter anext await str
     format bytes int float complex index fspath neg pos abs invert lt le gt ge reduce reduce_ex copy deepcopy"""
 _ARITHMETIC = "add sub mul matmul truediv floordiv mod pow lshift rshift and or xor"
+REMEDY = "Create it in a module that the script imports, or in an initializer"
+# In a worker, this returns the real object for which a placeholder stands, or None.
+find_original: Callable[[Unsendable], Any] | None = None
 
 
 class Unsendable:
-    """Raises PicklingError with the given message when it is used, except by `repr`, `hash`, `==` and `is`."""
+    """Passes each use except `repr`, `hash`, `==` and `is` on to the real object, or else raises PicklingError."""
 
     __slots__ = ("__weakref__", "_message")
 
@@ -25,15 +29,14 @@ class Unsendable:
         return f"<{message_of(self)}>"
 
     def __getattribute__(self, name: str) -> Any:
-        # The worker itself may inspect the script's globals.
-        if name == "__class__" and sys._getframe(1).f_globals.get("__name__", "").startswith("tasksprint."):
+        if name == "__class__" and _is_ours(sys._getframe(1)):
             return Unsendable
         if name in ("__isabstractmethod__", "__set_name__"):  # Python asks for these when it builds a class.
             raise AttributeError(name)
-        _refuse(self)
+        return getattr(_original(self, name), name)
 
-    def __setattr__(self, name: str, value: Any) -> NoReturn:
-        _refuse(self)
+    def __setattr__(self, name: str, value: Any) -> None:
+        setattr(_original(self, name), name, value)
 
 
 def message_of(placeholder: Unsendable) -> str:
@@ -41,11 +44,31 @@ def message_of(placeholder: Unsendable) -> str:
     return message
 
 
-def _refuse(placeholder: Unsendable, *_: Any, **__: Any) -> NoReturn:
-    # The call may catch the exception and return a fallback value.
-    notices.warn_unless_raised(f"a call has caught this error: {message_of(placeholder)}")
-    raise UnpicklableType(message_of(placeholder))
+def _original(placeholder: Unsendable, attribute: str) -> Any:
+    is_inspected = attribute.startswith("__reduce") or _is_ours(sys._getframe(2))
+    if find_original is not None and not is_inspected and (found := find_original(placeholder)) is not None:
+        return found
+    message = f"{message_of(placeholder)}. {REMEDY}"
+    notices.warn_unless_raised(f"a call has caught this error: {message}")  # It may return a fallback value.
+    raise UnpicklableType(message)
+
+
+def _is_ours(frame: Any) -> bool:
+    """Return whether the worker itself inspects a placeholder, as opposed to the code of a call."""
+    return bool(frame.f_globals.get("__name__", "").startswith("tasksprint."))
+
+
+def _operation(name: str) -> Callable[..., Any]:
+    def forward(placeholder: Unsendable, *arguments: Any, **keywords: Any) -> Any:
+        original = _original(placeholder, name)
+        if name == "__bool__":
+            return bool(original)
+        if (method := getattr(type(original), name, None)) is None:
+            raise TypeError(f"{type(original).__name__!r} object does not support {name}")
+        return method(original, *arguments, **keywords)
+
+    return forward
 
 
 for _name in [*_OPERATIONS.split(), *(side + name for name in _ARITHMETIC.split() for side in ("", "r"))]:
-    setattr(Unsendable, f"__{_name}__", _refuse)
+    setattr(Unsendable, f"__{_name}__", _operation(f"__{_name}__"))
