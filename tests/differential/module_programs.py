@@ -74,7 +74,9 @@ HOLDERS = [
 LEAVES = ["{{1, {}}}", "collections.deque([{}])", "list(range({}, 700))", "[]", "{{}}"]
 # Words that mean something in the standard library or in common libraries. As the user's names, they must mean nothing.
 LOADED_WORDS = ["now", "today", "exists", "home", "cwd", "uname", "getpid", "register", "set_up", "add_one", "cached"]
+LOADED_WORDS += ["environ", "_memo", "lazy", "time_ns", "is_available", "load", "getenv", "default_rng", "info"]
 RENAMED = ["constant", "Thing", "Slotted", "Settings", "Own", "CONFIG0", "MODEL0", "G0", "table", "prepare", "call0"]
+RENAMED += ["START", "PID", "DB", "CONFIG1", "MODEL1", "G1", "describe"]
 ENDING = """
 if __name__ == "__main__":
     import sys

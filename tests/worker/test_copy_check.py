@@ -117,6 +117,7 @@ def test_a_dropped_cache_lock_or_connection_is_not_lost():
     [
         ("if key not in self.{0}: self.{0}[key] = 2 * key", False),
         ("self.{0}[key] = key", True),
+        ("if key not in self.{0}: self.{0}[key] = len(self.{0})", True),
         ("if key in self.{0}: self.{0}[key] += 1", True),
     ],
 )

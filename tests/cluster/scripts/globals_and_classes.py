@@ -107,8 +107,12 @@ def check_a_global_that_the_caller_changes_reaches_later_calls(ex):
     assert (first.result(), ex.submit(rate_of, 0).result()) == ((1, 7), (2, 7))
     NAMES[0] = "changed in place"
     assert ex.submit(lambda: NAMES[0]).result() == "changed in place"
-    NAMES[0] = "again"
-    assert ex.submit(lambda: NAMES[0]).result() == "again"
+    for NAMES[0] in ("again", 1, True, [], "last"):
+        for _ in range(3):  # The later calls find the dictionary unchanged.
+            assert repr(ex.submit(lambda: NAMES[0]).result()) == repr(NAMES[0])
+        if NAMES[0] == []:
+            NAMES[0].append(1)
+            assert ex.submit(lambda: NAMES[0]).result() == [1]
 
 
 def check_a_changed_class_keeps_the_attributes_that_the_initializer_has_set(ex):

@@ -14,14 +14,14 @@ import threading
 import time
 import weakref
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from types import FunctionType, ModuleType
 from typing import Any
 
 import xxhash
 
-from tasksprint.executor.caller_code import definitions, lossy_pickles, script_source
+from tasksprint.executor.caller_code import definitions, lossy_pickles, script_source, watches
 from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.library_objects import is_library
@@ -56,6 +56,7 @@ class _Global:
     # The objects from which the pickle was made. The pickle can be reused as long as the value still consists of these
     # same objects. If this is None, the value must be pickled again to detect changes.
     stamp: tuple[Any, ...] | None = None
+    seal: Callable[[], bool] | None = None  # For a long container, it returns whether that is unchanged.
     parts: dict[int, int] = field(default_factory=dict)  # The position of each object that it can lend, by `id`.
     shared: set[int] = field(default_factory=set)  # The `id` of each inner part that is lent or borrowed.
     lenders: dict[str, _Global] = field(default_factory=dict)
@@ -228,10 +229,12 @@ class ScriptGlobals:
             # Assume that an optional global is unchanged, because pickling all of the script's data for each call would
             # be too slow.
             is_assumed = is_optional and not known.lenders and not issubclass(type(value), script.NAMED)
-            if is_assumed or (stamp is not None and known.stamp is not None and are_same(stamp, known.stamp)):
+            is_sealed = known.seal is not None and not known.lenders and known.seal()
+            if is_assumed or is_sealed or (stamp and known.stamp and are_same(stamp, known.stamp)):
                 checked[name] = known
                 return known
-        subject = self._subject(name, value)
+        # A global that changes all the time is not worth a seal.
+        subject, seal = self._subject(name, value), None if known and known.seal else watches.seal(value)
         self._in_progress.add(name)
         try:
             found = checked[name] = self._current(subject, known, checked, is_optional=is_optional)
@@ -239,7 +242,7 @@ class ScriptGlobals:
             found = checked[name] = self._placeholder(value, known, error)
         finally:
             self._in_progress.discard(name)
-        found.identity, found.stamp = id(value), stamp
+        found.identity, found.stamp, found.seal = id(value), stamp, seal
         if found is not known:
             others = (each.is_doubtful for each in found.lenders.values())
             found.is_doubtful |= found.is_partial or _is_generated(value) or any(others)

@@ -3,15 +3,38 @@
 from __future__ import annotations
 
 import gc
+import sys
+from collections.abc import Callable
+from itertools import chain
 from operator import is_
 from typing import Any
 
 from tasksprint.limits import KIB
+from tasksprint.worker.pickling import blobs
 
 # Besides the globals of modules, this many attributes and items of their objects are watched.
 WATCHED_ITEMS = 1_000
 ARRAY_BYTES = 4 * KIB  # A larger array is not watched.
 ARRAY_ITEMS = 10  # An array counts as this many items.
+SEALED_ITEMS = 1_000  # Pickling a shorter container is quick enough.
+
+
+def seal(value: Any) -> Callable[[], bool] | None:
+    """For a long container of numbers, strings and tuples of those, return a quick test that it is unchanged."""
+    kind = type(value)
+    if kind not in (dict, list, tuple, frozenset) or len(value) < SEALED_ITEMS:
+        return None
+    import ctypes
+
+    # After its size, a dict has a version that each change increases (PEP 509). Python 3.14 has removed it.
+    tag = ctypes.c_uint64.from_address(id(value) + object.__basicsize__ + ctypes.sizeof(ctypes.c_ssize_t))
+    version, items = tag.value, [*value, *value.values()] if kind is dict else list(value)
+    inner = chain.from_iterable(each if type(each) is tuple else (each,) for each in items)
+    if not blobs.SIMPLE.issuperset(map(type, inner)) or (kind is dict and sys.version_info >= (3, 14)):
+        return None
+    if kind is list:
+        return lambda: len(value) == len(items) and all(map(is_, value, items))
+    return lambda held=value: kind is not dict or tag.value == version  # type: ignore[misc]
 
 
 class _Contents:

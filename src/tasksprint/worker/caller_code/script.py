@@ -159,8 +159,10 @@ class Script:
     def _from_import(self, name: str) -> Any:
         """Return a global as an import of the script creates it. Raise `_NotImported` if that would not be right."""
         top, *rest = name.split(".")
-        code, assignments, generated = self.value(SOURCE) if SOURCE in self._table else (b"", {}, {})
-        if not code or assignments.get(top, []) is None:
+        if SOURCE not in self._table:
+            raise _NotImported
+        code, assignments, generated = self.value(SOURCE)
+        if assignments.get(top, []) is None:
             raise _NotImported
         if self._imported is None:
             copied = {key: each[1] for key, each in self._classes.items() if not by_value.is_generated(each[1])}

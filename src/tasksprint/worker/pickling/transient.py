@@ -13,7 +13,7 @@ import re
 import sys
 from contextlib import suppress
 from functools import lru_cache
-from itertools import islice, pairwise
+from itertools import islice
 from types import FunctionType
 from typing import Any
 
@@ -37,7 +37,13 @@ _TYPES = frozenset(
 # Clients of databases and services, by convention. A class that drops one opens it again.
 _is_client = re.compile(r"(Connection|ConnectionPool|PoolManager|Cursor|Lock)$").search
 _is_cache = re.compile(r"cache|memo(?!r)|(^|_)lazy|^_*hash(_?(value|code))?_*$|^_mhash$|^_warned", re.IGNORECASE).search
-_MUTATORS = ("append", "extend", "add")  # These methods of containers accumulate values.
+# The bytecode in which a method tests an attribute for a missing value, stores one, returns one, or empties it.
+_USES = (
+    r"it (?:CONTAINS_OP POP_JUMP|POP_JUMP\w*NONE)",
+    r"it LOAD_FAST\w* STORE_SUBSCR|store",
+    r"it (?:LOAD_FAST\w* BINARY_\w+ )?RETURN_VALUE",
+    r"it clear|blank LOAD_FAST\w* store",
+)
 # The descriptors of extension types that give an address, or that build an interface when they are read.
 is_address = re.compile(r"^__|(^|_)(address|addr|ptr|pointer|handle|cdata|ctypes|cffi|capsule)$").search
 # The extension types of these modules put addresses or caches into their pickles, but their descriptors show all.
@@ -104,13 +110,17 @@ def _is_cached_property(kind: type) -> bool:
     return bool(stores) and not hasattr(kind, "__set__")
 
 
-@lru_cache(4096)
 def is_cache(kind: type, name: object) -> bool:
     """Return whether an attribute of this class's instances is filled again when it is missing.
 
-    A library says so by the attribute's name. For the user's code, the evidence is a method that tests the attribute,
-    assigns it or one of its items, and returns a value, while no other method but a special one uses it.
+    A library says so by the attribute's name. For the user's code, the evidence is a method that tests for a missing
+    value, stores it and returns it, while the other methods at most empty the attribute.
     """
+    return _is_refilled(kind, name)
+
+
+@lru_cache(4096)
+def _is_refilled(kind: type, name: object) -> bool:
     methods = [
         function
         for base in kind.__mro__
@@ -135,21 +145,19 @@ def is_internal(kind: type, name: str) -> bool:
 
 
 def _use_of(method: FunctionType, name: object) -> str:
-    """Return "fills" if a method stores a missing value in an attribute, "resets" if it only empties it, or ""."""
-    steps = [each for each in dis.get_instructions(method) if each.opname != "EXTENDED_ARG"]
-    follows = [after for step, after in pairwise(steps) if step.opname == "LOAD_ATTR" and step.argval == name]
-    stored = [steps[at - 2] for at, it in enumerate(steps) if it.opname == "STORE_ATTR" and it.argval == name]
-    is_blank = all(it.opname.startswith(("LOAD_CONST", "BUILD_")) and not it.argval for it in stored)
-    if is_blank and all(each.argval == "clear" for each in follows):
-        return "resets"
-    operations = {each.opname for each in steps}
-    # An augmented assignment, as in `self.counts[key] += 1`, ends with SWAP. Its result depends on the old value.
-    is_updated = any(step.opname == "BINARY_OP" and after.opname == "SWAP" for step, after in pairwise(steps))
-    is_mutated = any(each.opname in ("LOAD_METHOD", "LOAD_ATTR") and each.argval in _MUTATORS for each in follows)
-    stores = "STORE_SUBSCR" in operations or stored
-    tests = "CHECK_EXC_MATCH" in operations or any(each.startswith("POP_JUMP") for each in operations)
-    returns = any(after.opname == "RETURN_VALUE" and step.opname != "LOAD_CONST" for step, after in pairwise(steps))
-    return "fills" if stores and tests and returns and not (is_updated or is_mutated) else ""
+    """Return "fills" if a method only memoizes a value in an attribute, "resets" if it only empties it, or ""."""
+    words = []
+    for step in dis.get_instructions(method):
+        if step.opname in ("LOAD_ATTR", "STORE_ATTR") and step.argval == name:
+            words.append("it" if step.opname == "LOAD_ATTR" else "store")
+        elif step.opname.startswith(("LOAD_CONST", "BUILD_")) and not step.argval:
+            words.append("blank")
+        elif step.opname != "EXTENDED_ARG":
+            words.append("clear" if step.argval == "clear" else step.opname)
+    text = " ".join(words)
+    tests, stores, returns, resets = (len(re.findall(pattern, text)) for pattern in _USES)
+    uses = words.count("it") + words.count("store")
+    return "resets" if resets == uses else "fills" if (tests, stores) == (1, 1) and 0 < returns == uses - 2 else ""
 
 
 @lru_cache(1024)

@@ -1,0 +1,50 @@
+"""Renaming an actor's attributes, methods and globals changes neither its results nor its warnings."""
+
+import os
+import signal
+
+import pytest
+
+from tasksprint import Executor
+
+pytestmark = pytest.mark.slow
+
+MODULE = """
+import os, tasksprint
+{shared} = {{}}
+class Model:
+    def __init__(self):
+        self.count, self.{table} = 0, {{}}
+    def __getstate__(self):
+        return {{**vars(self), "{table}": {{}}}}
+    def {method}(self, key):
+        self.count += 1
+        {body}
+    @tasksprint.read_only
+    def pid(self):
+        return os.getpid()
+"""
+BODIES = {
+    "refilled": "if key not in self.{table}: self.{table}[key] = 2 * key\n        return self.{table}[key]",
+    "dropped": "self.{table}[self.count] = key\n        return len(self.{table})",
+    "global": "{shared}[self.count] = key\n        return len({shared})",
+}
+NAMES = [("totals", "rows", "step"), ("CACHE", "_cache", "register"), ("memo", "lazy_hash", "now")]
+
+
+@pytest.mark.parametrize("kind", BODIES)
+def test_names_change_nothing(kind, tmp_path, monkeypatch, caplog):
+    monkeypatch.syspath_prepend(tmp_path)
+    outcomes = []
+    for number, (shared, table, method) in enumerate(NAMES):
+        names = {"shared": shared, "table": table, "method": method}
+        (tmp_path / f"{kind}_{number}.py").write_text(MODULE.format(body=BODIES[kind].format(**names), **names))
+    for number, (_, _, method) in enumerate(NAMES):
+        caplog.clear()
+        with Executor(1) as ex:
+            actor = ex.actor(__import__(f"{kind}_{number}").Model)
+            results = [getattr(actor, method)(key).result() for key in (1, 2)]
+            os.kill(actor.pid().result(), signal.SIGKILL)
+            results.append(getattr(actor, method)(3).result())
+        outcomes.append((results, len(caplog.records)))
+    assert outcomes == [([2, 4, 6], 0) if kind == "refilled" else ([1, 2, 3], outcomes[0][1])] * len(NAMES)
