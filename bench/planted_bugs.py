@@ -8,7 +8,7 @@ from __future__ import annotations
 import argparse
 import time
 
-from tasksprint.sim.selftest.campaign import run_seed
+from tasksprint.selftest.campaign import run_seed
 
 # A fixed sample of the planted bugs: every fifth of the hundred in release 0.2, in alphabetical order.
 SAMPLE = [

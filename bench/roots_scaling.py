@@ -39,8 +39,8 @@ from tasksprint.apps.roots.node import RootNode
 from tasksprint.apps.roots.problem import Problem
 from tasksprint.apps.roots.scheduler import RootFinder
 from tasksprint.local.cluster import LocalCluster
-from tasksprint.sim.scenarios.user_job import Job, Shape, undisturbed_run
-from tasksprint.sim.workloads.sdk_programs import SdkPrograms
+from tasksprint.selftest.scenarios.user_job import Job, Shape, undisturbed_run
+from tasksprint.selftest.workloads.sdk_programs import SdkPrograms
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.job_follower import follow, new_job_id, submit
 from tasksprint.transfer.fetch import Fetcher

@@ -31,9 +31,9 @@ from tasksprint.client.agent import Config as ClientConfig
 from tasksprint.client.data_dir import make_private
 from tasksprint.coordinator.shell.server import Config, CoordinatorServer
 from tasksprint.members import founders
+from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter
 from tasksprint.sim.faults.program_faults import Behaviour
 from tasksprint.sim.participants.coordinators import NAME, PORT, SECRET
-from tasksprint.sim.participants.submitters import Plan, SimulatedSubmitter
 from tasksprint.sim.runtime.hosts import Host
 from tasksprint.sim.runtime.network import Link, Network
 from tasksprint.sim.runtime.processes import Process, VirtualProcesses

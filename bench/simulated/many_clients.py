@@ -22,9 +22,9 @@ import msgspec
 from tasksprint import limits
 from tasksprint.coordinator.shell.server import Config, CoordinatorServer
 from tasksprint.members import founders
+from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter
 from tasksprint.sim.faults.program_faults import Behaviour
 from tasksprint.sim.participants.coordinators import NAME, SECRET
-from tasksprint.sim.participants.submitters import Plan, SimulatedSubmitter
 from tasksprint.sim.runtime.hosts import Host
 from tasksprint.sim.runtime.loop import VirtualLoop
 from tasksprint.sim.runtime.network import Network

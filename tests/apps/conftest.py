@@ -12,9 +12,9 @@ from tasksprint.apps.mapreduce.scheduler import MapReduce
 from tasksprint.executor.collection import Collection
 from tasksprint.executor.mapreduce import job_text
 from tasksprint.native.extensions import unpacker
-from tasksprint.sim.scenarios.user_job import Job, undisturbed_run, with_faults
-from tasksprint.sim.selftest.campaign import run_seeds
-from tasksprint.sim.workloads.sdk_programs import SdkPrograms
+from tasksprint.selftest.campaign import run_seeds
+from tasksprint.selftest.scenarios.user_job import Job, undisturbed_run, with_faults
+from tasksprint.selftest.workloads.sdk_programs import SdkPrograms
 from tasksprint.view.operations import JobSpec
 
 

@@ -2,8 +2,8 @@
 
 from tasksprint.apps.mapreduce.node import MapReduceNode, loaded
 from tasksprint.apps.mapreduce.scheduler import MapReduce
-from tasksprint.sim.scenarios.user_job import undisturbed_run
-from tasksprint.sim.workloads.sdk_programs import SdkPrograms
+from tasksprint.selftest.scenarios.user_job import undisturbed_run
+from tasksprint.selftest.workloads.sdk_programs import SdkPrograms
 
 WORDS = """
 def map(line):

@@ -8,10 +8,10 @@ import pytest
 from tasksprint.apps.mapreduce.node import MapReduceNode
 from tasksprint.apps.mapreduce.scheduler import MapReduce
 from tasksprint.client.data import integrity
+from tasksprint.selftest.campaign import run_seed
+from tasksprint.selftest.scenarios.user_job import undisturbed_run, with_faults
+from tasksprint.selftest.workloads.sdk_programs import SdkPrograms
 from tasksprint.sim.participants.clients import SimulatedClient
-from tasksprint.sim.scenarios.user_job import undisturbed_run, with_faults
-from tasksprint.sim.selftest.campaign import run_seed
-from tasksprint.sim.workloads.sdk_programs import SdkPrograms
 
 SEEDS = 300  # The maximum number of seeds to try.
 TIMES = 8  # How often each fault must occur, since a single one may hit an attempt whose result is not used.

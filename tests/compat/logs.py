@@ -51,9 +51,9 @@ def simulated(seed: int) -> list[bytes]:
     from tasksprint.view import Machine
 
     try:
-        from tasksprint.sim.selftest import campaign
+        from tasksprint.selftest import campaign
     except ImportError:  # This also runs with releases up to 0.3.
-        from tasksprint.sim import campaign
+        from tasksprint.selftest import seeds as campaign
     try:
         from tasksprint.sim.scenarios import cluster
     except ImportError:  # This also runs with releases 0.1 and 0.2.

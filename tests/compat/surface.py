@@ -104,7 +104,7 @@ def python_facts(name: str, thing) -> Iterator[str]:
 def facts() -> Iterator[str]:
     from tasksprint.apps import APPS
     from tasksprint.cli.commands import program
-    from tasksprint.sim.selftest.plants import PLANTS
+    from tasksprint.selftest.plants import PLANTS
 
     yield from command_facts("tasksprint", program)
     for verb, app in ((verb, app) for verb in ("run", "submit") for app in APPS):

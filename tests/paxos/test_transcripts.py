@@ -17,12 +17,12 @@ import pytest
 
 from tasksprint.members import Member, Members, founders, read_entry
 from tasksprint.paxos import AnyMessage, acceptor, snapshot_transfer
-from tasksprint.sim.checkers import base
+from tasksprint.selftest.paxos_only.agreement import paxos_checkers
+from tasksprint.selftest.paxos_only.replica_host import ReplicaHost
+from tasksprint.sim.observers import checker as base
 from tasksprint.sim.observers.ground_truth import GroundTruth
 from tasksprint.sim.runtime.network import Link, Network
 from tasksprint.sim.runtime.world import MS_US, World
-from tasksprint.sim.selftest.paxos_only.agreement import paxos_checkers
-from tasksprint.sim.selftest.paxos_only.replica_host import ReplicaHost
 
 FOLDER = Path(__file__).parent / "transcripts"
 

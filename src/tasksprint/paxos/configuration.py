@@ -38,7 +38,7 @@ contains a majority of the voters that L names.
 
 Without (3) the last case can really occur: two leaders, each with a change that no other replica has seen, can form two
 disjoint majorities. The same argument underlies single-server changes in Raft, which lacked this condition at first.
-`sim/selftest/paxos_only/agreement.py` changes members at random, and finds a violation when any of the three conditions
+`selftest/paxos_only/agreement.py` changes members at random, and finds a violation when any of the three conditions
 is left out.
 
 A replica that does not vote (a new or removed one) promises and accepts like any other, but is not counted towards a

@@ -19,7 +19,7 @@ from tests.cluster.actors.programs import Program, choose_faults
 from tests.cluster.token_cluster import TokenCluster
 from tests.waiting import TIMEOUT_S
 
-from tasksprint.sim.selftest.executor_programs.tickets import Agent, Tickets, buy
+from tasksprint.selftest.executor_programs.tickets import Agent, Tickets, buy
 
 KINDS = [kind for kind in real_kinds.ALL if not kind.needs or find_spec(kind.needs)]
 

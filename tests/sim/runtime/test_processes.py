@@ -14,16 +14,16 @@ from tests.programs.witness import FakeNodeOwner, FakeSchedulerOwner
 
 from tasksprint import File, Node, Scheduler, task
 from tasksprint.limits import CHILD_BUFFER_BYTES, SCHEDULER_PART_BYTES
+from tasksprint.selftest.workloads.extreme_output import EXTREMES, ILLEGAL_ANSWERS, ILLEGAL_OUTCOMES
+from tasksprint.selftest.workloads.script import text
+from tasksprint.selftest.workloads.scripted import ScriptedPrograms
+from tasksprint.selftest.workloads.scripts import run_node
+from tasksprint.selftest.workloads.sdk_programs import SdkPrograms
 from tasksprint.sim.faults.client_faults import ClientFaults
 from tasksprint.sim.faults.program_faults import Behaviour
 from tasksprint.sim.runtime.loop import LoopClock, VirtualLoop
 from tasksprint.sim.runtime.processes import PIPE_BYTES, Process, VirtualProcesses
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, Violation, World
-from tasksprint.sim.workloads.extreme_output import EXTREMES, ILLEGAL_ANSWERS, ILLEGAL_OUTCOMES
-from tasksprint.sim.workloads.script import text
-from tasksprint.sim.workloads.scripted import ScriptedPrograms
-from tasksprint.sim.workloads.scripts import run_node
-from tasksprint.sim.workloads.sdk_programs import SdkPrograms
 from tasksprint.wire.node_protocol import FilePiece
 
 

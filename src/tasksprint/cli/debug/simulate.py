@@ -134,9 +134,9 @@ def sim(
         raise click.UsageError(
             "--args, --job-seed, --clients, --slots and --labels are for a job: name one, as for `run`"
         )
-    from tasksprint.sim.selftest.batch_system.scenario import AutoscaledCluster
-    from tasksprint.sim.selftest.campaign import world_of
-    from tasksprint.sim.selftest.plants import PLANTS
+    from tasksprint.selftest.batch_system.scenario import AutoscaledCluster
+    from tasksprint.selftest.campaign import world_of
+    from tasksprint.selftest.plants import PLANTS
 
     if list_plants:
         width = max(map(len, PLANTS))
@@ -163,8 +163,8 @@ def run_one_seed(
     seed: int, plant: str | None, build: Any, extra_options: str, *, faults: str | None, trace: bool, shrink: bool
 ) -> None:
     """Simulate one seed and print its outcome. `extra_options` is included in the command printed for replaying it."""
-    from tasksprint.sim.selftest.campaign import run_seed
-    from tasksprint.sim.selftest.minimizer import minimize
+    from tasksprint.selftest.campaign import run_seed
+    from tasksprint.selftest.minimizer import minimize
 
     replay = partial(run_seed, seed, plant=plant, build=build, trace=trace)
     labels = None if faults is None else {label.strip() for label in faults.split(",")} - {""}
@@ -197,8 +197,8 @@ def run_job(job_options: JobOptions, seeds: int | None, from_seed: int | None, t
 
 def run_campaign(start: int, count: int, plant: str | None, build: Any, extra_options: str, *, cpu_s: float) -> None:
     """Run a range of seeds, and print each failure with a replay command that includes `extra_options`."""
+    from tasksprint.selftest.campaign import run_seeds
     from tasksprint.sim.observers.exemptions import Exemption
-    from tasksprint.sim.selftest.campaign import run_seeds
 
     began = time.monotonic()
 

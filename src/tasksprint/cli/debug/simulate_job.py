@@ -22,9 +22,9 @@ from tasksprint.cli.commands import Failure
 from tasksprint.units import counted
 
 if TYPE_CHECKING:
-    from tasksprint.sim.campaign import Build, SeedOutcome, Totals
-    from tasksprint.sim.scenarios.user_job import Job, Result
-    from tasksprint.sim.workloads.sdk_programs import SdkPrograms
+    from tasksprint.selftest.scenarios.user_job import Job, Result
+    from tasksprint.selftest.seeds import Build, SeedOutcome, Totals
+    from tasksprint.selftest.workloads.sdk_programs import SdkPrograms
 
 SHOWN_CHARS = 500  # Longer answers are truncated when they are printed.
 SHOWN_SEEDS = 10  # The maximum number of failing seeds that are printed in detail.
@@ -62,7 +62,7 @@ class JobOptions:
 
 def simulate_job(job_options: JobOptions, start: int, count: int) -> None:
     """Run `count` seeds, and raise Failure if any seed gives a different answer than the run without faults."""
-    from tasksprint.sim.campaign import run_seed, run_seeds
+    from tasksprint.selftest.seeds import run_seed, run_seeds
 
     with scenario_builder(job_options) as build:
         began = time.monotonic()
@@ -108,7 +108,7 @@ def print_summary(totals: Totals, seconds: float) -> None:
 
 def replay_job(job_options: JobOptions, seed: int, *, trace: bool) -> None:
     """Run one seed. With `trace`, print all its events."""
-    from tasksprint.sim.campaign import run_seed
+    from tasksprint.selftest.seeds import run_seed
 
     with scenario_builder(job_options) as build:
         outcome = run_seed(seed, build, trace=trace)
@@ -125,7 +125,7 @@ def replay_job(job_options: JobOptions, seed: int, *, trace: bool) -> None:
 @contextlib.contextmanager
 def scenario_builder(job_options: JobOptions) -> Iterator[Build]:
     """Run the job without faults, then yield a function that builds a simulated cluster with faults for a seed."""
-    from tasksprint.sim.scenarios.user_job import Fleet, with_faults
+    from tasksprint.selftest.scenarios.user_job import Fleet, with_faults
 
     fix_hash_seed()
     with load_programs(job_options) as (programs, job):
@@ -137,9 +137,9 @@ def scenario_builder(job_options: JobOptions) -> Iterator[Build]:
 
 def run_undisturbed(programs: SdkPrograms, job: Job, job_options: JobOptions) -> Result:
     """Run the job without faults, print its answer, and return its result."""
+    from tasksprint.selftest.scenarios.user_job import Shape, undisturbed_run
+    from tasksprint.sim.runtime.node_program import ProgramError
     from tasksprint.sim.runtime.world import Violation
-    from tasksprint.sim.scenarios.user_job import Shape, undisturbed_run
-    from tasksprint.sim.workloads.node_program import ProgramError
 
     try:
         programs.check(job.spec.seed)
@@ -164,9 +164,9 @@ def load_programs(job_options: JobOptions) -> Iterator[tuple[SdkPrograms, Job]]:
     from tasksprint.programs.protocol_probe import temporary_folder
     from tasksprint.sdk import Node, Scheduler
     from tasksprint.sdk.loading import Unloadable
-    from tasksprint.sim.scenarios.user_job import Job
-    from tasksprint.sim.workloads.sdk_programs import SdkPrograms
-    from tasksprint.sim.workloads.sdk_reload import reloader
+    from tasksprint.selftest.scenarios.user_job import Job
+    from tasksprint.selftest.workloads.sdk_programs import SdkPrograms
+    from tasksprint.selftest.workloads.sdk_reload import reloader
     from tasksprint.storage.programs import unpack_program
 
     job = parse_job(job_options.what, job_options.words, args=job_options.args, seed=job_options.job_seed)

@@ -8,7 +8,6 @@ from typing import Any
 
 from tasksprint.sim.lockstep.guest_process import GuestProcess, fork_server
 from tasksprint.sim.lockstep.messages import Launch
-from tasksprint.sim.runtime import plant_registry as registry
 from tasksprint.sim.runtime.world import World
 
 SCRIPT, NODE = "tasksprint.sim.executors.script_guest", "tasksprint.sim.executors.node_guest"
@@ -17,12 +16,17 @@ SCRIPT, NODE = "tasksprint.sim.executors.script_guest", "tasksprint.sim.executor
 class Guests:
     """The guests of one run."""
 
-    def __init__(self, world: World, folder: Path, constants: Sequence[tuple[str, str, int]], preloaded: Sequence[str]):
+    def __init__(
+        self,
+        world: World,
+        folder: Path,
+        constants: Sequence[tuple[str, str, int]],
+        preloaded: Sequence[str],
+        plant: tuple[str, str] | None,
+    ) -> None:
         """Prepare to start guests that have the given limits and have already imported the modules `preloaded`."""
-        self._world, self._folder, self._constants = world, folder, tuple(constants)
-        self._plant = registry.active()
-        plants = ["tasksprint.sim.selftest.plants"] if self._plant else []
-        self._server = fork_server([SCRIPT, NODE, *preloaded, *plants])
+        self._world, self._folder, self._constants, self._plant = world, folder, tuple(constants), plant
+        self._server = fork_server([SCRIPT, NODE, *preloaded, *(plant or ())[:1]])
         self._started: list[GuestProcess] = []
         self._launches = 0
 

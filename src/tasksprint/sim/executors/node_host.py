@@ -11,9 +11,9 @@ from tasksprint.programs.child import clean_environment
 from tasksprint.sim.executors.guests import NODE, Guests
 from tasksprint.sim.lockstep.guest_process import GuestProcess
 from tasksprint.sim.lockstep.messages import Launch, Request
+from tasksprint.sim.runtime.job_programs import JobPrograms
+from tasksprint.sim.runtime.node_program import decode, failed
 from tasksprint.sim.runtime.processes import Process
-from tasksprint.sim.workloads.node_program import decode, failed
-from tasksprint.sim.workloads.programs import JobPrograms
 from tasksprint.view.operations import JobSpec
 
 ARGUMENTS = NODE_COMMAND[-2:]  # The arguments of `python -m tasksprint.sdk`.
@@ -22,16 +22,17 @@ ARGUMENTS = NODE_COMMAND[-2:]  # The arguments of `python -m tasksprint.sdk`.
 class ExecutorPrograms:
     """Runs the nodes of Executors as guests, and leaves the programs of all other jobs to `others`."""
 
-    def __init__(self, guests: Guests, others: JobPrograms, environment: Mapping[str, str]) -> None:
+    def __init__(self, guests: Guests, others: JobPrograms | None, environment: Mapping[str, str]) -> None:
         """`environment` has the variables that nodes get in addition to those that a client passes on."""
         self._guests, self._others, self._environment = guests, others, environment
         self._nodes: list[_Node] = []
 
     def repeatable(self, spec: JobSpec) -> bool:
-        return self._others.repeatable(spec)
+        return self._others is None or self._others.repeatable(spec)
 
     def run(self, process: Process) -> Coroutine[Any, Any, int]:
         if process.command[-2:] != ARGUMENTS:
+            assert self._others is not None, "only the calls of Executors can be simulated"
             return self._others.run(process)
         # An idle node gets no event when its client dies, so its real process is still there.
         for node in [node for node in self._nodes if not node.process.runs]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from tasksprint.sim.faults.coordinator_changes import CoordinatorChanges
 from tasksprint.sim.faults.faults import Faults
 from tasksprint.sim.faults.program_faults import Behaviour
 from tasksprint.sim.participants.clients import SimulatedClient
@@ -22,10 +21,11 @@ class ClientFaultContext(Protocol):
     faults: Faults
     behaviour: Behaviour
     coordinators: dict[int, SimulatedCoordinator]
-    coordinator_changes: CoordinatorChanges
     clients: list[SimulatedClient]
     needs_all_clients: bool
 
+    @property
+    def changes_members(self) -> bool: ...
     def add_client(self) -> None: ...
 
 
@@ -157,7 +157,7 @@ class ClientFaults:
         name, least_us = hosts[self.world.between(0, len(hosts) - 1)].name, 0
         if "scheduler sick" in self.world.about:
             name, least_us = next((host.name for host in hosts if host.leads), name), 2_000 * MS_US
-        if self.cluster.coordinator_changes.happen:
+        if self.cluster.changes_members:
             return  # A membership change could remove all coordinators except the faulty one.
         if len(hosts) > 1 and not any(behaviour.is_impaired(host.name) for host in hosts):
             behaviour.impair(name)

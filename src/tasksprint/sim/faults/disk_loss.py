@@ -15,8 +15,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from tasksprint.members import Members
-from tasksprint.sim.checkers.base import CheckerSet
 from tasksprint.sim.faults.faults import Faults, FaultTarget
+from tasksprint.sim.observers.checker import CheckerSet
 from tasksprint.sim.observers.ground_truth import GroundTruth
 from tasksprint.sim.runtime.simple_disk import DiskContents
 from tasksprint.sim.runtime.world import MS_US, World

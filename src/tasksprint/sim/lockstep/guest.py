@@ -79,7 +79,7 @@ class Simulator:
             if module in sys.modules:
                 setattr(sys.modules[module], name, value)
         if launch.plant is not None:
-            stack.enter_context(import_module("tasksprint.sim.selftest.plants").planted(launch.plant))
+            stack.enter_context(import_module(launch.plant[0]).planted(launch.plant[1]))
         self._exchange(turns.now_us)
 
     def _exchange(self, wake_us: int | None) -> None:

@@ -19,7 +19,7 @@ class Launch(NamedTuple):
     timing: str  # The seed of everything else that is arbitrary, such as the order in which threads run.
     now_us: int
     temporary_folder: str
-    plant: str | None = None
+    plant: tuple[str, str] | None = None  # A module, and the name of the deliberate bug that its `planted` activates.
     constants: tuple[tuple[str, str, int], ...] = ()  # The limits that this run has changed; see `Patch.constants`.
 
 

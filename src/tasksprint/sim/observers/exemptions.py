@@ -1,7 +1,7 @@
 """The cases in which the simulator withholds a fault or does not apply a checker.
 
 Each exemption could hide a bug, so a campaign (a run of many seeds) prints how often each was used (`World.exempt`). A
-new exemption needs a test of what the user sees in that case. `tests/sim/test_exemptions.py` lists these tests.
+new exemption needs a test of what the user sees in that case. `tests/selftest/test_exemptions.py` lists these tests.
 """
 
 from __future__ import annotations

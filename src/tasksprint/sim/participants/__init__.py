@@ -1,1 +1,1 @@
-"""The simulated processes and people: coordinators, clients, submitters and operators."""
+"""The simulated coordinators and clients."""

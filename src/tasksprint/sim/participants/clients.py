@@ -14,7 +14,6 @@ from typing import Any, Protocol
 from tasksprint.client.agent import Agent, Config
 from tasksprint.client.core import effects
 from tasksprint.client.data_dir import make_private
-from tasksprint.limits import MIB
 from tasksprint.programs.processes import Processes
 from tasksprint.sim.faults.injected_exceptions import InjectedError, inject_into_effects
 from tasksprint.sim.faults.program_faults import Behaviour
@@ -23,11 +22,9 @@ from tasksprint.sim.participants.coordinators import NAME, SECRET
 from tasksprint.sim.runtime.hosts import Host
 from tasksprint.sim.runtime.network import Network
 from tasksprint.sim.runtime.world import MS_US, World
-from tasksprint.sim.workloads.edge_case_scripts import FAST
 from tasksprint.storage.result_log import SUFFIX
 from tasksprint.storage.result_store import is_whole
 from tasksprint.view.client_changes import Assign
-from tasksprint.view.placement import gpu_labels
 from tasksprint.wire.messages import OfferResults, RegisterClient
 from tasksprint.wire.results import result_key, split_result_key
 
@@ -194,12 +191,6 @@ class SimulatedClient(Host):
         if isinstance(effect, effects.Run):
             return behaviour.allows_crash(self.agent.core.jobs[effect.assign.job].info.job_id, effect.assign.task)
         return behaviour.can_spare(self.name) or not isinstance(effect, effects.StartNode)
-
-    def equip(self) -> None:
-        """Give the client all the resources and labels that the tasks of the test scheduler `choosy` require."""
-        self.gpus = ("0", "1")
-        self.labels = [FAST, *gpu_labels.offered(len(self.gpus))]
-        self.slots, self.memory = max(self.slots, 2), 2 * MIB
 
     def task_us(self) -> int:
         return self.mean_us

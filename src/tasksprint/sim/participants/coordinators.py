@@ -15,10 +15,10 @@ from tasksprint.paxos import Replica
 from tasksprint.paxos.messages import AnyRecord, Snapshotted
 from tasksprint.paxos.replica import REJOINING
 from tasksprint.programs.processes import Processes
-from tasksprint.sim.checkers.base import CheckerSet
 from tasksprint.sim.faults.data_dir_faults import DataDirFaults
 from tasksprint.sim.faults.injected_exceptions import InjectedError, inject_into_effects
 from tasksprint.sim.faults.program_faults import Behaviour
+from tasksprint.sim.observers.checker import CheckerSet
 from tasksprint.sim.observers.exemptions import Exemption
 from tasksprint.sim.observers.ground_truth import GroundTruth, JournalModel, decode_record, encode_record
 from tasksprint.sim.observers.watched_journal import WatchedJournal

@@ -34,7 +34,6 @@ class ScriptCluster(SimulatedCluster):
         super().__init__(world)
         self.faults.per_mille, self.faults.rough_per_mille = 100, 100
         self.client_faults.per_mille = 150
-        self.disk_errors.per_mille = 30
         self.guests: Guests
         self.script: ScriptHost
 
@@ -46,8 +45,8 @@ class ScriptCluster(SimulatedCluster):
         self._prepare_guests(patch)
 
     def _prepare_guests(self, patch: Patch) -> None:
-        self.guests = Guests(self.world, self.folder, patch.constants(), self.preloaded)
-        self.programs = ExecutorPrograms(self.guests, self.programs, self.node_environment)
+        self.guests = Guests(self.world, self.folder, patch.constants(), self.preloaded, self.plant)
+        self.programs = ExecutorPrograms(self.guests, getattr(self, "programs", None), self.node_environment)
 
     def close(self) -> None:
         if hasattr(self, "script") and self.script.running:

@@ -14,11 +14,10 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint.executor.runtime.task_builder import STEP_PREFIX
-from tasksprint.sim.checkers.base import Checker
 from tasksprint.sim.executors.script_host import ScriptHost
-from tasksprint.sim.observers.failure_report import waits
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
+from tasksprint.sim.scenarios.cluster import waits
 from tasksprint.sim.scenarios.script_cluster import ScriptCluster
 from tasksprint.view.placement import gpu_labels
 from tasksprint.view.tasks import tasks
@@ -77,7 +76,6 @@ class UserScriptCluster(ScriptCluster):
         super().__init__(world)
         self.preloaded, self.node_environment = script.preloaded, os.environ
         self.needs_all_clients = True
-        self.shadow_snapshots = 0
         # A call rightly fails if one machine after another cannot start Python or store its result. No script can
         # prevent that, so these faults would only cause false alarms.
         del self.client_faults.kinds["client sick"], self.client_faults.aimed["client sick"]
@@ -115,9 +113,6 @@ class UserScriptCluster(ScriptCluster):
 
     def _count_coordinators(self) -> int:
         return super()._count_coordinators() if self._has_faults else 1
-
-    def _checkers(self) -> list[Checker]:
-        return []
 
     def _prepare(self, patch: Patch) -> None:
         # Real machines rarely die so often that a call is suspected of killing them.

@@ -1,0 +1,10 @@
+"""The simulations with which TaskSprint tests itself. Only the command line imports this package.
+
+- `scenarios/` adds the `faults/`, the `participants/`, the scripted `workloads/` and the `checkers/` to the cluster of
+  `tasksprint.sim`. `tasksprint sim JOB` runs a user's job in place of the scripted ones (`scenarios/user_job.py`).
+- `executor_programs/` generates scripts that use an Executor.
+- `paxos_only/` runs Paxos replicas alone, over a datagram network that is worse than any real one.
+- `batch_system/` runs the autoscaling policy alone, against a batch system with faults.
+- `seeds` runs seeds, `campaign` chooses a scenario for each, and `minimizer` reduces a failing run to a few faults.
+- `planted_bugs/` has deliberate bugs, which `plants` lists by name. The checkers find every one of them.
+"""

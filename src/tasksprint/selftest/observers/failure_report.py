@@ -1,0 +1,36 @@
+"""Describes the state of each coordinator and job, for the failure message of a run that does not finish."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from tasksprint.selftest.participants.submitters import SimulatedSubmitter
+from tasksprint.sim.participants.coordinators import SimulatedCoordinator
+from tasksprint.sim.scenarios.cluster import waits
+from tasksprint.view import Machine
+
+
+def describe(
+    coordinators: Iterable[SimulatedCoordinator], submitters: Iterable[SimulatedSubmitter], shadow: Machine, chosen: int
+) -> str:
+    """Return a one-line summary of the coordinators and unfinished jobs. `chosen` is the length of the chosen log."""
+    parts = [
+        f"{host.name}: leader {host.replica.leader} ballot {host.replica.ballot} applied {host.applied_index}/{chosen}"
+        if host.is_recovered
+        else f"{host.name}: {'starting' if host.running else 'down'}"
+        for host in coordinators
+    ]
+    parts += [describe_job(submitter, shadow) for submitter in submitters if submitter.outcome is None]
+    parts += [f"{job.spec.name}: {waits(job, shadow)}" for job in shadow.running_jobs() if job.spec.caller]
+    return "; ".join(parts)
+
+
+def describe_job(submitter: SimulatedSubmitter, shadow: Machine) -> str:
+    number = shadow.job_number(submitter.plan.job_id)
+    job = shadow.job(number) if number is not None else None
+    if job is None:
+        return f"{submitter.name}: not submitted"
+    return (
+        f"{submitter.name} ({submitter.plan.spec.name}): {job.state}, {job.done} of {job.started} done, event"
+        f" {job.decided} of {job.last_event} decided, generation {job.generation}; {waits(job, shadow)}"
+    )

@@ -1,0 +1,1 @@
+"""The simulated users of a cluster: submitters, callers, operators and unwelcome visitors."""

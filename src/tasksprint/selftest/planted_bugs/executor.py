@@ -1,0 +1,94 @@
+"""Planted bugs in the Executor and in the node that runs its calls. They are active in the processes of both."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from tasksprint.executor.map import range_calls
+from tasksprint.executor.map.range_sender import RangeSender
+from tasksprint.executor.runtime import nested_calls
+from tasksprint.executor.runtime.call_runner import CallRunner
+from tasksprint.executor.runtime.cancellation import Cancellation
+from tasksprint.selftest.plant_registry import EXECUTOR, plant
+from tasksprint.sim.runtime.patch import Patch
+from tasksprint.submitter.caller_job import CallerJob
+from tasksprint.submitter.errors import ClusterError
+from tasksprint.wire import node_protocol
+from tasksprint.worker.map import range_journal
+
+
+@plant("range-seeds-shifted", "an item of a map gets another seed in a range than alone", EXECUTOR, "maps")
+def range_seeds_shifted(patch: Patch) -> None:
+    patch.wrap(range_calls, "seed_of", lambda seed_of: lambda seed, number: seed_of(seed, number + 1))
+
+
+@plant(
+    "slow-item-gets-first-result", "a range that was split delivers its results to the wrong items", EXECUTOR, "maps"
+)
+def slow_item_gets_first_result(patch: Patch) -> None:
+    def make(split: Callable[..., None]) -> Callable[..., None]:
+        def forgetful(self: RangeSender, ranges: dict[str, Any], journal: str, found: list[Any]) -> None:
+            split(self, ranges, journal, found)
+            ranges[journal].skipped = 0
+
+        return forgetful
+
+    patch.wrap(RangeSender, "_split_off_slow_item", make)
+
+
+@plant("crashed-range-forgotten", "the items of a crashed range are not sent again", EXECUTOR, "crashes")
+def crashed_range_forgotten(patch: Patch) -> None:
+    async def forget(self: RangeSender, call: Any, error: str) -> None:
+        self._close_task(call, [])
+
+    patch.set(RangeSender, "_recover", forget)
+
+
+@plant("journal-read-backwards", "a range's journal yields its outcomes in reverse order", EXECUTOR, "crashes")
+def journal_read_backwards(patch: Patch) -> None:
+    patch.wrap(range_journal, "read", lambda read: lambda *a, **k: (found := read(*a, **k)) and found[::-1])
+
+
+@plant("started-call-cancelled", "cancel() succeeds although a client already has the call", EXECUTOR, "cancellations")
+def started_call_cancelled(patch: Patch) -> None:
+    async def withdraw_all(self: Cancellation, calls: Sequence[Any]) -> None:
+        for call in calls:
+            self.mark_withdrawn(call)
+
+    patch.set(Cancellation, "_withdraw", withdraw_all)
+
+
+@plant(
+    "nested-groups-dropped", "a restarted call gets the results of only one group of nested calls", EXECUTOR, "nested"
+)
+def nested_groups_dropped(patch: Patch) -> None:
+    def make(restart_task: Callable[..., Any]) -> Callable[..., Any]:
+        return lambda start, rounds: restart_task(start, [(left, groups[:1] * len(groups)) for left, groups in rounds])
+
+    patch.wrap(nested_calls, "restart_task", make)
+
+
+@plant(
+    "resent-argument-overlooked",
+    "a call fails because the call of its argument is waiting to be sent again",
+    EXECUTOR,
+    "nested",
+)
+def resent_argument_overlooked(patch: Patch) -> None:
+    patch.set(CallRunner, "_has_obsolete_task", lambda self, call: call in self._nested.suspended)
+
+
+@plant(
+    "rerun-hands-over", "a recomputed call may send its nested calls to the cluster", EXECUTOR, "nested", "client crash"
+)
+def rerun_hands_over(patch: Patch) -> None:
+    patch.wrap(node_protocol, "run", lambda run: lambda *fields, **named: run(*fields, **named | {"is_rerun": False}))
+
+
+@plant("fetch-not-repeated", "a large result is not fetched again after its client has died", EXECUTOR, "calls")
+def fetch_not_repeated(patch: Patch) -> None:
+    async def give_up(*_: Any) -> None:
+        raise ClusterError("the client does not answer")
+
+    patch.set(CallerJob, "_fetch", give_up)

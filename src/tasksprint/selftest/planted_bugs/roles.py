@@ -1,0 +1,19 @@
+"""Planted bugs in access control and backups."""
+
+from __future__ import annotations
+
+from tasksprint.coordinator.requests import authorization, requests
+from tasksprint.coordinator.shell import backups
+from tasksprint.selftest.plant_registry import CLUSTER, plant
+from tasksprint.sim.runtime.patch import Patch
+
+
+@plant("backup-without-log", "a backup contains the last snapshot, but not the log entries after it", CLUSTER, "roles")
+def backup_without_log(patch: Patch) -> None:
+    patch.wrap(backups, "history", lambda history: lambda replica, index: (history(replica, index)[0], []))
+
+
+@plant("jobs-of-others-shown", "a user who joined with a token can see every job", CLUSTER, "roles")
+def jobs_of_others_shown(patch: Patch) -> None:
+    for module in (requests, authorization):
+        patch.set(module, "not_yours", lambda *job: "")

@@ -1,0 +1,1 @@
+"""Whole clusters with all faults and checkers. `checked_cluster` is the main scenario, and the base of the others."""

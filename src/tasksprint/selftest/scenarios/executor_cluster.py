@@ -1,0 +1,102 @@
+"""The scenario that runs a generated Executor program, which compares every outcome with that of plain Python."""
+
+from __future__ import annotations
+
+from tasksprint.limits import RETURN_MS
+from tasksprint.selftest.checkers.saved_actors import SavedActorChecker
+from tasksprint.selftest.executor_programs import generator
+from tasksprint.selftest.scenarios.checked_cluster import CheckedCluster
+from tasksprint.sim.executors.script_host import ScriptHost
+from tasksprint.sim.observers.checker import Checker
+from tasksprint.sim.runtime.patch import Patch
+from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
+from tasksprint.sim.scenarios.script_cluster import ScriptCluster
+from tasksprint.view.actors import saved_states
+from tasksprint.view.state import task_pages
+
+SHOWN_CHARS = 2_000  # How much of the script's stderr a failure shows.
+
+
+class ExecutorCluster(ScriptCluster, CheckedCluster):
+    """One run of a generated program."""
+
+    ends_us = 180 * SECOND_US  # Each of several actors may have to wait for the holders of its saved state.
+
+    def __init__(self, world: World) -> None:
+        self._kinds = generator.choose_kinds(world.seed, world.about)
+        self.preloaded = generator.modules_for(self._kinds)
+        self._may_kill_script = generator.NAMED in self._kinds
+        self._has_rebooted = False
+        super().__init__(world)
+        self.disk_errors.per_mille = 30
+
+    def _prepare(self, patch: Patch) -> None:
+        super()._prepare(patch)
+        if not {"actors", generator.NAMED}.isdisjoint(self._kinds):
+            # The arguments of a step that saves an actor change later, which is allowed only below this limit.
+            patch.set(task_pages, "LARGE_BYTES", vars(saved_states)["LARGE_BYTES"])
+
+    def _checkers(self) -> list[Checker]:
+        return [*super()._checkers(), SavedActorChecker(self._holders)]
+
+    def _holders(self, job_id: str, task: int) -> list[str]:
+        return [client.name for client in self.clients if client.has_result(job_id, task)]
+
+    def _populate(self) -> None:
+        world = self.world
+        for _ in range(world.between(2, 3)):
+            self.add_client(start=False)
+        command = generator.write_script(self.folder / "script", world.seed, self._kinds)
+        script = ScriptHost(self, self.folder / "script", command, {})
+        self._start_under_faults(script)
+        if world.chance(200):
+            world.injector.repeat("script pause", lambda: script.pause(world.between(10, 3_000) * MS_US), 2 * SECOND_US)
+        if "actors" in self._kinds and world.has("holders reboot", world.seed % 8 == 5):
+            world.injector.repeat("holders reboot", self._reboot_holders, 50 * MS_US)
+        if self._may_kill_script:
+            script.handlers["finished"] = self._spare_script
+            world.injector.repeat("script killed", self._kill_script, 1_500 * MS_US)
+
+    def _reboot_holders(self) -> None:
+        """Take all holders of a large saved state down for longer than RETURN_MS, while a new client joins."""
+        world, jobs = self.world, self.shadow.running_jobs()
+        saves = [(job, *each) for job in jobs for actor in job.actors.values() for each in actor.saves.items()]
+        safe = [job.tasks[task].holders for job, task, save in saves if save.is_safe and not save.is_logged]
+        if self._has_rebooted or not any(safe):
+            return
+        self._has_rebooted = True
+        world.counters.hit("holders of a saved state rebooted")
+        for client in [client for client in self.clients if client.name in safe[-1]]:
+            self.client_faults.reboot(client, (RETURN_MS + world.between(5_000, 10_000)) * MS_US)
+        self.add_client()
+
+    def _kill_script(self) -> None:
+        if self._may_kill_script and self.script.running:
+            self.world.counters.hit("script killed")
+            self.script.crash()
+            self.world.after(self.world.between(0, 2_000) * MS_US, self.script.start)
+
+    def _spare_script(self) -> None:
+        """Stop killing the script, which is about to end its job."""
+        self._may_kill_script = False
+
+    def add_client(self, *, start: bool = True) -> None:
+        super().add_client(start=False)
+        client = self.clients[-1]
+        client.mean_us = self.world.between(1, 40) * MS_US
+        if start:
+            client.start()
+
+    def _await_ends(self) -> None:
+        self._until(self._ended, self.ends_us, "the script has not ended")
+        errors = self._errors()
+        if self.script.exit_code:
+            last_line = errors.strip().rpartition("\n")[2]
+            self.world.violate("executor", f"the script exits with code {self.script.exit_code}: {last_line}\n{errors}")
+        self._until(lambda: not self.shadow.running_jobs(), self.ends_us, "the job outlives its script")
+
+    def _describe(self) -> str:
+        return f"{super()._describe()}\n{self.script.stacks()}\n{self._errors()}".rstrip()
+
+    def _errors(self) -> str:
+        return self.script.stderr.decode(errors="replace")[-SHOWN_CHARS:]

@@ -1,0 +1,29 @@
+"""Generated programs run on the production Executor and its nodes, under the simulator's faults."""
+
+import psutil
+import pytest
+from tests.selftest.seeds import find
+
+from tasksprint.selftest.campaign import run_seed
+from tasksprint.selftest.executor_programs.generator import KINDS, NAMED
+from tasksprint.selftest.plant_registry import EXECUTOR
+from tasksprint.sim.lockstep.guest_process import SERVER
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("kind", [*KINDS, NAMED])
+def test_a_program_of_each_kind_gives_the_outcomes_of_plain_python(kind):
+    outcome = run_seed(3, about=(EXECUTOR, kind))
+    assert outcome.ok, outcome.failure
+    assert outcome.counters["attempt started"] > 5
+
+
+@pytest.mark.slow  # It searches for a seed, like the other tests of planted bugs.
+def test_a_bug_is_planted_in_the_script_and_its_failure_is_reproducible():
+    one = find("started-call-cancelled")  # Which seeds find it depends on the version of Python.
+    other = run_seed(one.seed, plant="started-call-cancelled")
+    assert "has run, although cancel() returned True" in one.failure
+    assert (one.failure, one.trace_hash) == (other.failure, other.trace_hash)
+    servers = [child for child in psutil.Process().children() if SERVER in child.cmdline()]
+    assert servers
+    assert not [guest for server in servers for guest in server.children()], "a failed run must end its processes"
