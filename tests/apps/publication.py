@@ -5,8 +5,8 @@ import tempfile
 from pathlib import Path
 from types import SimpleNamespace
 
-from tasksprint.apps.store_output import steps
-from tasksprint.apps.store_output.publisher import Publisher
+from tasksprint.data.store_output import steps
+from tasksprint.data.store_output.publisher import Publisher
 from tasksprint.sdk import TaskFailed
 
 RECORD = "_temporary/tasksprint-unfinished"

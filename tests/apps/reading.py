@@ -3,11 +3,11 @@
 import json
 from typing import NamedTuple
 
-from tasksprint.apps.inputs import plan
-from tasksprint.apps.inputs.items import item_blocks
-from tasksprint.apps.inputs.options import checked_options
-from tasksprint.apps.inputs.selection import Selection
 from tasksprint.apps.mapreduce.naming import cannot_be_cut
+from tasksprint.data.inputs import plan
+from tasksprint.data.inputs.items import item_blocks
+from tasksprint.data.inputs.options import checked_options
+from tasksprint.data.inputs.selection import Selection
 from tasksprint.sdk import TaskFailed
 
 

@@ -11,9 +11,9 @@ import pytest
 from tasksprint import File, TaskFailed
 from tasksprint.apps.files.copies import MANIFEST, content_hash, manifest_of, name_of
 from tasksprint.apps.files.node import KEPT, UNUSED_S, Files
-from tasksprint.apps.inputs.listing import grouped, listed
-from tasksprint.apps.inputs.plan import files
-from tasksprint.apps.inputs.ranges import decoded
+from tasksprint.data.inputs.listing import grouped, listed
+from tasksprint.data.inputs.plan import files
+from tasksprint.data.inputs.ranges import decoded
 
 
 @pytest.fixture

@@ -9,10 +9,10 @@ import pytest
 from tests.apps.mapreduce_jobs import lines_of
 from tests.apps.reading import read, saved
 
-from tasksprint.apps.inputs import notices
-from tasksprint.apps.inputs.listing import InputError
-from tasksprint.apps.inputs.selection import Selection
 from tasksprint.apps.mapreduce import command
+from tasksprint.data.inputs import notices
+from tasksprint.data.inputs.listing import InputError
+from tasksprint.data.inputs.selection import Selection
 
 
 @pytest.mark.parametrize("pattern", ["", "*"])

@@ -6,9 +6,9 @@ import re
 import pytest
 from tests.apps.reading import read, saved
 
-from tasksprint.apps.inputs import csv_rows, stores
-from tasksprint.apps.inputs.listing import InputError
 from tasksprint.apps.mapreduce import command
+from tasksprint.data.inputs import csv_rows, stores
+from tasksprint.data.inputs.listing import InputError
 from tasksprint.sdk import TaskFailed
 
 ROWS = [{"a": "1", "b": "x"}, {"a": "2", "b": "y"}]

@@ -12,8 +12,8 @@ import zipfile
 import pytest
 from tests.apps.reading import read, saved
 
-from tasksprint.apps.inputs import segments
-from tasksprint.apps.inputs.settings_file import read_json, read_toml
+from tasksprint.data.inputs import segments
+from tasksprint.data.inputs.settings_file import read_json, read_toml
 from tasksprint.sdk import TaskFailed
 
 # The text is longer than the head that is used for detection.

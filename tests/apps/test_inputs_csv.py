@@ -7,8 +7,8 @@ import random
 import pytest
 from tests.apps.reading import read, saved
 
-from tasksprint.apps.inputs import csv_rows, csv_split, detection, segments
-from tasksprint.apps.inputs.listing import InputError
+from tasksprint.data.inputs import csv_rows, csv_split, detection, segments
+from tasksprint.data.inputs.listing import InputError
 from tasksprint.sdk import TaskFailed
 
 PIECES = ["", "a", "b c", "é", '"', '""', ",", ";", "\t", "|", "\n", "\r\n", "\r", "\\", "1,2\n3,4", '"\n"', " "]

@@ -7,7 +7,7 @@ import pytest
 from tests.apps.mapreduce_jobs import lines_of
 from tests.apps.reading import read, saved
 
-from tasksprint.apps.inputs import json_array
+from tasksprint.data.inputs import json_array
 from tasksprint.sdk import TaskFailed
 
 VALUES = [{"a": [1, {"b": "],\n"}], "é": None}, -12345.678e-20, "x" * 50 + '\\"😀', True, [], 10**30, float("-inf")]

@@ -10,12 +10,12 @@ import pytest
 from tests.apps.mapreduce_jobs import lines_of
 from tests.apps.reading import read, read_listing, saved
 
-from tasksprint.apps.inputs import stored_arguments, web
-from tasksprint.apps.inputs.listing import InputError
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.ranges import InputChanged
-from tasksprint.apps.inputs.selection import Selection
 from tasksprint.apps.mapreduce import scheduler
+from tasksprint.data.inputs import stored_arguments, web
+from tasksprint.data.inputs.listing import InputError
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.ranges import InputChanged
+from tasksprint.data.inputs.selection import Selection
 from tasksprint.sdk import TaskFailed
 from tasksprint.storage.programs import content_hash, unpack_program
 from tasksprint.submitter.arguments import arguments_of, with_arguments

@@ -7,8 +7,8 @@ import pytest
 from tests.apps.mapreduce_jobs import lines_of
 from tests.apps.reading import saved
 
-from tasksprint.apps.inputs.shape import shape_of
 from tasksprint.apps.mapreduce import command
+from tasksprint.data.inputs.shape import shape_of
 
 JOB = "def map(row):\n    yield str(row), None\n"
 BY_SOURCE = "def map(row, source):\n    yield str(row), None\n"

@@ -7,8 +7,8 @@ import random
 import pytest
 from tests.apps.reading import read, saved
 
-from tasksprint.apps.inputs import csv_rows, stores
-from tasksprint.apps.inputs.listing import InputError
+from tasksprint.data.inputs import csv_rows, stores
+from tasksprint.data.inputs.listing import InputError
 from tasksprint.sdk import TaskFailed
 
 fsspec = pytest.importorskip("fsspec")

@@ -13,17 +13,17 @@ import pytest
 from tests.apps.reading import read, saved
 from tests.apps.table_jobs import advised_columns
 
-from tasksprint.apps.inputs import plan
-from tasksprint.apps.inputs.listing import InputError
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.shape import shape_of
 from tasksprint.apps.mapreduce import command
 from tasksprint.apps.mapreduce.naming import cannot_be_cut
+from tasksprint.data.inputs import plan
+from tasksprint.data.inputs.listing import InputError
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.shape import shape_of
 from tasksprint.sdk import TaskFailed
 
 pyarrow = pytest.importorskip("pyarrow")
 parquet = pytest.importorskip("pyarrow.parquet")
-reading = pytest.importorskip("tasksprint.apps.inputs.tables.reading")
+reading = pytest.importorskip("tasksprint.data.inputs.tables.reading")
 
 JOB = command.find_job("count")
 ROWS = 200_000  # With this many rows, the sample has gaps.
@@ -31,7 +31,7 @@ ROWS = 200_000  # With this many rows, the sample has gaps.
 
 @pytest.fixture
 def small_sample(monkeypatch):
-    monkeypatch.setattr("tasksprint.apps.inputs.tables.settling.PLACE_CELLS", 1_000)
+    monkeypatch.setattr("tasksprint.data.inputs.tables.settling.PLACE_CELLS", 1_000)
 
 
 def tables_of(path, columns=None, split=1 << 30, **options):
@@ -74,7 +74,7 @@ def test_csv_tables_hold_the_rows_of_the_row_reader(tmp_path, monkeypatch, seed,
     source = random.Random(seed)
     text = generated_csv(source, is_regular=is_regular).encode()
     path = saved(tmp_path / "t.csv", text) if seed % 4 else saved(tmp_path / "t.csv.gz", gzip.compress(text))
-    monkeypatch.setattr("tasksprint.apps.inputs.tables.parsing.BLOCK_BYTES", source.choice([20, 300, 1 << 20]))
+    monkeypatch.setattr("tasksprint.data.inputs.tables.parsing.BLOCK_BYTES", source.choice([20, 300, 1 << 20]))
     options = {"delimiter": ",", "header": 1, "split": source.choice([60, 500, 1 << 20])}
     wanted = read(path, **options)
     if is_regular:
@@ -203,10 +203,10 @@ def test_impossible_columns_are_refused_before_the_job_starts(tmp_path, name, te
 
 def test_a_cell_that_could_mislead_another_task_of_a_remote_file_is_refused(tmp_path, monkeypatch):
     pytest.importorskip("fsspec")
-    monkeypatch.setattr("tasksprint.apps.inputs.csv_rows.REMOTE_REACH_BYTES", 20_000)
-    monkeypatch.setattr("tasksprint.apps.inputs.tables.settling.PLACE_CELLS", 10)
-    monkeypatch.setattr("tasksprint.apps.inputs.tables.settling.PLACE_BYTES", 100)
-    monkeypatch.setattr("tasksprint.apps.inputs.tables.settling.PLACES", 2)
+    monkeypatch.setattr("tasksprint.data.inputs.csv_rows.REMOTE_REACH_BYTES", 20_000)
+    monkeypatch.setattr("tasksprint.data.inputs.tables.settling.PLACE_CELLS", 10)
+    monkeypatch.setattr("tasksprint.data.inputs.tables.settling.PLACE_BYTES", 100)
+    monkeypatch.setattr("tasksprint.data.inputs.tables.settling.PLACES", 2)
     for lines in (1_000, 40_000):
         text = "a,b\n" + "0,0\n" * 300 + '1,"' + "2,3\n" * lines + '"\n' + "6,7\n" * 50_000
         url = f"file://{saved(tmp_path / 'x.csv', text)}"
@@ -336,7 +336,7 @@ def test_the_advice_for_mixed_json_keeps_all_columns(tmp_path, odd, values):
 
 @pytest.mark.parametrize("late", ["large_string", "float64", "column"])
 def test_a_parquet_file_outside_the_sample_fits_or_gets_advice(tmp_path, monkeypatch, late):
-    monkeypatch.setattr("tasksprint.apps.inputs.tables.settling._places", lambda files: files[:1])
+    monkeypatch.setattr("tasksprint.data.inputs.tables.settling._places", lambda files: files[:1])
     first = pyarrow.table({"text": ["a"], "n": [1]})
     second = {
         "large_string": first.cast(pyarrow.schema({"text": pyarrow.large_string(), "n": pyarrow.int64()})),

@@ -9,12 +9,12 @@ import msgpack
 import pytest
 from tests.apps.mapreduce_jobs import BY_COLUMN, WORDS, failure, lines_of
 
-from tasksprint.apps.inputs import segments
-from tasksprint.apps.inputs.items import item_blocks
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.ranges import InputChanged
 from tasksprint.apps.mapreduce import collecting, command, functions, scheduler
+from tasksprint.data.inputs import segments
+from tasksprint.data.inputs.items import item_blocks
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.plan import Range
+from tasksprint.data.inputs.ranges import InputChanged
 
 COMBINED = WORDS + "\ncombine = reduce\n"
 

@@ -7,9 +7,9 @@ import psutil
 import pytest
 from tests.apps.mapreduce_jobs import WORDS, failure, lines_of
 
-from tasksprint.apps.inputs import segments
 from tasksprint.apps.mapreduce import collecting, command, programs
 from tasksprint.apps.mapreduce.collecting import MapBuffer
+from tasksprint.data.inputs import segments
 from tasksprint.storage.publish import publish
 
 ITEMS = "def map(item):\n    yield str(item), None\n"

@@ -8,9 +8,9 @@ from tests.apps.reading import saved
 
 from tasksprint import Cluster
 from tasksprint.api.jobs.input_report import input_totals
-from tasksprint.apps.inputs import plan
-from tasksprint.apps.inputs.selection import Selection
 from tasksprint.cli.apps import mapreduce, wordcount
+from tasksprint.data.inputs import plan
+from tasksprint.data.inputs.selection import Selection
 from tasksprint.executor.mapreduce import MapReduceJob
 from tasksprint.storage.publish import publish
 

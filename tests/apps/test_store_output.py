@@ -8,9 +8,9 @@ from tests.apps.mapreduce_jobs import failure
 from tests.apps.publication import RECORD, check_message, parts, publish, result
 from tests.apps.reading import read, saved
 
-from tasksprint.apps.inputs.listing import InputError
 from tasksprint.apps.mapreduce import command
-from tasksprint.apps.store_output import steps
+from tasksprint.data.inputs.listing import InputError
+from tasksprint.data.store_output import steps
 
 URL = "memory://result"
 OLD = [b"old 0", b"old 1", b"old 2"]

@@ -8,7 +8,7 @@ import random
 import pytest
 from tests.apps.table_jobs import advised_columns, load_compiled_modules, parquet, pyarrow, table_in, unchanged
 
-from tasksprint.apps.inputs.listing import InputError
+from tasksprint.data.inputs.listing import InputError
 
 RESULTS = {
     "rows": (None, "count"), "n": ("amount", "count"), "total": ("amount", "sum"), "mean": ("amount", "mean"),
@@ -84,7 +84,7 @@ def comparable(rows):
 def test_generated_tables_agree_with_pyarrow_and_duckdb(read, tmp_path, monkeypatch, seed):
     database, source = pytest.importorskip("duckdb").connect(config={"threads": 1}), random.Random(seed)
     load_compiled_modules()
-    monkeypatch.setattr("tasksprint.apps.inputs.tables.settling.PLACE_CELLS", source.choice([12, 70_000]))
+    monkeypatch.setattr("tasksprint.data.inputs.tables.settling.PLACE_CELLS", source.choice([12, 70_000]))
     monkeypatch.setattr("tasksprint.executor.collection_buckets.BUCKET_BYTES", source.choice([1, 500, 1 << 20]))
     monkeypatch.setattr("tasksprint.executor.collection_aggregate.MERGE_ROWS", source.choice([1, 1 << 18]))
     ids = source.choice([list(range(0, 40, 2)), source.choices(range(5), k=9), [77]])

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from tasksprint import apps
-from tasksprint.apps.inputs import plan
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.ranges import InputChanged, shown
 from tasksprint.apps.wordcount import command, words
+from tasksprint.data.inputs import plan
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.plan import Range
+from tasksprint.data.inputs.ranges import InputChanged, shown
 from tasksprint.sdk import TaskFailed
 from tasksprint.sdk.faults import describe_error
 

@@ -91,7 +91,7 @@ def test_a_run_downloads_each_byte_about_once_with_credentials_that_it_does_not_
 def test_each_job_lists_anew_across_pages_and_a_public_bucket_needs_no_valid_keys(caller):
     found = caller.script(f"""
         from tasksprint import Executor
-        from tasksprint.apps.inputs.selection import Selection
+        from tasksprint.data.inputs.selection import Selection
 
         def count(pattern):
             return sum(len(entries) for _, entries in Selection().listing(f"s3://lake/many{{pattern}}"))

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tasksprint.apps.inputs.listing import InputError, listed
+from tasksprint.data.inputs.listing import InputError, listed
 from tasksprint.storage import StorageError
 from tasksprint.storage.publish import MARKER, publish
 

@@ -16,7 +16,7 @@ from tests.waiting import TIMEOUT_S
 from tasksprint import File
 from tasksprint.apps.files.copies import MANIFEST
 from tasksprint.apps.files.node import KEPT, Files
-from tasksprint.apps.inputs.listing import grouped, listed
+from tasksprint.data.inputs.listing import grouped, listed
 from tasksprint.programs.child import expanded
 from tasksprint.submitter import client_list, input_files
 from tasksprint.submitter.caller_job import End

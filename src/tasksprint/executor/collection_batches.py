@@ -13,9 +13,9 @@ from typing import Any
 import pyarrow
 from pyarrow import compute
 
-from tasksprint.apps.inputs.notices import warn
 from tasksprint.apps.mapreduce.returned_tables import as_pairs
 from tasksprint.apps.mapreduce.task_state import task_state
+from tasksprint.data.inputs.notices import warn
 
 TRIAL_ROWS = 200
 TOLERANCE = 1e-4  # Sums of 32-bit floats differ this much with the order of their terms.

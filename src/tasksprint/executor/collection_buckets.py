@@ -12,8 +12,8 @@ from typing import Any
 import pyarrow
 from pyarrow import compute, types
 
-from tasksprint.apps.inputs.tables.column_types import texts
 from tasksprint.apps.mapreduce.task_state import task_state
+from tasksprint.data.inputs.tables.column_types import texts
 from tasksprint.native.batches import buckets
 
 BUCKETS_MAX = 256

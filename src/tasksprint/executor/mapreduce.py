@@ -16,10 +16,10 @@ from tasksprint.api.jobs.outages import through_outages
 from tasksprint.api.jobs.results import download, result_of, save_outputs
 from tasksprint.api.jobs.store_output import published_urls
 from tasksprint.api.jobs.submission import submitted
-from tasksprint.apps.inputs.options import check_choice
-from tasksprint.apps.inputs.stores import saved_variables
 from tasksprint.apps.mapreduce.functions import MAPS
 from tasksprint.apps.mapreduce.writing import OUTPUT_FORMATS
+from tasksprint.data.inputs.options import check_choice
+from tasksprint.data.inputs.stores import saved_variables
 from tasksprint.executor.caller_code.context import standalone_source
 from tasksprint.executor.pickling.pickles import pickled
 from tasksprint.executor.runtime.backends import OpenBackend

@@ -13,9 +13,9 @@ from typing import Any
 import pyarrow
 from pyarrow import compute, types
 
-from tasksprint.apps.inputs.tables.column_types import Misfit, widened
-from tasksprint.apps.inputs.tables.declaring import name_of
 from tasksprint.apps.mapreduce.join_keys import mismatch
+from tasksprint.data.inputs.tables.column_types import Misfit, widened
+from tasksprint.data.inputs.tables.declaring import name_of
 from tasksprint.executor.collection_buckets import BUCKETS_MAX, bucket_count, concatenated, packed, split, unpacked
 
 NO_ROWS = 2  # This is added to the side of a table without rows, whose types may be arbitrary.

@@ -10,8 +10,8 @@ from typing import Any
 
 import msgspec
 
-from tasksprint.apps.inputs import stored_arguments
-from tasksprint.apps.inputs.listing import InputError
+from tasksprint.data.inputs import stored_arguments
+from tasksprint.data.inputs.listing import InputError
 from tasksprint.limits import ARGS_BYTES, MIB, PROGRAM_BYTES
 from tasksprint.storage.programs import PackedFile, content_hash, pack_files, read_packed
 from tasksprint.view.operations import JobSpec

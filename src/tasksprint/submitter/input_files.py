@@ -22,8 +22,8 @@ from typing import Any
 from tasksprint.apps.files.copies import MANIFEST, content_hash, manifest_of, name_of
 from tasksprint.apps.files.node import COPY_BYTES, KEPT
 from tasksprint.apps.files.replication import group_sizes
-from tasksprint.apps.inputs.plan import files
-from tasksprint.apps.inputs.ranges import COPIES, decoded
+from tasksprint.data.inputs.plan import files
+from tasksprint.data.inputs.ranges import COPIES, decoded
 from tasksprint.limits import ARGS_BYTES, MIB, NAME_CHARS
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.client_list import ClientList
@@ -59,7 +59,7 @@ class SubmittedFiles:
     def __init__(
         self, connection: ClusterConnection, listing: Any, job: str, note: Callable[[str], None] = lambda text: None
     ) -> None:
-        """Prepare to distribute the files in `listing`, which comes from `apps.inputs.listing.grouped`.
+        """Prepare to distribute the files in `listing`, which comes from `data.inputs.listing.grouped`.
 
         `job` is the job's name. `note` is called with progress messages for the user.
         """

@@ -21,7 +21,7 @@ import msgspec
 from tasksprint import limits
 from tasksprint.api.errors import InvalidJob, MissingDependency
 from tasksprint.apps import APPS, App
-from tasksprint.apps.inputs.listing import InputError
+from tasksprint.data.inputs.listing import InputError
 from tasksprint.job_variables import with_variables
 from tasksprint.storage import StorageError
 from tasksprint.storage.programs import PackedFile, content_hash, pack_files, pack_program
@@ -212,7 +212,7 @@ def _from_directory(path: Path, arguments: Any, seed: int) -> JobDefinition:
 
 def _read_project(path: Path) -> dict[str, Any]:
     """Read and validate the tasksprint.toml in a directory."""
-    from tasksprint.apps.inputs.settings_file import read_toml
+    from tasksprint.data.inputs.settings_file import read_toml
 
     file = path / "tasksprint.toml"
     try:

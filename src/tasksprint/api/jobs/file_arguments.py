@@ -1,6 +1,6 @@
 """Find the local files that a job's arguments name, and rewrite their paths.
 
-A bundled app lists its input files explicitly, in groups (see `apps.inputs.listing`). A group is a directory with the
+A bundled app lists its input files explicitly, in groups (see `data.inputs.listing`). A group is a directory with the
 name, size and modification time of each input file in it.
 
 The arguments of other jobs are searched for strings that contain a slash. Such a string counts as a path if it names an
@@ -14,8 +14,8 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-from tasksprint.apps.inputs.listing import encoded, grouped, listed
-from tasksprint.apps.inputs.ranges import decoded
+from tasksprint.data.inputs.listing import encoded, grouped, listed
+from tasksprint.data.inputs.ranges import decoded
 
 
 def with_absolute_paths(arguments: Any) -> Any:
@@ -38,7 +38,7 @@ def with_paths_below(folder: str, arguments: Any) -> Any:
 
 
 def list_files(arguments: Any) -> list[Any]:
-    """Return all files that the arguments name, in the format of `apps.inputs.listing.grouped`."""
+    """Return all files that the arguments name, in the format of `data.inputs.listing.grouped`."""
     found: list[Any] = []
 
     def add_path(path: str) -> str:

@@ -7,8 +7,8 @@ from typing import Any
 
 from tasksprint.api.errors import InvalidJob, JobFailed
 from tasksprint.api.jobs.definition import FILE_APPS, JobDefinition
-from tasksprint.apps.inputs.naming import is_http
-from tasksprint.apps.store_output.steps import part_names
+from tasksprint.data.inputs.naming import is_http
+from tasksprint.data.store_output.steps import part_names
 from tasksprint.submitter.arguments import arguments_of
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from tasksprint.api.jobs import file_arguments
 from tasksprint.api.jobs.definition import JobDefinition
-from tasksprint.apps.inputs.ranges import COPIES
+from tasksprint.data.inputs.ranges import COPIES
 from tasksprint.submitter.arguments import arguments_of
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.input_files import SubmittedFiles

@@ -1,6 +1,6 @@
 """The node that checks whether a submitter's files are visible on its machine, and stores copies of them.
 
-Files are described by a listing (`apps.inputs.listing.grouped`). A listing that is too large for an argument is passed
+Files are described by a listing (`data.inputs.listing.grouped`). A listing that is too large for an argument is passed
 as the task's first prerequisite. The nodes of all jobs run at the same depth below the client's data directory, so the
 relative path `KEPT` names the same directory for all of them.
 """
@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from tasksprint.apps.files.copies import MANIFEST, content_hash, manifest_of, name_of, remove, verify
-from tasksprint.apps.inputs.plan import files
-from tasksprint.apps.inputs.ranges import decoded
+from tasksprint.data.inputs.plan import files
+from tasksprint.data.inputs.ranges import decoded
 from tasksprint.sdk import File, Node, TaskFailed, task
 
 KEPT = "../../../files"  # The `files` directory in the client's data directory.

@@ -16,7 +16,7 @@ from typing import Any
 
 from tasksprint.apps.files.copies import paths_in
 from tasksprint.apps.files.node import KEPT, Files
-from tasksprint.apps.inputs.listing import encoded
+from tasksprint.data.inputs.listing import encoded
 from tasksprint.sdk import File, Scheduler, Task, TaskFailed, task
 
 PIECE_BYTES = 64 << 20  # Small files are combined into pieces of up to this size.

@@ -14,19 +14,19 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import count, islice, pairwise
 from typing import Any
 
-from tasksprint.apps.inputs import plan
-from tasksprint.apps.inputs.listing import InputError
-from tasksprint.apps.inputs.naming import plain_name
-from tasksprint.apps.inputs.options import ReadOptions, check_choice, checked_options
-from tasksprint.apps.inputs.ranges import shown_path
-from tasksprint.apps.inputs.selection import Selection
-from tasksprint.apps.inputs.shape import shortened
-from tasksprint.apps.inputs.survey import surveyed
 from tasksprint.apps.mapreduce import functions, shipped_jobs, table_inputs
 from tasksprint.apps.mapreduce.functions import Columns, Stage
 from tasksprint.apps.mapreduce.naming import cannot_be_cut
 from tasksprint.apps.mapreduce.shipped_jobs import shipped
 from tasksprint.apps.mapreduce.writing import COMPRESSIONS, OUTPUT_FORMATS
+from tasksprint.data.inputs import plan
+from tasksprint.data.inputs.listing import InputError
+from tasksprint.data.inputs.naming import plain_name
+from tasksprint.data.inputs.options import ReadOptions, check_choice, checked_options
+from tasksprint.data.inputs.ranges import shown_path
+from tasksprint.data.inputs.selection import Selection
+from tasksprint.data.inputs.shape import shortened
+from tasksprint.data.inputs.survey import surveyed
 
 __all__ = ["InputError", "arguments", "find_job", "input_bytes", "shipped", "summary"]
 

@@ -14,8 +14,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import IO, Any
 
-from tasksprint.apps.inputs.csv_layout import DELIMITERS, unique_names
 from tasksprint.apps.mapreduce.writing import Batches, Unwritable, WriteOptions, json_form
+from tasksprint.data.inputs.csv_layout import DELIMITERS, unique_names
 from tasksprint.native.extensions import hashable, unpacker
 from tasksprint.native.records import pack
 

@@ -33,9 +33,9 @@ from typing import Any
 
 import msgpack
 
-from tasksprint.apps.inputs import listing, plan
-from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.ranges import check_unchanged, decoded
+from tasksprint.data.inputs import listing, plan
+from tasksprint.data.inputs.plan import Range
+from tasksprint.data.inputs.ranges import check_unchanged, decoded
 from tasksprint.native.records import Merger, Records
 from tasksprint.sdk import File, Node, Scheduler, Task, task
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tasksprint.apps.inputs.naming import COMPRESSIONS, TEXT_FORMATS, format_of
+from tasksprint.data.inputs.naming import COMPRESSIONS, TEXT_FORMATS, format_of
 
 TABLE_FORMATS = ("csv", "parquet")  # The output formats that `tables` writes.
 

@@ -15,16 +15,6 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
-from tasksprint.apps.inputs.blocks import Block
-from tasksprint.apps.inputs.content import Warn
-from tasksprint.apps.inputs.items import item_blocks, line_blocks, stored_blocks
-from tasksprint.apps.inputs.naming import TEXT_FORMATS
-from tasksprint.apps.inputs.notices import Warnings
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.parquet import arrow
-from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.ranges import shown_path
-from tasksprint.apps.inputs.shape import shape_of
 from tasksprint.apps.mapreduce import functions, join_keys, programs, tables
 from tasksprint.apps.mapreduce.collecting import DirectWriter, MapBuffer, parts_of
 from tasksprint.apps.mapreduce.functions import Columns, Pairs, Source, Stage
@@ -33,6 +23,16 @@ from tasksprint.apps.mapreduce.output_parts import OutputParts
 from tasksprint.apps.mapreduce.sampling import KeySampler, sample_blocks
 from tasksprint.apps.mapreduce.task_state import STATE, TaskState, task_state
 from tasksprint.apps.mapreduce.writing import Output, Unwritable, WriteOptions, opened_output
+from tasksprint.data.inputs.blocks import Block
+from tasksprint.data.inputs.content import Warn
+from tasksprint.data.inputs.items import item_blocks, line_blocks, stored_blocks
+from tasksprint.data.inputs.naming import TEXT_FORMATS
+from tasksprint.data.inputs.notices import Warnings
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.parquet import arrow
+from tasksprint.data.inputs.plan import Range
+from tasksprint.data.inputs.ranges import shown_path
+from tasksprint.data.inputs.shape import shape_of
 from tasksprint.native.extensions import unpacker
 from tasksprint.native.records import Merger, pack
 from tasksprint.sdk import File, Node, TaskFailed, machine_faults, task
@@ -76,7 +76,7 @@ def may_be_skipped(error: Exception) -> bool:
 
 def _table_reader(outline: bool) -> Callable[[Range, ReadOptions, int, Warn], Iterator[Block]]:
     arrow()  # This explains what to install.
-    from tasksprint.apps.inputs.tables.reading import table_blocks
+    from tasksprint.data.inputs.tables.reading import table_blocks
 
     return partial(table_blocks, outline=outline)
 
@@ -248,7 +248,7 @@ class MapReduceNode(Node):
     @task
     def store_output(self, *files: File, **args: Any) -> None:
         """Run one step of writing the output to a store."""
-        from tasksprint.apps.store_output import steps
+        from tasksprint.data.store_output import steps
 
         steps.run(*files, **args)
 

@@ -17,8 +17,8 @@ from functools import reduce
 from itertools import chain
 from typing import IO, Any, NoReturn
 
-from tasksprint.apps.inputs.parquet import arrow
 from tasksprint.apps.mapreduce.writing import Batches, Unwritable, WriteOptions
+from tasksprint.data.inputs.parquet import arrow
 from tasksprint.sdk import TaskFailed
 
 STREAM_BYTES = 32 << 20  # A larger table is spooled in slices, each of which becomes a row group.
@@ -115,7 +115,7 @@ def _column(table: Any, field: Any) -> Any:
     column = table[field.name]
     if column.type == field.type:
         return column
-    from tasksprint.apps.inputs.tables.column_types import Misfit, converted
+    from tasksprint.data.inputs.tables.column_types import Misfit, converted
 
     with suppress(Misfit):
         return converted(column, field.type, is_text=False)
@@ -142,7 +142,7 @@ def _widened(kind: Any, other: Any) -> Any:
     """
     if kind == other:
         return kind
-    from tasksprint.apps.inputs.tables.column_types import Misfit, widened
+    from tasksprint.data.inputs.tables.column_types import Misfit, widened
 
     try:
         return widened([kind, other])

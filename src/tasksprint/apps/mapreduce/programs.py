@@ -12,9 +12,9 @@ from itertools import chain
 from threading import Thread
 from typing import IO
 
-from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.ranges import shown_path
 from tasksprint.apps.mapreduce.functions import Columns, Stage
+from tasksprint.data.inputs.plan import Range
+from tasksprint.data.inputs.ranges import shown_path
 from tasksprint.sdk import TaskFailed
 
 READ_BYTES = 1 << 20

@@ -12,9 +12,9 @@ from typing import Any
 import pyarrow
 from pyarrow import compute
 
-from tasksprint.apps.inputs.notices import warn
-from tasksprint.apps.inputs.parquet import in_microseconds
-from tasksprint.apps.inputs.tables.column_types import is_string, texts, without_views
+from tasksprint.data.inputs.notices import warn
+from tasksprint.data.inputs.parquet import in_microseconds
+from tasksprint.data.inputs.tables.column_types import is_string, texts, without_views
 
 ROWS = 10_000  # How many rows are converted to Python objects at once.
 

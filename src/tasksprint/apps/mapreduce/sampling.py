@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from tasksprint.apps.inputs.blocks import Block
 from tasksprint.apps.mapreduce.functions import Pairs, Source
+from tasksprint.data.inputs.blocks import Block
 from tasksprint.native.lines import pairs_of
 from tasksprint.native.records import Records, pack
 

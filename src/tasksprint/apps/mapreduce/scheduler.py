@@ -13,9 +13,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from tasksprint.apps.inputs import notices, plan, stored_arguments
 from tasksprint.apps.mapreduce.naming import TABLE_FORMATS, cannot_be_cut, output_name, output_suffix
-from tasksprint.apps.store_output.publisher import Publisher
+from tasksprint.data.inputs import notices, plan, stored_arguments
+from tasksprint.data.store_output.publisher import Publisher
 from tasksprint.sdk import Scheduler, Task
 
 FILES = 32  # The approximate number of files that a map task writes if its parts are small.

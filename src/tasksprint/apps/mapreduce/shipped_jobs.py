@@ -6,8 +6,8 @@ import pkgutil
 from collections.abc import Mapping
 from typing import Any
 
-from tasksprint.apps.inputs.listing import InputError
 from tasksprint.apps.mapreduce import jobs
+from tasksprint.data.inputs.listing import InputError
 
 FOR_ROWS = ("sort", "distinct", "grep", "join")  # These jobs have a row-based variant in `jobs.rows`.
 

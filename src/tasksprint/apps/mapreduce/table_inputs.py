@@ -6,13 +6,13 @@ from collections.abc import Mapping, Sequence
 from itertools import groupby
 from typing import Any, NamedTuple
 
-from tasksprint.apps.inputs import plan
-from tasksprint.apps.inputs.content import Warn
-from tasksprint.apps.inputs.listing import InputError
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.parquet import arrow
-from tasksprint.apps.inputs.shape import shape_of
 from tasksprint.apps.mapreduce.functions import Stage
+from tasksprint.data.inputs import plan
+from tasksprint.data.inputs.content import Warn
+from tasksprint.data.inputs.listing import InputError
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.parquet import arrow
+from tasksprint.data.inputs.shape import shape_of
 from tasksprint.sdk import TaskFailed
 
 
@@ -40,7 +40,7 @@ def with_schemas(
         arrow()
     except TaskFailed as error:
         raise InputError(str(error)) from None
-    from tasksprint.apps.inputs.tables.settling import InputFile, settled
+    from tasksprint.data.inputs.tables.settling import InputFile, settled
 
     def files(number: int) -> list[InputFile]:
         read = reads[number]._replace(shape=shape_of(job, number))

@@ -14,11 +14,11 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO, Any, Protocol
 
-from tasksprint.apps.inputs.parquet import arrow
 from tasksprint.apps.mapreduce import csv_table, parquet_table
 from tasksprint.apps.mapreduce.functions import Pairs
 from tasksprint.apps.mapreduce.task_state import task_state
 from tasksprint.apps.mapreduce.writing import Batches, Caveats, MessageOutput, Warn, WriteOptions, parsed
+from tasksprint.data.inputs.parquet import arrow
 from tasksprint.native.extensions import unpacker
 from tasksprint.native.lines import pairs_of
 from tasksprint.native.many_values import ManyValues

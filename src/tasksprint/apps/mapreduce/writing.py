@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 from uuid import UUID
 
-from tasksprint.apps.inputs.blocks import JsonLine
 from tasksprint.apps.mapreduce.functions import Pairs
+from tasksprint.data.inputs.blocks import JsonLine
 from tasksprint.native.lines import Lines, pairs_of
 from tasksprint.native.many_values import ManyValues
 from tasksprint.native.records import Merger, pack

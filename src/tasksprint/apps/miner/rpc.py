@@ -23,7 +23,7 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-from tasksprint.apps.inputs.settings_file import read_json
+from tasksprint.data.inputs.settings_file import read_json
 
 VARIABLE: Final = "TASKSPRINT_BITCOIN_RPC"
 ANSWER_BYTES: Final = 64 << 20  # The maximum size of a response. The template of a full block is about 10 MiB.

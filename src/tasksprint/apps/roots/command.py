@@ -17,11 +17,11 @@ from typing import Any
 
 import numpy as np
 
-from tasksprint.apps.inputs.settings_file import read_toml
 from tasksprint.apps.roots import report
 from tasksprint.apps.roots.expression import ExpressionError, dimensions_of
 from tasksprint.apps.roots.local import DEFAULTS
 from tasksprint.apps.roots.problem import Problem, norms
+from tasksprint.data.inputs.settings_file import read_toml
 from tasksprint.native import genome
 
 __all__ = ["ExpressionError", "InputError", "arguments", "described", "from_toml", "output_name", "plot", "summary"]

@@ -10,10 +10,10 @@ import os
 from collections.abc import Sequence
 from typing import Any
 
-from tasksprint.apps.inputs.listing import InputError
-from tasksprint.apps.inputs.options import checked_options
-from tasksprint.apps.inputs.plan import output_name
-from tasksprint.apps.inputs.selection import Selection
+from tasksprint.data.inputs.listing import InputError
+from tasksprint.data.inputs.options import checked_options
+from tasksprint.data.inputs.plan import output_name
+from tasksprint.data.inputs.selection import Selection
 
 __all__ = ["InputError", "arguments", "input_bytes", "output_name", "summary"]
 

@@ -6,11 +6,11 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from tasksprint.apps.inputs.notices import Warnings
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.plan import Range, output_name
-from tasksprint.apps.inputs.ranges import shown
 from tasksprint.apps.wordcount import words
+from tasksprint.data.inputs.notices import Warnings
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.plan import Range, output_name
+from tasksprint.data.inputs.ranges import shown
 from tasksprint.sdk import File, Node, task
 
 
@@ -53,7 +53,7 @@ class Words(Node):
     @task
     def store_output(self, *files: File, **args: Any) -> None:
         """Run one step of writing the output to a store."""
-        from tasksprint.apps.store_output import steps
+        from tasksprint.data.store_output import steps
 
         steps.run(*files, **args)
 

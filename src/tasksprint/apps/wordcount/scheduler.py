@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tasksprint.apps.inputs import notices, plan, stored_arguments
-from tasksprint.apps.store_output.publisher import Publisher
+from tasksprint.data.inputs import notices, plan, stored_arguments
+from tasksprint.data.store_output.publisher import Publisher
 from tasksprint.sdk import Scheduler, Task
 
 

@@ -7,10 +7,10 @@ import os
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
-from tasksprint.apps.inputs.content import ENDLESS, Warn, open_content
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.segments import Unit, own_segments
+from tasksprint.data.inputs.content import ENDLESS, Warn, open_content
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.plan import Range
+from tasksprint.data.inputs.segments import Unit, own_segments
 from tasksprint.native.pieces import WordCounter, WordMerger
 
 # The size of each read. It is small enough for the data to stay in the CPU cache while its words are counted.

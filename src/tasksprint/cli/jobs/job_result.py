@@ -13,10 +13,10 @@ from tasksprint.api.jobs.definition import FILE_APPS, JobDefinition, app_module
 from tasksprint.api.jobs.results import default_output_folder, has_output_folder, published_to, result_of, save_outputs
 from tasksprint.api.jobs.store_output import with_target
 from tasksprint.apps import App
-from tasksprint.apps.inputs.unfinished import RECORD, SUCCESS
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.shared_options import PathArgument
 from tasksprint.cli.terminal import for_stdout
+from tasksprint.data.inputs.unfinished import RECORD, SUCCESS
 from tasksprint.names import MARKER, plain
 from tasksprint.storage import StorageError
 from tasksprint.storage.publish import check_target

@@ -16,7 +16,6 @@ from tasksprint.api.connect import start_local
 from tasksprint.api.jobs.definition import JobDefinition
 from tasksprint.api.jobs.input_report import input_totals, uses_store
 from tasksprint.api.jobs.local_run import run_locally
-from tasksprint.apps.inputs.stores import variables_for_nodes
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.job_arguments import parse_job
 from tasksprint.cli.jobs.job_result import OutputArgument, note_interruption, output_folder, show_result, with_output
@@ -26,6 +25,7 @@ from tasksprint.cli.process_exit import cancel_on_signal
 from tasksprint.cli.progress_display import ProgressDisplay, display
 from tasksprint.cli.setup.completion import files, jobs
 from tasksprint.cli.shared_options import PathArgument, client_timeout_option
+from tasksprint.data.inputs.stores import variables_for_nodes
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.job_follower import Outcome

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 
-from tasksprint.apps.inputs.stores import VARIABLE_PREFIXES
 from tasksprint.cli.shared_options import variable
+from tasksprint.data.inputs.stores import VARIABLE_PREFIXES
 
 
 def use_store_variables(variables: Iterable[str], *, is_local: bool) -> None:

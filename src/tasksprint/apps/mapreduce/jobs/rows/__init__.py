@@ -4,7 +4,7 @@ For such input, `shipped_jobs.for_input` chooses one of these jobs instead of th
 item is a dict, or a `JsonLine`, which is written exactly as it was read.
 """
 
-from tasksprint.apps.inputs.blocks import JsonLine
+from tasksprint.data.inputs.blocks import JsonLine
 
 
 def stored(item):

@@ -2,7 +2,7 @@
 
 import re
 
-from tasksprint.apps.inputs.blocks import JsonLine
+from tasksprint.data.inputs.blocks import JsonLine
 
 matches = re.compile("").search
 

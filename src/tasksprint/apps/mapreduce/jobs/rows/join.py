@@ -7,9 +7,9 @@ CSV cannot tell a missing key from an empty one. Empty keys match each other, wi
 `--set match_empty=false` treats them as null. `match_empty=true` turns the warning off.
 """
 
-from tasksprint.apps.inputs.csv_layout import unique_names
-from tasksprint.apps.inputs.notices import warn
 from tasksprint.apps.mapreduce.writing import json_form, parsed
+from tasksprint.data.inputs.csv_layout import unique_names
+from tasksprint.data.inputs.notices import warn
 from tasksprint.sdk import TaskFailed
 
 key_name, keys_as_text, empty_keys_match = 1, False, None

@@ -10,14 +10,14 @@ from functools import cache
 from itertools import islice, takewhile
 from typing import Any
 
-from tasksprint.apps.inputs import lake_tables
-from tasksprint.apps.inputs.listing import Entry, grouped, listed
-from tasksprint.apps.inputs.naming import COMPRESSIONS, OTHER_COMPRESSIONS, is_http, without_query
-from tasksprint.apps.inputs.notices import Warnings
-from tasksprint.apps.inputs.own_output import own_output_test
-from tasksprint.apps.inputs.partitions import is_partition, partition_columns
-from tasksprint.apps.inputs.plan import joined
-from tasksprint.apps.inputs.ranges import decoded
+from tasksprint.data.inputs import lake_tables
+from tasksprint.data.inputs.listing import Entry, grouped, listed
+from tasksprint.data.inputs.naming import COMPRESSIONS, OTHER_COMPRESSIONS, is_http, without_query
+from tasksprint.data.inputs.notices import Warnings
+from tasksprint.data.inputs.own_output import own_output_test
+from tasksprint.data.inputs.partitions import is_partition, partition_columns
+from tasksprint.data.inputs.plan import joined
+from tasksprint.data.inputs.ranges import decoded
 from tasksprint.names import MARKER
 
 PROBED_REMOTE_FOLDERS = 20  # Looking for the metadata of a table takes three requests for each directory.
@@ -152,7 +152,7 @@ class Selection:
                 yield entry
 
     def _remote(self, url: str) -> Iterator[Entry]:
-        from tasksprint.apps.inputs.store_listing import remote_entries
+        from tasksprint.data.inputs.store_listing import remote_entries
 
         root = without_query(url) if is_http(url) and "*" not in url else _fixed_part(url)
         for entry in remote_entries(url, own_output_test(self._output, root)):

@@ -16,8 +16,8 @@ from urllib.error import HTTPError
 from urllib.parse import quote, unquote, urlsplit
 from urllib.request import Request, urlopen
 
-from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.ranges import check_same
+from tasksprint.data.inputs.plan import Range
+from tasksprint.data.inputs.ranges import check_same
 from tasksprint.sdk import TaskFailed
 
 IDLE_TIMEOUT_S = 120.0  # The request is retried after this long without data from the server.

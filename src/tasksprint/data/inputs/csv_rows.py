@@ -10,13 +10,13 @@ from functools import cached_property
 from itertools import accumulate, chain, pairwise, repeat
 from typing import Any
 
-from tasksprint.apps.inputs import csv_header, detection
-from tasksprint.apps.inputs.blocks import Block
-from tasksprint.apps.inputs.content import ENDLESS, Content, Warn
-from tasksprint.apps.inputs.csv_layout import Layout, Sample, layout_of
-from tasksprint.apps.inputs.csv_split import lenient_cells, starts_inside_quotes
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.segments import STEP_BYTES, Segment, Unit, first_start, segments
+from tasksprint.data.inputs import csv_header, detection
+from tasksprint.data.inputs.blocks import Block
+from tasksprint.data.inputs.content import ENDLESS, Content, Warn
+from tasksprint.data.inputs.csv_layout import Layout, Sample, layout_of
+from tasksprint.data.inputs.csv_split import lenient_cells, starts_inside_quotes
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.segments import STEP_BYTES, Segment, Unit, first_start, segments
 from tasksprint.sdk import TaskFailed
 
 # The maximum number of lines in a block of rows. Blocks this small stay in the CPU cache, which makes reading about

@@ -10,7 +10,7 @@ from codecs import BOM_UTF8
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from tasksprint.apps.inputs.content import Content
+from tasksprint.data.inputs.content import Content
 from tasksprint.sdk import TaskFailed
 
 BLOCK_BYTES = 1 << 20

@@ -8,7 +8,7 @@ from typing import Any
 
 import pyarrow
 
-from tasksprint.apps.inputs.listing import InputError
+from tasksprint.data.inputs.listing import InputError
 
 PYTHON_TYPES = {int: "int64", float: "float64", str: "string", bool: "bool"}
 LINE_CHARS = 500  # A longer declaration would not fit into a warning.

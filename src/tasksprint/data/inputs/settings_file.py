@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tasksprint.apps.inputs.detection import encoding_of
+from tasksprint.data.inputs.detection import encoding_of
 
 FILE_BYTES = 16 << 20
 DEPTH_MAX = 100

@@ -5,10 +5,10 @@ from __future__ import annotations
 import io
 from typing import Any
 
-from tasksprint.apps.inputs import stores, web
-from tasksprint.apps.inputs.naming import is_http
-from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.ranges import check_same
+from tasksprint.data.inputs import stores, web
+from tasksprint.data.inputs.naming import is_http
+from tasksprint.data.inputs.plan import Range
+from tasksprint.data.inputs.ranges import check_same
 
 READ_AHEAD_BYTES = 16 << 20
 # A task that has read this far beyond its range is not just completing its last record, but reading the whole file.

@@ -13,10 +13,10 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
-from tasksprint.apps.inputs import csv_header
-from tasksprint.apps.inputs.csv_header import is_number
-from tasksprint.apps.inputs.naming import plain_name
-from tasksprint.apps.inputs.options import ReadOptions
+from tasksprint.data.inputs import csv_header
+from tasksprint.data.inputs.csv_header import is_number
+from tasksprint.data.inputs.naming import plain_name
+from tasksprint.data.inputs.options import ReadOptions
 from tasksprint.sdk import TaskFailed
 
 DELIMITERS = ",;\t|"

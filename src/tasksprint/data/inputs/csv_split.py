@@ -14,9 +14,9 @@ from __future__ import annotations
 import csv
 from collections.abc import Iterator
 
-from tasksprint.apps.inputs.content import Content
-from tasksprint.apps.inputs.csv_layout import Dialect
-from tasksprint.apps.inputs.segments import Unit
+from tasksprint.data.inputs.content import Content
+from tasksprint.data.inputs.csv_layout import Dialect
+from tasksprint.data.inputs.segments import Unit
 
 FIRST_STEP_BYTES = 16 << 10
 STEP_BYTES = 1 << 20

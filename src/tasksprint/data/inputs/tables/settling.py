@@ -12,17 +12,17 @@ from typing import Any
 
 import pyarrow
 
-from tasksprint.apps.inputs.blocks import Block
-from tasksprint.apps.inputs.content import Warn, open_content
-from tasksprint.apps.inputs.csv_rows import csv_start
-from tasksprint.apps.inputs.items import format_in, item_blocks
-from tasksprint.apps.inputs.listing import InputError
-from tasksprint.apps.inputs.naming import TABLE_TEXT_FORMATS, without_query
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.parquet import parquet_schema
-from tasksprint.apps.inputs.partitions import partition_values
-from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.tables.column_types import (
+from tasksprint.data.inputs.blocks import Block
+from tasksprint.data.inputs.content import Warn, open_content
+from tasksprint.data.inputs.csv_rows import csv_start
+from tasksprint.data.inputs.items import format_in, item_blocks
+from tasksprint.data.inputs.listing import InputError
+from tasksprint.data.inputs.naming import TABLE_TEXT_FORMATS, without_query
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.parquet import parquet_schema
+from tasksprint.data.inputs.partitions import partition_values
+from tasksprint.data.inputs.plan import Range
+from tasksprint.data.inputs.tables.column_types import (
     MISSING,
     STRING,
     Misfit,
@@ -32,8 +32,8 @@ from tasksprint.apps.inputs.tables.column_types import (
     type_of_text,
     widened,
 )
-from tasksprint.apps.inputs.tables.declaring import Declaration, advice, declaration_of, declared, missing_advice
-from tasksprint.apps.inputs.tables.doubts import Doubt, doubt_about
+from tasksprint.data.inputs.tables.declaring import Declaration, advice, declaration_of, declared, missing_advice
+from tasksprint.data.inputs.tables.doubts import Doubt, doubt_about
 from tasksprint.sdk import TaskFailed
 
 PLACES = 12  # The sample comes from this many places, which are spread evenly over the input.

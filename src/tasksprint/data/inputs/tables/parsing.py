@@ -11,14 +11,14 @@ import pyarrow.compute
 import pyarrow.csv
 import pyarrow.json
 
-from tasksprint.apps.inputs import detection
-from tasksprint.apps.inputs.content import ENDLESS, Content, Warn
-from tasksprint.apps.inputs.csv_layout import Dialect, Layout
-from tasksprint.apps.inputs.csv_rows import csv_start, reach_in
-from tasksprint.apps.inputs.csv_split import starts_inside_quotes
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.segments import BLOCK_BYTES, STEP_BYTES, Segment, Unit, first_start, own_segments, segments
-from tasksprint.apps.inputs.tables.column_types import STRING, TableSchema, texts
+from tasksprint.data.inputs import detection
+from tasksprint.data.inputs.content import ENDLESS, Content, Warn
+from tasksprint.data.inputs.csv_layout import Dialect, Layout
+from tasksprint.data.inputs.csv_rows import csv_start, reach_in
+from tasksprint.data.inputs.csv_split import starts_inside_quotes
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.segments import BLOCK_BYTES, STEP_BYTES, Segment, Unit, first_start, own_segments, segments
+from tasksprint.data.inputs.tables.column_types import STRING, TableSchema, texts
 from tasksprint.native.batches import rows_end
 
 Parsed = tuple[Any, int]  # A table, and the position in the content up to which the file has been read.

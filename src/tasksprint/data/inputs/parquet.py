@@ -7,9 +7,9 @@ from contextlib import contextmanager
 from itertools import islice
 from typing import IO, Any
 
-from tasksprint.apps.inputs.blocks import Block
-from tasksprint.apps.inputs.content import Content, Warn
-from tasksprint.apps.inputs.plan import Range
+from tasksprint.data.inputs.blocks import Block
+from tasksprint.data.inputs.content import Content, Warn
+from tasksprint.data.inputs.plan import Range
 from tasksprint.sdk import TaskFailed
 
 ROWS = 10_000  # The maximum number of rows in a block.

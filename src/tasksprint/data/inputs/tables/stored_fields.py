@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import pyarrow
 from pyarrow import compute, types
 
-from tasksprint.apps.inputs.tables.column_types import TableSchema, without_views
+from tasksprint.data.inputs.tables.column_types import TableSchema, without_views
 
 
 class StoredFields(NamedTuple):

@@ -9,9 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
-from tasksprint.apps.inputs import stores
-from tasksprint.apps.inputs.store_listing import files_below
-from tasksprint.apps.inputs.unfinished import RECORD, SUCCESS, TEMPORARY, is_part, record_in, whereabouts
+from tasksprint.data.inputs import stores
+from tasksprint.data.inputs.store_listing import files_below
+from tasksprint.data.inputs.unfinished import RECORD, SUCCESS, TEMPORARY, is_part, record_in, whereabouts
 from tasksprint.sdk import TaskFailed
 
 REQUESTS_AT_ONCE = 16

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from tasksprint.apps.inputs.unfinished import whereabouts
+from tasksprint.data.inputs.unfinished import whereabouts
 from tasksprint.sdk import Scheduler, Task
 
 TASK = "store_output"  # The name of the node's task, which calls `steps.run`.

@@ -9,7 +9,7 @@ import os
 from io import FileIO
 from typing import Any
 
-from tasksprint.apps.inputs.plan import Range
+from tasksprint.data.inputs.plan import Range
 from tasksprint.sdk import TaskFailed
 
 SHOWN_CHARS = 60

@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable
 from functools import cache
 
-from tasksprint.apps.inputs.stores import is_s3
+from tasksprint.data.inputs.stores import is_s3
 from tasksprint.names import NEW_OUTPUT, OLD_OUTPUT
 
 

@@ -8,9 +8,9 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from tasksprint.apps.inputs.blocks import Block, JsonLine
-from tasksprint.apps.inputs.content import Content
-from tasksprint.apps.inputs.segments import Unit
+from tasksprint.data.inputs.blocks import Block, JsonLine
+from tasksprint.data.inputs.content import Content
+from tasksprint.data.inputs.segments import Unit
 from tasksprint.sdk import TaskFailed
 
 READ_BYTES = 1 << 20

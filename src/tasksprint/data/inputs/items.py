@@ -9,18 +9,18 @@ from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
-from tasksprint.apps.inputs import detection
-from tasksprint.apps.inputs.blocks import Block, JsonLine
-from tasksprint.apps.inputs.content import ENDLESS, Content, Warn, open_content
-from tasksprint.apps.inputs.csv_rows import csv_blocks
-from tasksprint.apps.inputs.json_array import array_blocks
-from tasksprint.apps.inputs.naming import TABLE_TEXT_FORMATS, TEXT_FORMATS, without_query
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.parquet import parquet_blocks
-from tasksprint.apps.inputs.partitions import partition_values
-from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.segments import Unit, own_segments
-from tasksprint.apps.inputs.shape import Shape
+from tasksprint.data.inputs import detection
+from tasksprint.data.inputs.blocks import Block, JsonLine
+from tasksprint.data.inputs.content import ENDLESS, Content, Warn, open_content
+from tasksprint.data.inputs.csv_rows import csv_blocks
+from tasksprint.data.inputs.json_array import array_blocks
+from tasksprint.data.inputs.naming import TABLE_TEXT_FORMATS, TEXT_FORMATS, without_query
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.parquet import parquet_blocks
+from tasksprint.data.inputs.partitions import partition_values
+from tasksprint.data.inputs.plan import Range
+from tasksprint.data.inputs.segments import Unit, own_segments
+from tasksprint.data.inputs.shape import Shape
 from tasksprint.native.extensions import unpacker
 from tasksprint.sdk import TaskFailed
 

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
-from tasksprint.apps.inputs.listing import InputError
-from tasksprint.apps.inputs.naming import is_http
-from tasksprint.apps.inputs.partitions import is_partition
+from tasksprint.data.inputs.listing import InputError
+from tasksprint.data.inputs.naming import is_http
+from tasksprint.data.inputs.partitions import is_partition
 from tasksprint.sdk import TaskFailed
 
 DELTA = "Delta Lake"
@@ -126,13 +126,13 @@ def _actions(name: str, content: bytes) -> list[dict[str, Any]]:
 
 def _names_in(folder: str) -> list[str]:
     if "://" in folder:
-        from tasksprint.apps.inputs.store_listing import names_in
+        from tasksprint.data.inputs.store_listing import names_in
 
         return [] if is_http(folder) else names_in(folder)
     return os.listdir(folder) if os.path.isdir(folder) and os.access(folder, os.R_OK) else []
 
 
 def _content_of(path: str) -> bytes:
-    from tasksprint.apps.inputs.store_listing import content_of
+    from tasksprint.data.inputs.store_listing import content_of
 
     return content_of(path) if "://" in path else Path(path).read_bytes()

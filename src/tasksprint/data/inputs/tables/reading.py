@@ -8,16 +8,16 @@ from typing import Any
 
 import pyarrow
 
-from tasksprint.apps.inputs.blocks import Block
-from tasksprint.apps.inputs.content import ENDLESS, Content, Warn, open_content
-from tasksprint.apps.inputs.items import format_in, item_blocks
-from tasksprint.apps.inputs.naming import TABLE_TEXT_FORMATS, without_query
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.parquet import parquet_schema, parquet_tables
-from tasksprint.apps.inputs.partitions import partition_values
-from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.ranges import shown_path
-from tasksprint.apps.inputs.tables.column_types import (
+from tasksprint.data.inputs.blocks import Block
+from tasksprint.data.inputs.content import ENDLESS, Content, Warn, open_content
+from tasksprint.data.inputs.items import format_in, item_blocks
+from tasksprint.data.inputs.naming import TABLE_TEXT_FORMATS, without_query
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.parquet import parquet_schema, parquet_tables
+from tasksprint.data.inputs.partitions import partition_values
+from tasksprint.data.inputs.plan import Range
+from tasksprint.data.inputs.ranges import shown_path
+from tasksprint.data.inputs.tables.column_types import (
     STRING,
     Misfit,
     TableSchema,
@@ -26,10 +26,10 @@ from tasksprint.apps.inputs.tables.column_types import (
     other_type,
     widened,
 )
-from tasksprint.apps.inputs.tables.declaring import advice, missing_advice
-from tasksprint.apps.inputs.tables.doubts import doubt_about
-from tasksprint.apps.inputs.tables.parsing import Irregular, Parsed, csv_tables, json_tables
-from tasksprint.apps.inputs.tables.stored_fields import StoredFields
+from tasksprint.data.inputs.tables.declaring import advice, missing_advice
+from tasksprint.data.inputs.tables.doubts import doubt_about
+from tasksprint.data.inputs.tables.parsing import Irregular, Parsed, csv_tables, json_tables
+from tasksprint.data.inputs.tables.stored_fields import StoredFields
 from tasksprint.sdk import TaskFailed
 
 TABLE_BYTES = 8 << 20  # A table is passed on when it has this size. Larger ones leave fewer pairs to combine.

@@ -15,10 +15,10 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import IO, Any
 
-from tasksprint.apps.inputs import compression, detection, naming
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.plan import Range
-from tasksprint.apps.inputs.ranges import check_unchanged, opened, shown_path
+from tasksprint.data.inputs import compression, detection, naming
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.plan import Range
+from tasksprint.data.inputs.ranges import check_unchanged, opened, shown_path
 from tasksprint.sdk import TaskFailed
 
 ENDLESS = 1 << 62
@@ -201,7 +201,7 @@ def open_content(listed: Range, warn: Warn = lambda message: None) -> Iterator[C
     with ExitStack() as resources:
         raw: Any
         if "://" in shown_path(listed.path):
-            from tasksprint.apps.inputs.remote import open_remote
+            from tasksprint.data.inputs.remote import open_remote
 
             raw = resources.enter_context(open_remote(listed))
             check = raw.check_unchanged

@@ -6,9 +6,9 @@ import codecs
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from tasksprint.apps.inputs.listing import InputError
-from tasksprint.apps.inputs.naming import TEXT_FORMATS, format_of, plain_name
-from tasksprint.apps.inputs.shape import Shape
+from tasksprint.data.inputs.listing import InputError
+from tasksprint.data.inputs.naming import TEXT_FORMATS, format_of, plain_name
+from tasksprint.data.inputs.shape import Shape
 
 INPUT_FORMATS = (*TEXT_FORMATS, "json", "msgpack", "parquet")
 QUOTINGS = ("double", "backslash", "none")

@@ -1,6 +1,6 @@
 """The record that says where the whole result is while a job replaces the parts of a directory in a store.
 
-`apps.store_output` writes it. It matters only while the directory has no `_SUCCESS`, and is one of these JSON objects:
+`data.store_output` writes it. It matters only while the directory has no `_SUCCESS`, and is one of these JSON objects:
 
 - `{"job": ..., "count": ..., "suffix": ..., "note": ...}`: the uploads of that job are the result.
 - `{"is_copied": true, "note": ...}`: the parts in the directory are the result.

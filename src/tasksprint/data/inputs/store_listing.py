@@ -12,9 +12,9 @@ from fnmatch import fnmatchcase
 from itertools import takewhile
 from typing import Any
 
-from tasksprint.apps.inputs import stores, unfinished, web
-from tasksprint.apps.inputs.listing import Entry, InputError, encoded
-from tasksprint.apps.inputs.naming import is_http, without_query
+from tasksprint.data.inputs import stores, unfinished, web
+from tasksprint.data.inputs.listing import Entry, InputError, encoded
+from tasksprint.data.inputs.naming import is_http, without_query
 from tasksprint.sdk import TaskFailed
 
 Files = dict[str, dict[str, Any]]  # What fsspec knows about each file, by its path.

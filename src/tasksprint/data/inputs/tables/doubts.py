@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import pyarrow
 
-from tasksprint.apps.inputs.tables.column_types import MISSING, STRING, texts, type_of_text
+from tasksprint.data.inputs.tables.column_types import MISSING, STRING, texts, type_of_text
 
 _GROUPED = re.compile(r"-?(0|[1-9]\d{0,2}(\.\d{3})?)")
 _PLAIN = re.compile(r"[-+]?[\d.]+", re.ASCII)

@@ -7,15 +7,15 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from tasksprint.apps.inputs import plan
-from tasksprint.apps.inputs.content import Content, open_content
-from tasksprint.apps.inputs.csv_rows import csv_start
-from tasksprint.apps.inputs.items import content_blocks, format_in
-from tasksprint.apps.inputs.naming import TABLE_TEXT_FORMATS
-from tasksprint.apps.inputs.options import ReadOptions
-from tasksprint.apps.inputs.parquet import arrow
-from tasksprint.apps.inputs.ranges import shown_path
-from tasksprint.apps.inputs.shape import Shape, digest_of
+from tasksprint.data.inputs import plan
+from tasksprint.data.inputs.content import Content, open_content
+from tasksprint.data.inputs.csv_rows import csv_start
+from tasksprint.data.inputs.items import content_blocks, format_in
+from tasksprint.data.inputs.naming import TABLE_TEXT_FORMATS
+from tasksprint.data.inputs.options import ReadOptions
+from tasksprint.data.inputs.parquet import arrow
+from tasksprint.data.inputs.ranges import shown_path
+from tasksprint.data.inputs.shape import Shape, digest_of
 from tasksprint.sdk import TaskFailed
 
 TRIED_FILES = 5  # The number of files to try, in case the first ones have no content or cannot be read.
