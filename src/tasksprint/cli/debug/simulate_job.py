@@ -12,13 +12,13 @@ import shlex
 import sys
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from tasksprint.cli.commands import Failure
+from tasksprint.cli.debug.job_options import JobOptions
 from tasksprint.units import counted
 
 if TYPE_CHECKING:
@@ -28,36 +28,6 @@ if TYPE_CHECKING:
 
 SHOWN_CHARS = 500  # Longer answers are truncated when they are printed.
 SHOWN_SEEDS = 10  # The maximum number of failing seeds that are printed in detail.
-
-
-@dataclass(frozen=True)
-class JobOptions:
-    """The job and the cluster size that the command line specifies."""
-
-    what: str
-    words: tuple[str, ...]
-    args: str | None
-    job_seed: int
-    clients: int | None
-    slots: int | None
-    labels: str | None
-    ignore_file: tuple[str, ...] = ()  # This option and the next are only for an Executor script.
-    ignore_line: tuple[str, ...] = ()
-
-    @property
-    def label_list(self) -> tuple[str, ...]:
-        return tuple(filter(None, map(str.strip, (self.labels or "").split(","))))
-
-    def replay(self, seed: int) -> str:
-        """Return the command that runs this seed again."""
-        command = ["tasksprint", "sim", self.what, *self.words]
-        for name in ("args", "clients", "slots", "labels"):
-            value = getattr(self, name)
-            command += [] if value is None else [f"--{name}", str(value)]
-        for option, patterns in (("--ignore-file", self.ignore_file), ("--ignore-line", self.ignore_line)):
-            command += [word for pattern in patterns for word in (option, pattern)]
-        command += ["--job-seed", str(self.job_seed)] if self.job_seed else []
-        return shlex.join([*command, "--from-seed", str(seed)])
 
 
 def simulate_job(job_options: JobOptions, start: int, count: int) -> None:

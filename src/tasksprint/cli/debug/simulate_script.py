@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NoReturn
 import click
 
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.debug.simulate_job import JobOptions
+from tasksprint.cli.debug.job_options import JobOptions
 from tasksprint.units import counted
 
 if TYPE_CHECKING:
