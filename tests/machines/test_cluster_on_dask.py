@@ -65,6 +65,25 @@ with LocalCluster(n_workers=2, threads_per_worker=1, processes=False, dashboard_
     print([name for worker in dask.workers.values() for name in worker.plugins if name == cluster.name])
     left_open = Cluster.dask(dask)
 """
+FAILING = """
+import logging, time
+from distributed import LocalCluster
+from tasksprint import Cluster
+from tasksprint.local import owned_host
+
+owned_host.beside_worker = lambda *arguments: 1 / 0
+logging.getLogger("tasksprint").addHandler(handler := logging.Handler())
+handler.emit = lambda record: print(record.getMessage(), flush=True)
+with LocalCluster(n_workers=2, threads_per_worker=1, processes=False, dashboard_address=None, protocol="tcp") as dask:
+    with Cluster.dask(dask) as cluster, dask.get_client() as client:
+        while len(client.get_events(cluster.name)) < 2:
+            time.sleep(0.1)
+"""
+
+
+def test_workers_that_fail_alike_cause_one_warning(network: Network) -> None:
+    (line,) = network.host("desk").run(sys.executable, "-c", FAILING, timeout_s=TIMEOUT_S).stdout.splitlines()
+    assert line.startswith("no client could be started") and line.endswith("division by zero")
 
 
 def test_the_clients_have_stopped_before_the_dask_cluster_is_closed(network: Network) -> None:

@@ -48,6 +48,7 @@ class ClusterOnDask:
             raise TypeError(f"expected a Dask cluster, a Dask client or an address, not {type(scheduler).__name__}")
         self._security = getattr(scheduler, "security", None)
         self._name = f"dask-{secrets.token_hex(3)}"
+        self._errors: set[str] = set()
         # A worker has its own installation and devices.
         self._variables = site_variables.of_script([*MACHINE_VARIABLES, *site_variables.matching(["PYTHON*", "LD_*"])])
 
@@ -67,11 +68,18 @@ class ClusterOnDask:
             self.address = ClusterAddress((ready["address"],), self._name, home / "secret", is_own=True)
             # The token need not expire, because the cluster ends with the script.
             token = tokens.make_token(secret, self._name, tokens.Claims("dask", CLIENT, 0), [ready["address"]])
-            dask.subscribe_topic(self._name, lambda event: _logger.warning("%s", event[1]))
+            dask.subscribe_topic(self._name, self._warn)
             for plugin in _plugins(self._name, tokens.write(token), dask.id, self._variables):
                 await dask.register_plugin(plugin)
             stack.push_async_callback(self._stop_clients, dask)
             yield await stack.enter_async_context(self.address.connect())
+
+    def _warn(self, event: tuple[float, list[str]]) -> None:
+        """Report that a worker cannot start its client, once for all workers with the same error."""
+        _, (worker, error) = event
+        if error not in self._errors:
+            self._errors.add(error)
+            _logger.warning("no client could be started beside the Dask worker %s: %s", worker, error)
 
     async def _stop_clients(self, dask: Any) -> None:
         """Wait until the clients have stopped, because the script may close the Dask cluster next."""
@@ -136,7 +144,7 @@ def _plugins(cluster: str, token: str, owner: str, variables: dict[str, str]) ->
                 self.host, arguments = beside_worker(cluster, worker, variables)
                 await self.host.start(arguments, token)
             except Exception as error:
-                worker.log_event(cluster, f"no client could be started beside the Dask worker {worker.name}: {error}")
+                worker.log_event(cluster, [str(worker.name), str(error)])
 
         async def teardown(self, worker: Any) -> None:
             self.starting.cancel()

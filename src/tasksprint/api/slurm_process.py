@@ -80,14 +80,15 @@ class SlurmProcess:
             self._thread.join()
 
     def _run(self) -> None:
-        pause_s, tries = PAUSE_S, 0
+        pause_s, tries, reported = PAUSE_S, 0, ""
         while tries < STOP_TRIES:
             self._addresses = ()
             if self._run_once():
                 break
             tries += self._is_closing or not self._ready.done()
             if self._ready.done() and not self._is_closing:
-                _logger.warning("restarting the autoscaler of cluster %s: %s", self._name, self._error)
+                if self._addresses or self._error != reported:
+                    _logger.warning("restarting the autoscaler of cluster %s: %s", self._name, reported := self._error)
                 pause_s = PAUSE_S if self._addresses else min(2 * pause_s, PAUSE_MAX_S)
                 time.sleep(pause_s)
         else:

@@ -65,7 +65,7 @@ class RestartWarnings:
         """Issue the pending warnings now, with the evidence that there is."""
         pending, self._pending, ended, now_s = self._pending, [], self._ended, self._thread.loop.time()
         groups: dict[Cause, list[tuple[str, int, Restart, str]]] = {}
-        for call, calls, restart in pending:
+        for call, calls, restart in sorted(pending, key=lambda row: row[2].task):
             job, state = ended.get(restart.client, ("", "")) if restart.cause in (LEFT, DIED) else ("", "")
             key = (restart.cause, _summary(restart.detail), restart.left, bool(job), state)
             groups.setdefault(key, []).append((call, calls, restart, job))
