@@ -75,6 +75,7 @@ def test_the_warning_names_the_missing_modules_and_can_be_turned_off(monkeypatch
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
+@pytest.mark.warns
 def test_without_a_compiler_an_installation_works_and_a_wheel_build_fails(tmp_path):
     if not all(map(find_spec, ("build", "Cython", "pip", "setuptools"))):
         pytest.skip("the build tools are not installed here: pip install '.[dev]'")

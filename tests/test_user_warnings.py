@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 SCRIPT = """import json, logging, threading
 from tasksprint import user_warnings
 user_warnings.warn_user("direct")
@@ -20,6 +22,7 @@ logging.getLogger("tasksprint").warning("configured")
 """
 
 
+@pytest.mark.warns
 def test_each_message_names_the_line_of_the_script(tmp_path):
     (tmp_path / "scan.py").write_text(SCRIPT)
     printed = subprocess.run([sys.executable, tmp_path / "scan.py"], capture_output=True, text=True, check=True).stderr

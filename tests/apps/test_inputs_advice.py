@@ -130,6 +130,7 @@ def test_mixed_formats_are_read_with_a_pattern_or_one_format(tmp_path):
 
 
 @pytest.mark.integration
+@pytest.mark.warns
 def test_a_job_reads_mixed_formats_with_one_format(run, tmp_path):
     saved(tmp_path / "in" / "a.csv", "a,b\n1,x\n")
     saved(tmp_path / "in" / "b.txt", "a,b\n2,y\n")

@@ -39,6 +39,7 @@ class RecordingCore:
         (effects.Dial(1, "k1:1", 0), None),
     ],
 )
+@pytest.mark.warns
 def test_core_is_notified_of_an_effect_that_raised(effect: effects.Effect, calls: list[str] | None) -> None:
     core = RecordingCore()
     assert contain(core, effect, ZeroDivisionError()) == (calls is not None)  # type: ignore[arg-type]
@@ -90,6 +91,7 @@ def test_an_attempt_that_cannot_be_started_fails_alone(monkeypatch: pytest.Monke
     assert [(report.task, report.kind) for report in harness.reported(Failed)] == [(1, "client")]  # type: ignore[union-attr]
 
 
+@pytest.mark.warns
 def test_a_result_that_cannot_be_stored_is_reported_as_lost_after_it_is_reported_as_done() -> None:
     """The cluster then recomputes the result if a task needs it, as it does for any lost result."""
     harness = ClientHarness()

@@ -49,6 +49,7 @@ def in_an_agent(folder: Path, scenario: Callable[[Agent, mock.Mock], None]) -> N
     asyncio.run(run())
 
 
+@pytest.mark.warns
 def test_node_start_fails_if_its_directory_cannot_be_created(tmp_path: Path) -> None:
     (tmp_path / "jobs").write_text("not a directory")
 
@@ -62,6 +63,7 @@ def test_node_start_fails_if_its_directory_cannot_be_created(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("where", ["popen", "keeper"])
+@pytest.mark.warns
 def test_node_start_without_file_descriptors_leaks_nothing(
     where: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -271,6 +271,7 @@ def test_an_iterator_reaches_a_task_in_the_caller_as_a_list():
     assert dask.delayed(lambda numbers: lock and sum(numbers))(numbers).compute() == 3
 
 
+@pytest.mark.warns
 def test_killed_workers_do_not_change_the_results(executor, shared):
     def add(number, *inputs):
         if number in (40, 75) and not (shared / str(number)).exists():
@@ -283,6 +284,7 @@ def test_killed_workers_do_not_change_the_results(executor, shared):
     assert sorted(os.listdir(shared)) == ["40", "75"]
 
 
+@pytest.mark.warns
 def test_crashes_of_different_tasks_do_not_add_up(executor, shared, monkeypatch):
     def crash_once(number):
         if 20 <= number < 25 and not (shared / str(number)).exists():
@@ -630,6 +632,7 @@ def test_an_exception_is_not_retried_unless_asked(shared):
     assert len(os.listdir(shared)) == 1
 
 
+@pytest.mark.warns
 def test_a_killed_worker_is_retried_a_few_times(shared):
     def die():
         os.kill(os.getpid(), signal.SIGKILL)

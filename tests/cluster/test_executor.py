@@ -102,6 +102,7 @@ def test_an_exception_with_a_custom_constructor_is_reconstructed(executor):
     [(lambda: os._exit(3), "exited with code 3"), (lambda: os.kill(os.getpid(), signal.SIGSEGV), "SIGSEGV")],
     ids=["exit", "segfault"],
 )
+@pytest.mark.warns
 def test_a_call_that_kills_its_process_does_not_affect_other_calls(executor, function, reason):
     others = [executor.submit(pow, n, 2) for n in range(10)]
     with pytest.raises(CallFailed, match=reason):

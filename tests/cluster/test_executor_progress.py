@@ -135,6 +135,7 @@ def test_only_the_user_can_find_the_cluster_and_no_command_changes_it(executor, 
     assert "no cluster is selected" in command("cancel", executor._session.job.calls.job_id, code=2)
 
 
+@pytest.mark.warns
 def test_a_killed_script_is_forgotten_although_its_fork_lives(tmp_path, monkeypatch):
     monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path))
     code = """

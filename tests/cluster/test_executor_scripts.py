@@ -73,6 +73,7 @@ def test_a_package_that_runs_with_dash_m_is_sent(cluster, tmp_path):
     assert python(tmp_path, "-m", "study.run", cluster.address, **cluster.variables).stdout == "5\n"
 
 
+@pytest.mark.warns
 def test_output_warnings_and_log_records_match_those_of_a_process_pool(tmp_path):
     text = """
         import concurrent.futures, logging, multiprocessing, os, sys, warnings
@@ -181,6 +182,7 @@ def test_requirements_are_installed_once_and_read_only(cluster, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_pools_draw_new_numbers_and_executors_warn_when_they_repeat_them(tmp_path):
     text = """
         import random, sys
@@ -235,6 +237,7 @@ def test_coverage_measures_the_code_of_calls(tmp_path):
     assert done.stdout == "100\n"
 
 
+@pytest.mark.warns
 def test_a_setter_of_a_library_arrives_or_is_reported_and_a_logger_keeps_its_class(tmp_path):
     (tmp_path / "talk.py").write_text(
         "import logging\n"

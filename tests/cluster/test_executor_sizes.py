@@ -136,6 +136,7 @@ def test_a_large_local_argument_needs_no_task_and_is_removed_after_its_call(loca
     assert all(path.stat().st_size < 8_000_000 for path in folder_of(local).iterdir())
 
 
+@pytest.mark.warns
 def test_a_lost_result_is_recomputed_from_the_arguments_of_a_dropped_future(local):
     def repeat(data):
         return data * 10, os.getppid()

@@ -76,6 +76,7 @@ def test_an_exception_is_not_retried_unless_asked(tmp_path):
         Parallel(n_jobs=2)(flaky(tmp_path, 1, lambda: 1 / 0)(1))
 
 
+@pytest.mark.warns
 def test_a_killed_worker_is_retried_a_few_times(tmp_path):
     from joblib.externals.loky.process_executor import TerminatedWorkerError
 

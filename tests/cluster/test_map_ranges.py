@@ -200,6 +200,7 @@ def test_futures_uploads_and_large_values_mix_with_small_items(executor, ranges)
     assert [each.sum() for each in outcomes(executor, lambda size: numpy.ones(size, "u1"), sizes)] == sizes
 
 
+@pytest.mark.warns
 def test_a_crashing_item_fails_alone_and_no_item_runs_twice(executor, ranges, folder):
     found = outcomes(executor, logged(folder, lambda n, _: os._exit(3) if n == 30 else n), range(COUNT))
     assert type(found.pop(30)) is CallFailed
@@ -208,6 +209,7 @@ def test_a_crashing_item_fails_alone_and_no_item_runs_twice(executor, ranges, fo
 
 
 @pytest.mark.parametrize("fault", ["raise", "crash"])
+@pytest.mark.warns
 def test_each_item_has_its_own_retries_and_keeps_its_seed(local, ranges, tmp_path, fault):
     def flaky(number, run):
         with open(tmp_path / f"drawn-{number}", "a") as file:
@@ -288,6 +290,7 @@ def test_shutdown_cancels_the_items_that_have_not_started(ranges, tmp_path):
     assert runs(tmp_path) == collections.Counter(range(11))
 
 
+@pytest.mark.warns
 def test_one_worker_runs_and_prints_in_the_order_of_submission(tmp_path):
     script = """
 import os, time
@@ -332,6 +335,7 @@ def test_an_item_moves_away_from_a_machine_that_lacks_a_module(cluster, ranges):
         assert outcomes(executor, needs_module, range(2 * COUNT)) == list(range(2 * COUNT))
 
 
+@pytest.mark.warns
 def test_a_failed_initializer_fails_every_item(ranges):
     with Executor(2, initializer=int, initargs=("no number",)) as executor:
         assert {type(each) for each in outcomes(executor, abs, range(500))} == {BrokenProcessPool}

@@ -44,6 +44,7 @@ def test_a_chain_of_calls_waits_for_the_restarted_call(executor):
     assert chain(executor, slow_one, 2)[-1].result(TIMEOUT_S) == 2
 
 
+@pytest.mark.warns
 def test_a_chain_of_calls_fails_when_a_nested_call_crashes(executor):
     outer, _, last = chain(executor, crash, 2)
     assert isinstance(last.exception(TIMEOUT_S), CallFailed)

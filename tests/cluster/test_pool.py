@@ -147,6 +147,7 @@ def test_only_results_that_cloudpickle_refuses_cannot_be_returned(pool):
         pool.apply(threading.Lock)
 
 
+@pytest.mark.warns
 def test_a_killed_worker_fails_only_its_item(pool):
     results = pool.imap(square_or_die, range(300))
     assert list(itertools.islice(results, 150)) == [number**2 for number in range(150)]
@@ -171,6 +172,7 @@ def test_a_repeated_chunk_restores_a_checkpoint_only_for_the_item_that_saved_it(
     assert attempt(lambda _: running.restored(), saved[1])[0] == [None, "b", None]
 
 
+@pytest.mark.warns
 def test_a_failed_initializer_fails_all_work():
     with Pool(1, fail) as pool:
         for work in (partial(pool.apply, int), partial(pool.map, int, [1]), lambda: list(pool.imap(int, [1]))):

@@ -64,6 +64,7 @@ def test_reports_are_readable_while_the_call_runs_and_after_it_is_killed(executo
     assert future.reports == [{"epoch": epoch, "loss": epoch / 2} for epoch in range(3)]
 
 
+@pytest.mark.warns
 def test_the_last_reports_survive_the_shutdown_even_if_nobody_has_asked():
     def work(end):
         tasksprint.report(step=1)
@@ -105,6 +106,7 @@ def test_a_cached_call_has_its_reports_and_is_still_cached(executor):
     assert first.reports == [{"step": 1}]
 
 
+@pytest.mark.warns
 def test_threads_may_report_and_forked_children_are_outside_the_call(executor):
     def work():
         threads = [threading.Thread(target=tasksprint.report, kwargs={"thread": n}) for n in range(3)]
@@ -122,6 +124,7 @@ def test_threads_may_report_and_forked_children_are_outside_the_call(executor):
 @pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 3_000, 10_000_000], ids=["in the log", "text", "file"])
 @pytest.mark.parametrize("fault", ["killed worker", "exception"])
+@pytest.mark.warns
 def test_a_retry_resumes_from_the_last_checkpoint_and_repeats_no_report(executor, tmp_path, size, fault):
     is_first = once(tmp_path)
 
@@ -174,6 +177,7 @@ def crashing_once(folder, crashing):
     return work
 
 
+@pytest.mark.warns
 def test_the_rare_item_of_a_map_that_uses_checkpoints_gets_its_own(executor, tmp_path):
     rare = crashing_once(tmp_path, {1500})
 
@@ -195,11 +199,13 @@ def test_items_that_all_use_checkpoints_start_only_once(executor, tmp_path):
     assert list(executor.map(work, range(100))) == list(range(100))
 
 
+@pytest.mark.warns
 def test_an_item_of_a_chunk_gets_only_its_own_checkpoint(executor, tmp_path):
     work = crashing_once(tmp_path, {2})
     assert list(executor.options(retries=1).map(work, range(4), chunksize=4)) == [None, None, 2, None]
 
 
+@pytest.mark.warns
 def test_a_task_of_a_joblib_batch_gets_only_its_own_checkpoint(executor, tmp_path):
     joblib = pytest.importorskip("joblib")
     from tasksprint.worker.integrations import joblib_batch

@@ -15,6 +15,7 @@ from tasksprint.sdk import inheritance
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 
 
+@pytest.mark.warns
 def test_the_first_call_runs_in_the_spare_node_which_is_like_any_other():
     def describe():
         was_spare = inheritance.IS_SPARE.encode() in Path("/proc/self/environ").read_bytes()

@@ -36,6 +36,7 @@ def lines(folder: Path) -> list[str]:
     return sorted(line for path in folder.glob("[!.]*") for line in path.read_text().splitlines())
 
 
+@pytest.mark.warns
 def test_a_long_running_cluster_resumes_from_its_data_directories(installation, version):
     jobs = json.loads((installation.folder / "jobs.json").read_text())
     if version == "0.1":

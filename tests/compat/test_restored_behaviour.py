@@ -114,6 +114,7 @@ def test_prints_false_keeps_the_output_of_every_kind_of_call_from_the_script(tmp
     assert (done.stdout, done.stderr) == ("shown\n", "")
 
 
+@pytest.mark.warns
 def test_repeated_random_numbers_fail_no_call_where_warnings_are_errors(remote):
     address = remote.environment["TASKSPRINT_COORDINATORS"]
     done = remote.python("-W", "error::RuntimeWarning", "-c", REPEATED, address)

@@ -27,6 +27,8 @@ from tasksprint.submitter.login import read_login, write_login
 from tasksprint.wire.content import piece_checksum, piece_digest
 from tasksprint.wire.results import result_key
 
+pytestmark = pytest.mark.warns
+
 
 def restore(version: str, folder: Path) -> tuple[Path, dict[str, str]]:
     """Unpack a release's golden data. Return its TASKSPRINT_HOME directory and the ids of its jobs."""

@@ -7,6 +7,7 @@
 - Blocks whose lines start with a prompt (`a$ tasksprint coordinator`) need several machines, and are not run.
 - A block below an HTML comment that starts with "not run:" is skipped, and the comment gives the reason. A comment that
   starts with "this page is not run:" skips all later blocks.
+- A page must cause no warning, unless it has a comment that starts with "warns:" and gives the reason.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ FENCED = re.compile(r"^( *)```([\w{}-]*)\n(.*?)^\1```$", re.MULTILINE | re.DOTAL
 NAMED = re.compile(r"`([\w./-]+\.\w+)`:\n\n$")
 SKIP_BLOCK = re.compile(r"<!-- (not run: [^>]+|test) -->\n$")
 SKIP_PAGE = "<!-- this page is not run: "
+WARNS = "<!-- warns: "
 MACHINE = re.compile(r"^\w*\$ ", re.MULTILINE)
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 import pytest
-from tests.documents.blocks import blocks, commands, output_matches
+from tests.documents.blocks import WARNS, blocks, commands, output_matches
 from tests.documents.user import TIMEOUT_S, run
 
 from tasksprint.cli.commands import WITH_OPTIONS, program
@@ -23,11 +23,15 @@ FIRST_PAGES = (PROJECT / "README.md", PROJECT / "docs" / "start" / "script.md")
 INSTALLATION = re.compile(r"python3 -m venv \S+ && \S+ install \. &&\s+\.venv/bin/")
 
 
+def marks_of(page):
+    return [pytest.mark.slow] * (page not in FIRST_PAGES) + [pytest.mark.warns] * (WARNS in page.read_text())
+
+
 @pytest.mark.integration
 @pytest.mark.timeout(TIMEOUT_S)
 @pytest.mark.parametrize(
     "page",
-    [pytest.param(page, marks=() if page in FIRST_PAGES else pytest.mark.slow) for page in RUN],
+    [pytest.param(page, marks=marks_of(page)) for page in RUN],
     ids=lambda page: str(page.relative_to(PROJECT)),
 )
 def test_the_code_of_a_page_prints_the_output_that_it_shows(page, tmp_path, home):

@@ -63,6 +63,7 @@ def test_the_readme_s_command_prints_what_it_shows(tmp_path, home, monkeypatch, 
     np.testing.assert_allclose(np.load(tmp_path / "out.npy"), expected, atol=TOLERANCE)
 
 
+@pytest.mark.warns
 def test_each_actor_loads_the_model_once_and_a_killed_one_is_replaced(tmp_path, example, model_folder, expected):
     with (
         isolated_cluster(tmp_path, hidden=[model_folder]) as cluster,

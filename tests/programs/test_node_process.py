@@ -341,6 +341,7 @@ def test_only_the_tail_of_a_large_stderr_is_kept(play: Play, processes: Processe
     play(scenario())
 
 
+@pytest.mark.warns
 def test_an_internal_error_in_handling_an_answer_fails_the_run_and_ends_the_node(
     play: Play, processes: Processes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

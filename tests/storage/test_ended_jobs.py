@@ -37,6 +37,7 @@ def test_the_oldest_jobs_are_removed_when_over_quota_or_expired(tmp_path: Path) 
     assert jobs.usage()["jobs"] == 7, "the other jobs have expired"
 
 
+@pytest.mark.warns
 def test_a_damaged_database_is_replaced(tmp_path: Path) -> None:
     (tmp_path / NAME).write_bytes(b"no database" * 1_000)
     jobs = EndedJobs(tmp_path)

@@ -15,6 +15,8 @@ from tasksprint.data.inputs.listing import InputError, listed
 from tasksprint.storage import StorageError
 from tasksprint.storage.publish import MARKER, publish
 
+pytestmark = pytest.mark.warns
+
 OLD = {"a": b"old", "sub/b": b"old"}
 NEW = {"a": b"new", "c": b"new"}
 OPERATIONS = [(io, "open"), *((os, name) for name in ("open", "mkdir", "rename", "unlink", "rmdir", "fsync"))]

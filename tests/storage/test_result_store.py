@@ -343,6 +343,7 @@ def test_values_and_files_are_recovered_after_a_restart(tmp_path: Path) -> None:
     assert not list((tmp_path / "tasks").iterdir())
 
 
+@pytest.mark.warns
 def test_a_changed_or_missing_file_is_not_recovered(tmp_path: Path) -> None:
     store = ResultStore(tmp_path / "results", 100_000)
     for task in range(4):
@@ -355,6 +356,7 @@ def test_a_changed_or_missing_file_is_not_recovered(tmp_path: Path) -> None:
     assert recovered_tasks(tmp_path) == {"job": [3]}
 
 
+@pytest.mark.warns
 def test_files_are_rehashed_after_a_reboot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = ResultStore(tmp_path / "results", 100_000)
     for task in range(2):
@@ -369,6 +371,7 @@ def test_files_are_rehashed_after_a_reboot(tmp_path: Path, monkeypatch: pytest.M
     assert result_log.read(tmp_path / "results" / "job.log").same_boot, "the log must be rewritten with the new boot id"
 
 
+@pytest.mark.warns
 def test_a_torn_or_damaged_log_yields_its_intact_prefix_and_can_be_appended_to(tmp_path: Path) -> None:
     store = ResultStore(tmp_path / "results", 100_000)
     for task in range(3):

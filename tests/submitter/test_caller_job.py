@@ -100,6 +100,7 @@ def test_queries_and_fetches_of_a_job_wait_through_an_outage() -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.warns
 def test_a_damaged_upload_is_not_offered_again(tmp_path: Path) -> None:
     uploads, path = Uploads(Identity(b"secret", "cluster", "command")), tmp_path / "upload"
     path.write_bytes(b"made")

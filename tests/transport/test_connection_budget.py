@@ -42,6 +42,7 @@ def test_the_limits_follow_the_limit_on_open_files(
     assert ConnectionBudget(limits[0]).clients_max == clients
 
 
+@pytest.mark.warns
 def test_clients_leave_room_for_commands_and_both_leave_room_for_coordinators(play: Play) -> None:
     async def check() -> None:
         server = await coordinator(User())

@@ -65,6 +65,7 @@ async def incomplete_handshake(server: Server) -> None:
 @pytest.mark.parametrize(
     "scenario", [link_that_ends, refused_permanently, connection_refused, no_answer, incomplete_handshake]
 )
+@pytest.mark.warns
 def test_a_connection_leaves_no_reference_cycles(scenario: Callable[[Server], Awaitable[None]]) -> None:
     async def check() -> None:
         server = Server(identity("coordinator 1"), {"peer": QUIET})

@@ -11,6 +11,7 @@ from tasksprint.transport import server as server_module
 
 
 @pytest.mark.parametrize("local", ["tcp", "unix"])
+@pytest.mark.warns
 def test_queued_handshakes_succeed_and_the_surplus_is_dropped(
     play: Play, monkeypatch: pytest.MonkeyPatch, local: str
 ) -> None:

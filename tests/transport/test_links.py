@@ -115,6 +115,7 @@ def test_payloads_sent_before_close_still_arrive(play: Play) -> None:
         (b"s" * 32, "test", "fetch", "does not accept 'fetch' connections, only client, peer"),
     ],
 )
+@pytest.mark.warns
 def test_a_mismatched_peer_is_refused_with_the_reason(
     play: Play, secret: bytes, cluster: str, kind: str, reason: str
 ) -> None:
@@ -182,6 +183,7 @@ def test_connecting_to_a_silent_server_times_out(play: Play) -> None:
     play(check())
 
 
+@pytest.mark.warns
 def test_connections_that_do_not_speak_the_protocol_are_closed(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
     async def raw_exchange(server: Server, data: bytes, encrypted: bool = False) -> bytes:
         tls = own_keys().dialing if encrypted else None
@@ -207,6 +209,7 @@ def test_connections_that_do_not_speak_the_protocol_are_closed(play: Play, monke
     play(check())
 
 
+@pytest.mark.warns
 def test_a_full_server_asks_to_try_again(play: Play) -> None:
     async def check() -> None:
         server = await listening(User(), links_max=1)
@@ -220,6 +223,7 @@ def test_a_full_server_asks_to_try_again(play: Play) -> None:
     play(check())
 
 
+@pytest.mark.warns
 def test_the_oldest_half_open_connection_is_evicted(play: Play) -> None:
     """A flood of unauthenticated connections neither displaces authenticated ones nor exceeds its own limit."""
 
@@ -246,6 +250,7 @@ def test_the_oldest_half_open_connection_is_evicted(play: Play) -> None:
     play(check())
 
 
+@pytest.mark.warns
 def test_a_flood_from_one_machine_does_not_lock_out_others(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
     """A slow handshake from another address is not the one that gets evicted."""
     monkeypatch.setenv("TASKSPRINT_LOCAL", "tcp")
@@ -282,6 +287,7 @@ def test_warnings_about_refused_connections_are_rate_limited(play: Play, caplog:
         play(check())
 
 
+@pytest.mark.warns
 def test_revoking_a_token_closes_its_connections_and_refuses_new_ones(play: Play) -> None:
     secret, key = b"s" * 32, b"k" * 32
     credential = issue(secret, Credential("test", "submitter", "anna", "t1", public_key(key), 0))
@@ -456,6 +462,7 @@ def test_a_dialer_reconnects(play: Play) -> None:
     play(check())
 
 
+@pytest.mark.warns
 def test_a_dialer_reports_a_permanent_refusal(play: Play) -> None:
     async def check() -> None:
         here = User()

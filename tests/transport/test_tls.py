@@ -86,6 +86,7 @@ def test_injected_data_breaks_the_connection(play: Play) -> None:
     play(check())
 
 
+@pytest.mark.warns
 def test_a_man_in_the_middle_with_another_key_is_detected(play: Play, tmp_path: Path) -> None:
     """The proxy terminates TLS on both sides and forwards the proofs, which then do not match its certificate."""
     keys = Keys(generate_key(tmp_path / "key.pem"))

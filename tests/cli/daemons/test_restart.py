@@ -71,6 +71,7 @@ def test_an_environment_variable_overrides_a_kept_option_only_while_it_is_set(tm
     assert [start(tmp_path, LABELS="small"), start(tmp_path)] == [{"labels": "small"}, {"labels": "big"}]
 
 
+@pytest.mark.warns
 def test_an_address_that_the_machine_has_lost_is_not_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     start(tmp_path, "--listen=127.0.0.1:0")
     assert start(tmp_path) == {"listen": "127.0.0.1:0"}

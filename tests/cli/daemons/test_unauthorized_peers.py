@@ -24,6 +24,8 @@ from tasksprint.transport import Handlers, Identity, Link, connect_once
 from tasksprint.wire import messages as wire
 from tasksprint.wire.handshake import HANDSHAKE_BYTES, DialerHandshake
 
+pytestmark = pytest.mark.warns
+
 
 def read_until_closed(connection: socket.socket) -> bytes:
     """Return everything that is received until the other side closes the connection."""

@@ -21,6 +21,8 @@ from tasksprint.storage.result_store import digest_file, is_whole
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Piece
 
+pytestmark = pytest.mark.warns
+
 BEGAN_MS = 1_000_000
 TASK, READ = (1, 2, 1), (1, 1, 1)  # The attempt under test, and the attempt whose result it has read.
 

@@ -129,6 +129,7 @@ def test_a_killed_or_cancelled_call_has_no_effect(ex, journal, gate):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("retries", "runs"), [(0, 4), pytest.param(4, 5, marks=pytest.mark.slow)])
+@pytest.mark.warns
 def test_a_call_that_keeps_killing_its_process_has_no_effect(ex, journal, retries, runs):
     counter = ex.options(retries=retries).actor(Counter, journal=journal)
     raised, crashed, last = counter.add_and_raise(1), counter.add_and_crash(10), counter.add(100)

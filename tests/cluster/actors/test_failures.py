@@ -93,6 +93,7 @@ def test_a_pool_gives_each_call_to_a_free_actor(ex, gate):
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_a_pool_continues_without_an_actor_whose_constructor_raises(ex):
     def create():
         assert machine() != "client-1", "no model here"

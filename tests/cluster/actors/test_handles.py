@@ -43,6 +43,7 @@ def test_calls_share_an_actor(ex):
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_a_call_that_runs_again_gets_the_recorded_answers(ex, cluster, journal):
     def crash_once(counter, first, second):
         is_first = not notes(journal)

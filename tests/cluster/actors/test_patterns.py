@@ -94,6 +94,7 @@ def test_a_signal_wakes_the_calls_that_wait_for_it(ex, primitives, method):
     assert results(waiting) == [True, True]
 
 
+@pytest.mark.warns
 def test_a_bounded_queue_passes_items_in_order(primitives):
     early = [primitives.get() for _ in range(2)]
     puts = [primitives.put([number]) for number in range(5)]

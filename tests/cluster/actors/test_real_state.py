@@ -14,6 +14,8 @@ from tests.waiting import TIMEOUT_S
 import tasksprint
 from tasksprint import Executor
 
+pytestmark = pytest.mark.warns
+
 needs_torch = pytest.mark.skipif(not find_spec("torch"), reason="torch is not installed")
 
 

@@ -117,6 +117,7 @@ def test_an_actor_of_a_local_cluster_fails_instead_of_waiting_forever(monkeypatc
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_local_actors_share_the_cores_only_if_no_slot_will_be_free(journal):
     with Executor(1) as ex:
         futures = [ex.actor(Counter, journal=journal).add(number) for number in range(3)]

@@ -26,6 +26,7 @@ def test_a_stream_yields_its_items_and_then_the_exception(ex):
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_a_generator_that_keeps_crashing_fails_its_stream(ex):
     with pytest.raises(CallFailed, match="the last of 4 tries"):
         next(ex.stream(os._exit, 1))

@@ -77,6 +77,7 @@ def test_a_hanging_log_does_not_block_the_event_loop(tmp_path: Path) -> None:
     run_scenario(tmp_path, scenario)
 
 
+@pytest.mark.warns
 def test_a_scheduler_that_is_stopped_before_its_files_are_unpacked_is_not_started(tmp_path: Path) -> None:
     async def scenario(server: CoordinatorServer, core: mock.Mock) -> None:
         pipe = hanging_log(tmp_path, "slow")
@@ -98,6 +99,7 @@ def test_a_scheduler_that_is_stopped_before_its_files_are_unpacked_is_not_starte
     run_scenario(tmp_path, scenario)
 
 
+@pytest.mark.warns
 def test_refused_peers_and_submitters_that_pose_as_clients_never_reach_the_core(tmp_path: Path) -> None:
     async def scenario(server: CoordinatorServer, core: mock.Mock) -> None:
         await server.server.listen()
