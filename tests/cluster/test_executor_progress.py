@@ -31,6 +31,9 @@ class Counter:
     def add(self):
         self.count += 1
 
+    def wait_for(self, path):
+        wait_for(path)
+
 
 @pytest.fixture(scope="module")
 def home(tmp_path_factory):
@@ -109,6 +112,16 @@ def test_a_call_has_the_number_that_the_script_knows(executor, tmp_path):
         assert command("why", job, str(future.task)).startswith(f"call {future.number} (wait_for, task {future.task})")
     finally:
         (tmp_path / "go").touch()
+
+
+def test_so_has_the_call_of_an_actor(executor, tmp_path):
+    counter = executor.actor(Counter)
+    future = counter.wait_for(tmp_path / "go")
+    try:
+        label = str(future).partition(" (")[0]
+        wait_until(lambda: f"{label} (actor Counter.wait_for," in command("why", executor._session.job.calls.job_id))
+    finally:
+        executor.kill(counter)
 
 
 def test_a_notebook_shows_slots_progress_and_a_command_that_works(executor):

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.debug.simulate_job import JobOptions, failure_printer, print_summary
+from tasksprint.cli.debug.job_options import JobOptions
+from tasksprint.cli.debug.simulate_job import failure_printer, print_summary
 from tasksprint.selftest.campaign import SeedOutcome, Totals
 from tasksprint.sim.counters import Counters
 

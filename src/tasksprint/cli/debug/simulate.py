@@ -17,7 +17,8 @@ from typing import Any
 import click
 
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.debug.simulate_job import JobOptions, replay_job, simulate_job
+from tasksprint.cli.debug.job_options import JobOptions
+from tasksprint.cli.debug.simulate_job import replay_job, simulate_job
 from tasksprint.cli.debug.simulate_script import simulate_script
 from tasksprint.sim.user_scripts.source import is_executor_script
 

@@ -25,7 +25,7 @@ from tasksprint.executor import outcomes
 from tasksprint.executor.actors import answers
 from tasksprint.executor.actors.batching import Batcher, may_differ
 from tasksprint.executor.actors.definition import Definition
-from tasksprint.executor.actors.method_call import MethodCall, Restart
+from tasksprint.executor.actors.method_call import MethodCall, Restart, label_of
 from tasksprint.executor.actors.resident import Resident, SentStep, Services
 from tasksprint.executor.actors.saving import SavedStates, SaveSchedule
 from tasksprint.executor.actors.step_tasks import Inputs, Setups
@@ -363,7 +363,8 @@ class ActorChain(Resident):
         self, sent: SentStep, method: str, step: steps.Step, inputs: Inputs, after: Link, is_oldest: bool
     ) -> None:
         chain = [(after.task, "token"), *([(after.task, "state")] if after.may_have_state else [])]
-        task = self.tasks.task((sent.task, self.number), method, step, inputs, chain, with_setups=after.may_have_state)
+        numbers, label = (sent.task, self.number), label_of(sent.calls) if "calls" in step else ""
+        task = self.tasks.task(numbers, method, step, inputs, chain, with_setups=after.may_have_state, label=label)
         self.start(sent, task, is_oldest=is_oldest)
 
     def _save_if_due(self) -> None:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import logging
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.futures import CallOwner, CallRequest
+from tasksprint.view.vocabulary import calls_label
 from tasksprint.worker.actors import steps
 
 # The numbers of method calls start above this, so that they do not affect the numbers and seeds of ordinary calls.
@@ -88,6 +89,12 @@ class MethodCall(HeldOutcome):
         if not FIRST_NUMBER < self.number < 2 * FIRST_NUMBER:  # It could not be pickled, or another call has made it.
             return f"an actor call ({self.name})"
         return f"actor call {self.number - FIRST_NUMBER} ({self.name})"
+
+
+def label_of(calls: Sequence[MethodCall]) -> str:
+    """Return the label of a step with these calls. Those that other calls have made have no number."""
+    numbers = [call.number - FIRST_NUMBER for call in calls if call.number < 2 * FIRST_NUMBER]
+    return calls_label("actor call", numbers) if numbers else ""
 
 
 def log_unread(call: str, error: BaseException) -> None:

@@ -16,6 +16,7 @@ from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import DEFAULTS, Options, prints_to_log
 from tasksprint.executor.runtime.task_builder import INPUT, MODULES, PYTHON, STEP_PREFIX
 from tasksprint.view.operations import DefineActor, StartTask
+from tasksprint.view.vocabulary import label_arguments
 from tasksprint.wire import option_encoding
 from tasksprint.worker.actors.steps import Step
 from tasksprint.worker.caller_code.context import Blob
@@ -165,6 +166,7 @@ class StepTasks:
         chain: Sequence[tuple[int, str]],
         *,
         with_setups: bool,
+        label: str = "",
     ) -> StartTask:
         """Return a step.
 
@@ -175,8 +177,9 @@ class StepTasks:
             inputs: The futures and data that the calls need.
             chain: The pieces of the previous step.
             with_setups: Whether to add the actor's code, because the step may have to run in a new process.
+            label: How the dashboard refers to the step's calls.
         """
-        arguments: dict[str, Any] = {"step": step, **self._flags}
+        arguments: dict[str, Any] = {"step": step, **self._flags, **label_arguments(label)}
         if with_setups:
             setups = self.setups
             step["setups"], step["torch_seeds"] = list(setups.pairs.values()), setups.torch_seeds

@@ -1,1 +1,1 @@
-"""The simulated coordinators and clients."""
+"""The simulated coordinators and clients, which run the production code on virtual machines."""
