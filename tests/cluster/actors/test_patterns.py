@@ -154,6 +154,7 @@ def test_waiting_calls_survive_the_loss_of_their_process(primitives):
     assert results([primitives.put("b"), primitives.put("c"), *waiting]) == [None, None, "a", "b", "c"]
 
 
+@pytest.mark.slow
 def test_a_call_that_nothing_can_wake_fails(ex):
     future = ex.actor(Primitives).get()
     with pytest.raises(CallFailed, match="waits for a later call of its actor, but none can come"):

@@ -74,6 +74,7 @@ def test_a_call_that_ends_but_is_not_saved_runs_again_with_another_result(ex, cl
     assert orders.all().result() == [future.result()] != [first]
 
 
+@pytest.mark.slow
 def test_an_actor_that_outgrows_its_saves_shows_it_and_names_the_option(ex, cluster, monkeypatch, caplog):
     monkeypatch.setattr("tasksprint.executor.actors.saving.INTERVAL_S", 1_000)
     orders = ex.actor(orders_class())
