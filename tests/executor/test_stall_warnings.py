@@ -17,7 +17,8 @@ LONG_S = 60
 
 
 def status(*rows: dict[str, Any], live: int = 0, **autoscaler: str) -> dict[str, Any]:
-    scaling = {"autoscaler": {"counts": {"live": live}, "problem": "", **autoscaler}} if autoscaler else {}
+    counts = {"live": live, "pending": autoscaler.get("queued", "") not in ("", "ending")}
+    scaling = {"autoscaler": {"counts": counts, "problem": "", **autoscaler}} if autoscaler else {}
     return {"unplaceable_tasks": rows, "unplaceable": [f"task {row['task']}" for row in rows], **scaling}
 
 
@@ -49,7 +50,7 @@ def test_waiting_for_an_autoscaler_is_worth_one_neutral_line(caplog) -> None:
     caplog.set_level(logging.INFO, "tasksprint")
     script, draining = Script(), {**UNFIT, "code": "draining"}
     script.sees(status(NO_CLIENT, queued="soon"), status(UNFIT, queued=""), after_s=1)
-    script.sees(*(status(NO_CLIENT, UNFIT, queued=text) for text in ("Priority", "Resources")))
+    script.sees(*(status(NO_CLIENT, UNFIT, queued=text) for text in ("ending", "Priority", "Resources")))
     script.sees(status(draining, live=1, queued=""), status(NO_CLIENT))  # A new leader has no report yet.
     assert caplog.record_tuples == [("tasksprint", logging.INFO, "Priority")]
 

@@ -27,7 +27,7 @@ os.environ["FACTOR"] = "10"
 with Cluster.slurm(max=1, slots=2, {options}) as cluster, Executor(cluster) as ex:
     print(list(ex.map(train, [1, 2])))
 """
-WAITING = r"(tasksprint: waiting for Slurm job \d+_0, which is [^\n]*\n)?"
+WAITING = r"(tasksprint: waiting for Slurm job \d+_0, which is (pending|running)[^\n]*\n)?"
 WARNING = r"\S*scan.py:11: warning: call \d \(train\) and 1 other call restart, because "
 
 

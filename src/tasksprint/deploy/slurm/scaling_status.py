@@ -46,6 +46,7 @@ def describe(
     hopeless = {kind: _why_hopeless(kind, queue, unstartable) for kind in kinds_in_demand(rules, memories, demand)}
     lacking = [needs(need.slots, need.labels, need.memory) for need in unserved(rules, memories, demand)]
     unfit = [f"no kind of allocation has {text}" for text in lacking[:1]]
+    coming = [row for row in rows if not row.clients]
     starting = _without_client(cluster, memories, now_s, absent)
     reasons = [*(_waiting(kind, pending) for kind in rules), starting, error, *unfit]
     if not any(reasons) and demand.tasks and any(in_use[kind] >= rules[kind].maximum for kind in rules):
@@ -58,7 +59,7 @@ def describe(
         why=_sentence(reasons),
         error=_sentence([error]),
         spare_slots=max(0, min(PENDING_MAX, rules[""].maximum - in_use[""])) * rules[""].hosts * slots,
-        queued=_sentence([_coming(one) for one in rows if not one.clients][:1]),
+        queued=_sentence(map(_coming, sorted(coming, key=lambda row: row.state == "COMPLETING")[:1])),
         problem=_sentence([error, *hopeless.values(), *unfit]),
         fatal=_sentence(hopeless.values()) if all(hopeless.values()) else "",
     )

@@ -86,7 +86,8 @@ class StallWarnings:
             for row, sentence in () if is_coming else stuck:
                 warnings |= self._obstacle(row, sentence, is_autoscaled=bool(autoscaler))
             has_no_client = any(row["code"] == Obstacle.NO_CLIENT for row, _ in stuck)
-            if has_waited and autoscaler.get("queued") and (stuck or not autoscaler["counts"]["live"]):
+            counts = autoscaler.get("counts", {})  # They leave out the jobs that are ending, which deserve no line.
+            if has_waited and (counts.get("pending") or counts.get("without_client")) and (stuck or not counts["live"]):
                 self._tell("machine", autoscaler["queued"])
             elif has_waited and self._is_own and has_no_client and not autoscaler:
                 self._tell("machine", "waiting for a machine to join the cluster")
