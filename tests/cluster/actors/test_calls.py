@@ -138,6 +138,7 @@ def test_a_call_that_keeps_killing_its_process_has_no_effect(ex, journal, retrie
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_no_effect_is_repeated_without_a_fault(ex, shared):
     """The calls span several automatic saves, of a small state, a large one, and one that cannot be pickled."""
     kinds = {"small": (Counter, 0), "large": (Counter, 100_000), "locked": (Locked, 0)}
@@ -161,6 +162,7 @@ def test_no_effect_is_repeated_without_a_fault(ex, shared):
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_a_name_finds_its_actor_until_that_is_killed(ex):
     first = ex.named_actor("orders", Counter, 5)
     assert first.add(1).result() == 6

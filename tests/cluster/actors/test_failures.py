@@ -42,6 +42,7 @@ def the_actor(cluster):
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_a_change_is_saved_by_itself_and_a_read_is_not(ex, cluster, journal):
     counter = ex.actor(Counter, journal=journal)
     counter.add(1).result()

@@ -57,6 +57,7 @@ def test_nothing_that_was_answered_is_replayed(ex, cluster, saves, padding):
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_a_call_that_ends_but_is_not_saved_runs_again_with_another_result(ex, cluster, journal, gate):
     class Slow(orders_class()):
         def __getstate__(self):
@@ -92,6 +93,7 @@ def test_an_actor_that_outgrows_its_saves_shows_it_and_names_the_option(ex, clus
 
 @pytest.mark.slow
 @pytest.mark.parametrize("padding", [0, LARGE])
+@pytest.mark.warns
 def test_a_failed_named_actor_stays_failed_until_it_is_restarted(cluster, monkeypatch, padding):
     monkeypatch.setattr("tasksprint.executor.actors.saving.INTERVAL_S", 1_000)
     kind, name = orders_class(), f"failing-{padding}"
@@ -113,6 +115,7 @@ def test_a_failed_named_actor_stays_failed_until_it_is_restarted(cluster, monkey
         executor.end()
 
 
+@pytest.mark.warns
 def test_a_failed_actor_without_a_save_can_only_be_killed(ex, cluster):
     counter = ex.named_actor("counter", Locked)
     counter.clock().result()
