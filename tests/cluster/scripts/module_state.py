@@ -306,6 +306,27 @@ def check_a_setup_that_the_script_has_run_takes_effect_exactly_once(ex):
         assert once.look() == ex.submit(once.look).result() == ((1,), 9.81, {"rate": 2})
 
 
+def check_a_value_from_first_use_is_the_workers_own_only_if_a_library_alone_gives_it(ex):
+    text = """
+        import math, os
+        RATE, _root, _owner = 4, None, None
+        def root():
+            global _root
+            if _root is None: _root = math.sqrt(RATE)
+            return _root
+        def owner():
+            global _owner
+            if _owner is None: _owner = os.getpid()
+            return _owner
+        def look(): return root(), owner() == os.getpid()
+    """
+    first_use = module("first_use", text)
+    first_use.look()
+    first_use.RATE = 9
+    with warned():
+        assert ex.submit(first_use.look).result() == (2, True)
+
+
 def check_cached_settings_members_and_context_variables_arrive(ex):
     text = """
         import contextvars, enum, functools, threading, types

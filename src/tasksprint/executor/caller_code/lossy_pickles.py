@@ -20,12 +20,11 @@ CHECKED_BYTES = 4 << 20
 _FAITHFUL = frozenset(["ndarray", "set", "bytearray", "deque", "function", "cell", "partial", "lock", "RLock"])
 
 
-class NotLoadable(Exception):
-    """A part can be pickled, but its pickle cannot be loaded."""
-
-
 def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
-    """Return the path to some state that the copy of one of the parts of `root` lacks, or None."""
+    """Return the path to some state that the copy of one of the parts of `root` lacks, or None.
+
+    Raise UnpicklingError if a part can be pickled, but not loaded.
+    """
     left_objects, left_bytes = CHECKED_OBJECTS, CHECKED_BYTES
     covered: set[int] = set()
     for part in parts:
@@ -49,7 +48,7 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
         try:
             copy = unpickler.load()
         except Exception as error:
-            raise NotLoadable from error
+            raise pickle.UnpicklingError from error
         covered.update(pickler.memo.copy())
         if lost := lost_state(part, copy):
             return path_to(root, part) + lost[0]

@@ -129,7 +129,8 @@ class ModuleSnapshots:
         if not (self._owner and self._owner.is_local) and any(map(_has_data, records.values())):
             (received := Records()).extend(snapshot)
             routes = tuple(received.routes())
-            data += _fresh_import(routes, self.generation) if routes else b""
+            versions = tuple(id(graph.global_at(str(each[0]), "__spec__")) for each in routes if len(each) == 1)
+            data += _fresh_import(routes, versions) if routes else b""
         return data, self._uploads_of(records.values())
 
     def look_for_changes(self) -> None:
@@ -260,7 +261,7 @@ def _has_data(record: Record) -> bool:
 
 
 @lru_cache(16)
-def _fresh_import(routes: tuple[Route, ...], generation: int) -> bytes:
+def _fresh_import(routes: tuple[Route, ...], versions: tuple[int, ...]) -> bytes:
     """Return the evidence with which a remote worker tells the script's changes from the values of its machine."""
     from tasksprint.worker.caller_code import fresh_import
 

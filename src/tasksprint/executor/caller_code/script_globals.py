@@ -385,7 +385,7 @@ class ScriptGlobals:
         in_order = (part for _, part in sorted(parts.values(), key=lambda it: it[0]))
         try:
             path = lossy_pickles.first_loss(subject.value, in_order) if subject.name not in self._warned else None
-        except lossy_pickles.NotLoadable:
+        except pickle.UnpicklingError:
             path, found.is_doubtful = None, True
         if path is None:
             return

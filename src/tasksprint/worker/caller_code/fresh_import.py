@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import os
 import pickle
+import signal
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
-from subprocess import DEVNULL, PIPE, run
+from subprocess import DEVNULL, PIPE, Popen
 from typing import Any
 
 from xxhash import xxh3_64_intdigest
@@ -42,13 +43,13 @@ def read(
     routes: Sequence[Route], code: UserCode | None, environment: Mapping[str, str], *, is_worker: bool
 ) -> Fingerprints:
     """Import the modules at which the routes start, and return the fields of the objects to which they lead."""
-    with suppress(Exception):
-        request = pickle.dumps(sys.path) + pickle.dumps((routes, code, sys.argv, is_worker))
-        command = [sys.executable, "-P", "-c", _PROGRAM]
-        # With this seed, equal sets have equal pickles.
-        variables = {**environment, "PYTHONHASHSEED": "0"}
-        done = run(command, input=request, stdout=PIPE, stderr=DEVNULL, env=variables, timeout=TIMEOUT_S, check=True)
-        found: Fingerprints = pickle.loads(done.stdout)
+    command, variables = [sys.executable, "-P", "-c", _PROGRAM], {**environment, "PYTHONHASHSEED": "0"}
+    # With that seed, equal sets have equal pickles. The child keeps the time, since a simulator's clock is virtual.
+    with suppress(Exception), Popen(command, stdin=PIPE, stdout=PIPE, stderr=DEVNULL, env=variables) as child:
+        assert child.stdin is not None and child.stdout is not None
+        with child.stdin:
+            child.stdin.write(pickle.dumps(sys.path) + pickle.dumps((routes, code, sys.argv, is_worker)))
+        found: Fingerprints = pickle.load(child.stdout)
         return found
     return {}
 
@@ -56,6 +57,7 @@ def read(
 def answer() -> None:
     """Do the work of `read` in the new process."""
     routes, code, sys.argv[:], is_worker = pickle.load(sys.stdin.buffer)
+    signal.alarm(TIMEOUT_S)
     output = os.dup(1)
     os.dup2(2, 1)  # A module may print.
     given.is_node = True  # A module must not start a cluster of its own.

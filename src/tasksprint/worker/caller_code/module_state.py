@@ -407,7 +407,8 @@ class ModuleState:
         number = item[0]
         record = self._records[number]
         if record.kind in (graph.MODULE, graph.NAMED) and own is not MISSING and number not in self._objects:
-            if graph.signature(own) == record.signature:
+            is_named = record.kind == graph.NAMED and own is graph.global_at(*record.content[:2])
+            if is_named or graph.signature(own) == record.signature:
                 self._bind(number, own)
         elif record.kind not in (graph.MODULE, graph.NAMED):
             self._find(number)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import abc
 import io
+import sys
 import threading
 from abc import ABCMeta
 from collections import OrderedDict, defaultdict
@@ -183,6 +184,11 @@ def fields_of(value: Any) -> dict[Step, Any]:
     elif issubclass(kind, list) or kind is tuple:
         found.update(enumerate(list.copy(value) if kind is not tuple else value))
     return found
+
+
+def global_at(module: str, name: str) -> Any:
+    """Return a global of a module if that is imported, or else MISSING."""
+    return _own_dict(sys.modules.get(module)).get(name, MISSING)
 
 
 def set_field(value: Any, step: Step, new: Any) -> None:

@@ -33,6 +33,7 @@ class _Effects:
     results: set[str] = field(default_factory=set)  # The fields that they assign or fill.
     has_others: bool = False
     asks_library: bool = False
+    inputs: set[str] = field(default_factory=set)  # The names and attributes that they read.
 
     def read(self, function: Function, body: list[ast.stmt]) -> None:
         declared = {name for node in ast.walk(function) if isinstance(node, ast.Global) for name in node.names}
@@ -43,6 +44,8 @@ class _Effects:
             scope[function.args.args[0].arg] = self.holder
         for node in (each for statement in body for each in ast.walk(statement)):
             match node:
+                case ast.Name(name, ast.Load()) | ast.Attribute(_, name, ast.Load()):
+                    self.inputs.add(name)
                 case ast.Name(name, ast.Store()) if name in declared:
                     self.results.add(name)
                 case ast.Subscript(target, _, ast.Store()) | (ast.Attribute(_, _, ast.Store()) as target):
@@ -97,8 +100,10 @@ def left_to_worker(
             continue
         effects.read(function, body)
         results = effects.results
-        # A plain value from a library may describe the process or the machine, and so may a generator's seed.
-        is_local = effects.asks_library and all(map(records.is_plain_value, [number] * len(results), results))
+        # A plain value or a generator that comes from a library alone may describe the process or the machine.
+        data = {it for it in effects.inputs - results if not callable(own.get(it, id))}
+        is_local = effects.asks_library and all(type(own[it]) is ModuleType for it in data)
+        is_local = is_local and all(records.is_plain_value(number, it) for it in results)
         has_others = effects.has_others or not all(map(is_sendable, results))
         if flag != name and not (flag in results and (has_others or is_local)):
             continue

@@ -48,6 +48,10 @@ class OwnValues:
         is_assigned = name in intent.written or top in intent.written or records.part(root, top) in intent.taken
         if is_assigned or not self.code.is_pinned(module):
             return False
+        # An import is not worth its time for what has plainly been filled in since.
+        is_blank = own is graph.MISSING or (own is None and self._may_assign(top, name))
+        if is_blank and self._environment() is not None:
+            return False
         route, present = (module, *steps), fingerprint(own)
         there = self._imported(route, step, is_worker=False)
         if there == present or (here := self._imported(route, step, is_worker=True)) in (None, there):

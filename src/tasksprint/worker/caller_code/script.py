@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import script_import
 from tasksprint.worker.caller_code.script_import import SOURCE
-from tasksprint.worker.pickling import blobs, by_value, exceptions, given, unpickling, unsendable
+from tasksprint.worker.pickling import blobs, by_value, exceptions, given, notices, unpickling, unsendable
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The maximum size of the copy of a function or class that is attached to a result, in case the script that reads the
@@ -166,7 +166,11 @@ class Script:
             raise _NotImported
         if self._imported is None:
             copied = {key: each[1] for key, each in self._classes.items() if not by_value.is_generated(each[1])}
-            self._imported = script_import.run(code, vars(self.module), copied)
+            try:
+                self._imported = script_import.run(code, vars(self.module), copied)
+            except (Exception, SystemExit) as error:
+                self._imported = {}  # The script must not run again for each call.
+                notices.warn(f"importing the script for its global {top!r} has failed in a worker with {error!r}")
             for key, each in self._imported.items():
                 if issubclass(type(each), type) and name_in(self.module, each) == key and key not in generated:
                     self._classes.setdefault(key, (0, each, {}))
@@ -187,9 +191,9 @@ class Script:
 
     def original(self, placeholder: Unsendable) -> Any:
         """Return the object for which a placeholder stands, from an import of the script, or None."""
-        loaded = {name: each[1] for name, each in self._loaded.items() if name in self._table and not self._depth}
-        for name, copy in loaded.items() if id(placeholder) not in self._originals else ():
-            if self._table[name].is_partial and script_import.holds(copy, placeholder):
+        is_wanted = id(placeholder) not in self._originals and not self._depth
+        for name in [name for name, each in self._table.items() if each.is_partial and is_wanted]:
+            if name in self._loaded and script_import.holds(copy := self._loaded[name][1], placeholder):
                 with suppress(_NotImported):
                     imported = self._take(name) if copy is placeholder else self._from_import(name)
                     self._originals |= {id(pair[0]): pair for pair in script_import.graft(copy, imported)}
