@@ -14,7 +14,7 @@ import pytest
 from tests.cluster.isolated import isolated_cluster
 
 from tasksprint import Executor
-from tasksprint.submitter import caller_job
+from tasksprint.submitter import caller_results
 from tasksprint.wire import messages as wire
 
 SIZES = [100, 10_000, 100_000, 700_000, 3_000_000]
@@ -68,7 +68,7 @@ def test_bytes_of_any_size_arrive_as_bytes(executor):
 
 
 def test_results_are_fetched_without_asking_the_leader_for_each(executor, monkeypatch):
-    monkeypatch.delattr(caller_job, "fetch_piece")
+    monkeypatch.delattr(caller_results, "fetch_piece")
     futures = [executor.submit(bytes, 40_000 + number) for number in range(100)]
     assert [len(future.result()) for future in futures] == list(range(40_000, 40_100))
 

@@ -14,6 +14,7 @@ from tasksprint.storage.result_store import digest_file
 from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
+from tasksprint.submitter.leader_link import LeaderLink
 from tasksprint.submitter.uploads import Uploads
 from tasksprint.transfer.fetch import Fetcher, FetchRequest
 from tasksprint.transport import Identity, LinkAbsent
@@ -46,7 +47,7 @@ class Unreachable(Fetcher):
 def test_fetching_an_unavailable_result_fails_instead_of_waiting_forever(
     held: tuple[int, Any], reason: str, requested: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tasksprint.submitter.caller_job.POLL_MIN_MS", 1)
+    monkeypatch.setattr("tasksprint.submitter.caller_results.POLL_MIN_MS", 1)
 
     async def query(_: Any) -> Any:
         return json.loads(json.dumps(held))
@@ -56,9 +57,9 @@ def test_fetching_an_unavailable_result_fails_instead_of_waiting_forever(
         connection.query = query
         calls = CallerJob(connection, JobSpec("calls", [], [], b"null", 0), "job")
         fetcher: Any = Unreachable()
-        calls._fetcher = fetcher
+        calls.results._fetcher = fetcher
         with pytest.raises(ClusterError, match=reason):
-            await calls.piece(5, "value")
+            await calls.results.piece(5, "value")
         assert fetcher.requested[:2] == requested
 
     asyncio.run(scenario())
@@ -68,12 +69,12 @@ def test_an_open_job_outlasts_an_outage_until_its_grace_time_is_over(monkeypatch
     async def refused(*_: Any) -> None:
         raise LinkAbsent("a:1: connection refused")
 
-    monkeypatch.setattr("tasksprint.submitter.caller_job.connect_once", refused)
+    monkeypatch.setattr("tasksprint.submitter.leader_link.connect_once", refused)
 
     async def scenario() -> None:
         connection = ClusterConnection(["127.0.0.1:1"], Identity(b"secret", "cluster", "command"), patience_ms=10)
         calls = CallerJob(connection, JobSpec("calls", [], [], b"null", 0, grace_ms=200), "job")
-        calls._job = 1
+        calls._leader.open = SimpleNamespace(up=False)  # The job has been open.
         await calls._stay_connected()
         with pytest.raises(ClusterError, match=r"no coordinator answered within 0\.2 s"):
             await calls.ends()
@@ -95,7 +96,7 @@ def test_queries_and_fetches_of_a_job_wait_through_an_outage() -> None:
         calls = CallerJob(connection, JobSpec("calls", [], [], b"null", 0), "job")
         assert await calls.query(ClusterStatus()) == "status"
         with pytest.raises(ClusterError, match="task 5 is gone"):
-            await calls.piece(5, "value")
+            await calls.results.piece(5, "value")
 
     asyncio.run(scenario())
 
@@ -138,33 +139,32 @@ def test_a_holder_that_has_failed_is_not_tried_for_later_outcomes() -> None:
         connection.query = query
         calls = CallerJob(connection, JobSpec("calls", [], [], b"null", 0), "job")
         holders: Any = Holders()
-        calls._linker = holders
+        calls.results._linker = holders
         for task in (1, 2):
             end = End(task, "done", {}, "", 1, "a", "f", 1, "dead:1")
-            assert (await calls.read_only_piece(end, "value")).value == b"7"
+            assert (await calls.results.read_only_piece(end, "value")).value == b"7"
         assert holders.requested == ["dead:1"]
 
     asyncio.run(story())
 
 
-@pytest.mark.parametrize(("is_up", "expected"), [(False, "b:1"), (True, "c:1")], ids=["reset", "silent"])
+@pytest.mark.parametrize(("is_up", "expected"), [(False, "a:1"), (True, "b:1")], ids=["reset", "silent"])
 def test_a_caller_redials_its_leader_after_a_reset_but_not_after_silence(
     is_up: bool, expected: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     dialed: list[str] = []
 
-    async def open_at(calls: CallerJob, address: str) -> bool:
+    async def open_at(leader: LeaderLink, address: str) -> None:
         dialed.append(address)
         link: Any = SimpleNamespace(up=is_up)
-        calls._link = link
+        leader.open = link
         if len(dialed) == 2:
-            calls._end("the test is over")
-        return False
+            leader.stop()
 
     async def scenario() -> None:
         connection: Any = ClusterConnection(["a:1", "b:1", "c:1"], Identity(b"s", "c", "command"), patience_ms=300)
         await CallerJob(connection, JobSpec("calls", [], [], b"null", 0), "job")._stay_connected()
 
-    monkeypatch.setattr(CallerJob, "_open_at", open_at)
+    monkeypatch.setattr(LeaderLink, "_open_at", open_at)
     asyncio.run(scenario())
-    assert dialed == ["b:1", expected]
+    assert dialed == ["a:1", expected]

@@ -196,12 +196,12 @@ class ClusterMapBackend:
     async def _fetch(self, end: End, jobs: Sequence[MapJob], requests: Sequence[Request]) -> GroupResult:
         # A value that is too large for the replicated log is fetched from the client that holds it.
         async def value(key: str) -> Any:
-            found = end.values.get(key) or await self._caller_job.piece(end.task, key)
+            found = end.values.get(key) or await self._caller_job.results.piece(end.task, key)
             return found if isinstance(found, Path) else json.loads(found)
 
         rows, printed = await value("ended"), GroupOutput.from_piece(await value("printed"))
         for index, encoded, executable, key in await value("written"):
-            name, path = decode_name(encoded), await self._caller_job.piece(end.task, key) if key else None
+            name, path = decode_name(encoded), await self._caller_job.results.piece(end.task, key) if key else None
             assert not isinstance(path, bytes)
             arguments = [from_workdir(argument, requests[index].workdir) for argument in jobs[index].arguments]
             file_staging.save_written_file(path, name, executable=executable, arguments=arguments)

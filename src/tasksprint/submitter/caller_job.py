@@ -1,10 +1,7 @@
 """A job whose scheduler is this process (the caller). It sends calls in batches and gets their outcomes in log order.
 
-The caller keeps one connection to the leader. If that connection breaks, or is silent for CLIENT_SWITCH_MS, the job is
-reopened and the unacknowledged batches are resent. No call or outcome is lost or duplicated.
-
-A coordinator treats a closed connection as the death of the caller (`coordinator/requests/callers.py`). A silent
-connection therefore stays open until a new one works, since its coordinator may only have stalled.
+Whenever the job is opened on a new connection (`leader_link`), the unacknowledged batches are resent. No call or
+outcome is lost or duplicated.
 """
 
 from __future__ import annotations
@@ -14,7 +11,6 @@ import contextlib
 import os
 import secrets
 import shutil
-import tempfile
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -23,20 +19,16 @@ from typing import Any
 import msgspec
 
 from tasksprint import limits
-from tasksprint.names import is_loopback
 from tasksprint.sdk import machine_faults
 from tasksprint.storage.result_store import digest_file, summed_file
-from tasksprint.submitter.announced_results import AnnouncedResults
 from tasksprint.submitter.batches import Batches
-from tasksprint.submitter.connection import MOVED, NO_ROUTE, ClusterConnection
-from tasksprint.submitter.errors import ClusterError, ClusterUnavailable, NotHeld, NotReached
+from tasksprint.submitter.caller_results import CallerResults
+from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
 from tasksprint.submitter.job_follower import new_job_id, put_program, with_owner
-from tasksprint.submitter.outputs import CannotWrite, Destination, fetch_from, fetch_piece
-from tasksprint.submitter.refusal_tally import RefusalTally
+from tasksprint.submitter.leader_link import LeaderLink
 from tasksprint.submitter.uploads import Uploads
-from tasksprint.transfer.fetch import Fetcher
-from tasksprint.transport import Handlers, Link, LinkError, connect_once
-from tasksprint.transport.addresses import is_network_down
+from tasksprint.transport import Link
 from tasksprint.view.operations import (
     GIVEN,
     NO_LIMITS,
@@ -61,17 +53,11 @@ from tasksprint.wire.results import Piece
 
 ACK_DELAY_MS = 200  # Received outcomes are acknowledged with the next batch, or after this delay.
 ACK_BYTES = limits.MIB  # Outcomes are acknowledged immediately once this many bytes are unacknowledged.
-POLL_MIN_MS = 50  # The initial backoff when polling for a result that is being recomputed.
-POLL_MAX_MS = 1_000  # The maximum of that backoff.
 CLOSE_S = 5.0  # How long `close` waits for the cluster's confirmation.
 GRACE_S = 600.0  # By default, an unnamed job ends when its caller has been silent for this long.
 GRACE_MIN_S = 5.0
 HEARTBEAT_MS = 1_000  # The approximate interval between the heartbeats of an idle caller.
 COUNTS_MS = 150  # The shortest interval between two messages that carry the counts of the calls.
-# The maximum time that one connection attempt counts towards the timeout. An attempt takes longer only if this process
-# was suspended.
-ROUND_MAX_MS = 10_000
-AVOIDED_S = 60.0  # After a fetch from a client has failed, its address in task outcomes is ignored for this long.
 
 __all__ = ["GRACE_MIN_S", "GRACE_S", "CallerJob", "End"]
 
@@ -87,7 +73,6 @@ class CallerJob:
         self.names: list[str] = []  # The function names of the first few calls in `running`.
         self._loop = asyncio.get_running_loop()
         self._connection, self._spec = connection, spec
-        self._timeouts = connection.identity.timeouts
         self._session = secrets.randbits(52)
         self._batches = Batches()
         self._ends: list[End] = []
@@ -108,30 +93,13 @@ class CallerJob:
         self._unlimitable: set[int] = set()  # The unfinished calls whose limit the cluster cannot enforce.
         # For each `withdraw` in progress, the calls withdrawn since it began.
         self._withdrawals: dict[int, set[int]] = {}
-        self._link: Link | None = None  # The connection on which the job is open.
-        self._newest_link: Link | None = None  # The newest connection. Messages from all others are ignored.
-        # Earlier connections by address. They stay open until the newest one works.
-        self._silent_links: dict[str, Link] = {}
-        self._was_redirected = False  # Whether the newest connection reached a coordinator that is not the leader.
+        self._leader = LeaderLink(connection, self._greeting, self._on_message, self._send_heartbeat)
         self._sent_ms = 0  # When the last message was sent to the leader.
-        self._link_failed = asyncio.Event()  # Set when the newest connection is no longer usable.
-        self._has_new_message = False  # Whether a message has arrived since the last check for silence.
         self._opened = asyncio.Event()
-        self._target = ""  # The leader's address from the latest redirect, if any.
         self._flushing: asyncio.Handle | None = None
         self._connection_task: asyncio.Task[None]
-        self._fetcher = Fetcher(connection.identity)
-        self._linker = Fetcher(connection.identity, shares_files=connection.may_link_results)
-        self._announced = AnnouncedResults()
-        self._linker.on_announced = lambda address, message: self._announced.expect(self.job_id, address, message)
-        # For each client address at which a fetch has failed, the time until which to ask the leader for a result's
-        # holders instead of trying that address.
-        self._avoided_until_s: dict[str, float] = {}
+        self.results = CallerResults(connection, job_id, lambda task: self._add(Want(task)), lambda: bool(self._over))
         self._uploads = Uploads(connection.identity)
-        self._folder: Path | None = None  # A temporary directory for uploads and large results.
-        # The directory in which to create `_folder`. Files can be hard-linked only if the client uses the same file
-        # system.
-        self.parent_folder: Path | None = None
         self.is_temporary = False  # Whether the cluster is a temporary local one, on which checksums serve as digests.
         self.count_calls: Callable[[], wire.CallCounts | None] = lambda: None  # The progress that the leader displays.
         self._counts_due_ms = 0
@@ -170,7 +138,7 @@ class CallerJob:
         except asyncio.CancelledError:
             calls._connection_task.cancel()
             await asyncio.wait([calls._connection_task])
-            calls._close_links()
+            calls._leader.close()
             raise
         if calls._over:
             await calls.close()
@@ -191,12 +159,9 @@ class CallerJob:
         self._connection_task.cancel()
         if self._flushing is not None:
             self._flushing.cancel()
-        self._close_links()
-        self._fetcher.close()
-        self._linker.close()
+        self._leader.close()
         self._uploads.close()
-        if self._folder is not None:
-            shutil.rmtree(self._folder, ignore_errors=True)
+        self.results.close()
 
     # --- the caller's actions -----------------------------------------------------------------------------
 
@@ -305,79 +270,15 @@ class CallerJob:
         """
         piece_of = summed_file if self.is_temporary else digest_file
         if fetched is not None:
-            piece = _store_upload(source, self._new_file(), partial(_copy_of, fetched))
+            piece = _store_upload(source, self.results.new_file(), partial(_copy_of, fetched))
         elif _is_small_file(source):
-            piece = _store_upload(source, self._new_file(), piece_of)
+            piece = _store_upload(source, self.results.new_file(), piece_of)
         else:
-            piece = await self._loop.run_in_executor(None, _store_upload, source, self._new_file(), piece_of)
+            piece = await self._loop.run_in_executor(None, _store_upload, source, self.results.new_file(), piece_of)
         task = self.next_task
         arguments = given_arguments(piece.digest, self._uploads.add(self.job_id, task, piece))
         self.start(StartTask(task, GIVEN, arguments, cores=0, retries=limits.RETRIES_MAX))
         return task, "value"
-
-    def _new_file(self) -> Path:
-        if self._folder is None:
-            self._folder = Path(tempfile.mkdtemp(prefix="tasksprint-calls-", dir=self.parent_folder))
-        return self._folder / secrets.token_hex(16)
-
-    async def piece(self, task: int, key: str) -> Path | bytes:
-        """Fetch one piece of a result from a client, as a file or as JSON text. Raises ClusterError.
-
-        If the result was lost with its client, wait until it has been recomputed, and likewise wait through an outage
-        of the coordinators. If its holders are alive but unreachable from here, give up after the connection's timeout.
-        """
-        piece = await self._fetch(self._fetcher, task, key, Destination(self._new_file))
-        return piece.path if piece.value is None else piece.value  # type: ignore[return-value]
-
-    async def read_only_piece(self, end: End, key: str, memory_bytes: int = 0) -> Piece:
-        """Like `piece`, but faster, for a task that has just ended and whose files the caller will not modify.
-
-        The file of a client on this machine is hard-linked, if the connection allows it. A file smaller than
-        `memory_bytes` may be returned as a value. The holder that `end` names is tried first, which saves a request.
-        If `memory_bytes` exceeds ANNOUNCED_BYTES, that holder sends later values of up to that size unasked.
-        """
-        arrival = self._announced.take(end.task, end.attempt, key)
-        if arrival is not None and (piece := await arrival) is not None:
-            return piece
-        to = Destination(self._new_file, memory_bytes, follows=key == "value" and memory_bytes > limits.ANNOUNCED_BYTES)
-        if end.address and self._loop.time() >= self._avoided_until_s.get(end.address, 0):
-            try:
-                return await fetch_from(self._linker, end.address, self.job_id, end.task, end.attempt, key, to)
-            except CannotWrite:
-                pass  # The client is not at fault. The second try explains the error if it recurs.
-            except ClusterError:
-                # The client may have died, and many more outcomes may name it. Avoid it, so that they do not each wait
-                # for it.
-                self._avoided_until_s[end.address] = self._loop.time() + AVOIDED_S
-        return await self._fetch(self._linker, end.task, key, to)
-
-    async def intact_piece(self, end: End, key: str) -> Piece:
-        """Fetch a piece whose file has turned out to be damaged. Its holder verifies it, and may recompute it."""
-        return await self._fetch(self._linker, end.task, key, Destination(self._new_file, was_damaged=True))
-
-    async def _fetch(self, fetcher: Fetcher, task: int, key: str, to: Destination) -> Piece:
-        pause_ms, tries = POLL_MIN_MS, 0
-        # A holder that has died looks unreachable until the client timeout ends. Its result is then recomputed.
-        patience_s = self._timeouts.to_client(self._connection.patience_ms) / 1000
-        limit_s = self._loop.time() + patience_s
-        while True:
-            try:
-                return await fetch_piece(self._connection, fetcher, self.job_id, task, key, to, tries)
-            except CannotWrite as error:
-                folder = self.parent_folder or tempfile.gettempdir()
-                raise CannotWrite(f"{error}; {machine_faults.advice(folder, machine_faults.SCRIPT_SETTING)}") from None
-            except (NotHeld, ClusterUnavailable) as error:
-                if self._over:
-                    raise
-                if not isinstance(error, NotReached):
-                    limit_s = self._loop.time() + patience_s
-                elif self._loop.time() > limit_s:
-                    raise
-                if not tries:
-                    self._add(Want(task))
-            tries += 1
-            await asyncio.sleep(pause_ms / 1000)
-            pause_ms = min(2 * pause_ms, POLL_MAX_MS)
 
     # --- sending ------------------------------------------------------------------------------------------
 
@@ -386,7 +287,7 @@ class CallerJob:
 
     def _flush(self) -> None:
         self._flushing = None
-        link = self._link
+        link = self._leader.open
         if link is None or self._over:
             return  # The batches are sent once the job has been reopened.
         now_ms = self._now_ms()
@@ -404,136 +305,46 @@ class CallerJob:
         link.send(wire.encode(wire.SendCalls(self._job, self._session, number, self._last_received, actions, counts)))
 
     def _acknowledge_events(self) -> None:
-        if self._last_received > self._last_acknowledged and self._link is not None and not self._over:
-            self._send(self._link, 0, b"")
+        if self._last_received > self._last_acknowledged and self._leader.open is not None and not self._over:
+            self._send(self._leader.open, 0, b"")
 
-    # --- the connection to the leader ---------------------------------------------------------------------
+    def _send_heartbeat(self) -> None:
+        if self._leader.open is not None and self._now_ms() - self._sent_ms >= HEARTBEAT_MS:
+            self._send(self._leader.open, 0, b"")
+
+    # --- receiving ----------------------------------------------------------------------------------------
 
     async def _stay_connected(self) -> None:
-        """Keep the job open at the current leader until the job is over.
+        self._end(await self._leader.run(self._spec.grace_ms / 1000))
 
-        The job must open within the connection's timeout. After that, an outage of the network or of the coordinators
-        is tolerated for the whole grace time. A final refusal ends the job at once.
-        """
-        addresses, index, pause_ms = self._connection.coordinators, 0, 0
-        if is_loopback(addresses[0]):  # This may be the end of a tunnel, and the only address that works.
-            self._target = addresses[0]
-        waited_s = 0.0
-        last_error, question, refusals = "", "is a majority running?", RefusalTally()
-        while not self._over:
-            if self._target not in addresses:
-                index += 1
-            address = self._target if self._target in addresses else addresses[index % len(addresses)]
-            self._target = ""
-            began_s = self._loop.time()
-            try:
-                await self._open_at(address)
-                refusals.record(address, None)
-            except LinkError as error:
-                last_error = str(error)
-                question = MOVED + (NO_ROUTE if is_network_down(error) else "is a majority running?")
-                refusals.record(address, error)
-                if reason := refusals.final_reason(addresses):
-                    self._end(reason)
-                    return
-            if self._link is not None:
-                if not (self._link.up or self._was_redirected):
-                    # If the network reset the connection, this coordinator still leads, and will soon end the job.
-                    self._target = address
-                self._link, pause_ms, waited_s = None, 0, 0.0
-            else:
-                await asyncio.sleep(pause_ms / 1000)
-                waited_s += min(self._loop.time() - began_s, self._timeouts.to_coordinator(ROUND_MAX_MS) / 1000)
-            timeout_s = self._connection.patience_ms / 1000
-            limit_s = max(timeout_s, self._spec.grace_ms / 1000) if self._job else timeout_s
-            if waited_s > limit_s:
-                self._end(f"no coordinator answered within {limit_s:g} s ({last_error}): {question}")
-            pause_ms = min(pause_ms + limits.RECONNECT_MIN_MS, limits.RECONNECT_MAX_MS // 2)
+    def _greeting(self) -> wire.OpenCalls:
+        return wire.OpenCalls(0, self.job_id, self._session, self._spec, self._last_received, self._job != 0)
 
-    async def _open_at(self, address: str) -> None:
-        """Open the job at the coordinator at `address`, and wait until that connection fails."""
-        handlers = Handlers(on_messages=self._messages, on_closed=self._closed)
-        link = self._newest_link = await connect_once(address, "submit", self._connection.identity, handlers)
-        self._was_redirected = False
-        self._link_failed.clear()
-        link.send(
-            wire.encode(wire.OpenCalls(0, self.job_id, self._session, self._spec, self._last_received, self._job != 0))
-        )
-        await self._wait_for_link_failure(link)
-        self._newest_link = None
-        # Keep the last working connection under its own key, so that a later failed connection to the same address does
-        # not close it.
-        key = "" if link is self._link else address
-        if key in self._silent_links:
-            self._silent_links.pop(key).close("a newer link replaces it")
-        self._silent_links[key] = link
-
-    async def _wait_for_link_failure(self, link: Link) -> None:
-        """Send heartbeats until the connection breaks, is redirected to another leader, or is silent for too long."""
-        self._has_new_message, silent_checks = True, 0
-        while link.up and not self._over:
-            # The checks keep their pace when the timeout is longer, because they also send the heartbeats.
-            silent_checks, self._has_new_message = 0 if self._has_new_message else silent_checks + 1, False
-            if silent_checks * limits.CLIENT_SWITCH_MS >= self._timeouts.to_coordinator(limits.CLIENT_SWITCH_MS):
-                return
-            if link is self._link and self._now_ms() - self._sent_ms >= HEARTBEAT_MS:
-                self._send(link, 0, b"")
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(limits.CLIENT_SWITCH_MS / 1000):
-                    await self._link_failed.wait()
-                    return
-
-    def _closed(self, link: Link, reason: str) -> None:
-        if link is self._newest_link:
-            self._link_failed.set()
-
-    def _close_links(self) -> None:
-        if self._newest_link is not None:
-            self._newest_link.close()
-        self._close_silent()
-
-    def _close_silent(self) -> None:
-        while self._silent_links:
-            self._silent_links.popitem()[1].close()
-
-    def _messages(self, link: Link, payloads: list[bytes]) -> None:
-        if link is not self._newest_link:
-            return
-        self._has_new_message = True
-        for payload in payloads:
-            match wire.decode_from_coordinator(payload):
-                case wire.CallsEnded() as message:
-                    self._on_calls_ended(message, len(payload))
-                case wire.UploadRequest() as wanted:
-                    if not self._uploads.ask(self.job_id, wanted):
-                        self._kill_lost_upload(wanted.task)
-                case wire.CallsOpened() as opened:
-                    self._open(link, opened)
-                case wire.Coordinators() as announced:
-                    self._timeouts.learn(announced.election_ms, announced.client_timeout_ms)
-                    self._connection.update_coordinators(announced.addresses)
-                case wire.CallsOver() as over:
-                    self._end(over.error or f"job {self.job_id} is {over.state}")
-                case wire.NotLeader() as other:
-                    self._target, self._was_redirected = other.address, True
-                    self._link_failed.set()
-                case wire.Answer() as answer if answer.error:
-                    self._end(answer.error)
+    def _on_message(self, message: wire.FromCoordinator, size: int) -> None:
+        match message:
+            case wire.CallsEnded():
+                self._on_calls_ended(message, size)
+            case wire.UploadRequest():
+                if not self._uploads.ask(self.job_id, message):
+                    self._kill_lost_upload(message.task)
+            case wire.CallsOpened() | wire.Answer() if message.error:
+                self._end(message.error)
+            case wire.CallsOpened() if self._leader.open is not None:
+                self._open(self._leader.open, message)
+            case wire.CallsOver():
+                self._end(message.error or f"job {self.job_id} is {message.state}")
 
     def _kill_lost_upload(self, task: int) -> None:
         """Kill an upload whose data this process does not have, so that its dependents fail instead of hanging."""
         self.kill(task)
 
     def _open(self, link: Link, opened: wire.CallsOpened) -> None:
-        if opened.error:
-            self._end(opened.error)
-            return
         if not self._job:
-            self.job_id, self._job = opened.job_id, opened.job
+            self.job_id = self.results.job_id = opened.job_id
+            self._job = opened.job
             self.next_task, self.names = opened.next_task, opened.names
             self.running = [task for first, last in opened.running for task in range(first, last + 1)]
-        self._link, self.has_new_rules = link, opened.withdraws
-        self._close_silent()
+        self.has_new_rules = opened.withdraws
         self._batches.acknowledged(opened.number)
         self._send_again(link)
         self._opened.set()
@@ -588,7 +399,7 @@ class CallerJob:
             self._over = reason
             self._changed.set()
             self._opened.set()
-            self._link_failed.set()
+            self._leader.stop()
 
 
 def _is_small_file(source: Path | bytes) -> bool:

@@ -17,10 +17,9 @@ from typing import Any, TypeVar
 
 from tasksprint import limits
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
+from tasksprint.submitter.leader_search import LeaderSearch
 from tasksprint.submitter.login import learn
-from tasksprint.submitter.refusal_tally import RefusalTally
 from tasksprint.transport import Handlers, Identity, Link, LinkError, connect_once
-from tasksprint.transport.addresses import is_network_down
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
 
@@ -33,8 +32,6 @@ REPLY_TIMEOUT_MS = (
 )
 # The longest time that an attempt at one coordinator can take. Both times scale with the election timeout.
 ATTEMPT_MAX_S = (limits.HANDSHAKE_MS + REPLY_TIMEOUT_MS) / 1000
-NO_ROUTE = "this machine has no route to them, so is its network connection up?"
-MOVED = "if all have new addresses, run `tasksprint login` with a new token; otherwise, "
 
 
 class ClusterConnection:
@@ -50,16 +47,8 @@ class ClusterConnection:
         self._accepts_updates = True  # Whether to accept updates to the list of coordinators.
         self._announced: set[str] = set()  # All addresses that the cluster has ever listed as its coordinators'.
         self._tunnels: list[str] = []  # The addresses in `coordinators` that lead to a member under another name.
-        # The reason why each coordinator has failed to answer since the last reply, by address.
-        self.trouble: dict[str, str] = {}
-        # For each address in `trouble`, whether it failed because this machine has no network route to it.
-        self._has_no_route: dict[str, bool] = {}
-        self._has_heard_follower = False  # Whether a coordinator has redirected a request since the last reply.
-        self._refusals = RefusalTally()
-        self._direct_connections: dict[
-            str, ClusterConnection
-        ] = {}  # Connections to individual coordinators, by address.
-        self._target = 0
+        self.search = LeaderSearch(coordinators)
+        self._direct_connections: dict[str, ClusterConnection] = {}  # Those to single coordinators, by address.
         self._link: Link | None = None
         self._connecting = asyncio.Lock()
         # The number of switches to another coordinator so far. If a request fails but was sent before the latest
@@ -130,12 +119,11 @@ class ClusterConnection:
         """
         if not self._accepts_updates:
             return
-        current = self.coordinators[self._target]
+        current = self.search.address
         self._announced.update(addresses)
         unlisted = [address for address in self.coordinators if address not in self._announced]
         self._tunnels = unlisted if any(map(self.identity.routes.is_entry, unlisted)) else []
         self.coordinators[:] = dict.fromkeys([*self._tunnels, *addresses, current])
-        self._target = self.coordinators.index(current)
 
     async def one(self, address: str, make: Callable[[int], wire.ToCoordinator]) -> bytes | None:
         """Send a request to the coordinator at `address`, leader or not. Return its answer, or None on any failure."""
@@ -164,17 +152,16 @@ class ClusterConnection:
             except (LinkError, TimeoutError) as error:
                 trouble = error
             if isinstance(reply, wire.Answer | wire.JobUpdate):
-                self.trouble.clear()
-                self._has_heard_follower = False
+                self.search.answered()
                 return reply
             # Cap the time counted for one attempt, so that suspending this machine does not use up the timeout.
             spent += min(loop.time() - began, ATTEMPT_MAX_S * self.identity.timeouts.to_coordinator(1000) / 1000)
             if failovers == self._failovers:
                 self._fail_over(reply, trouble, late=spent >= timeout_s)
-            if reason := self._refusals.final_reason(self.coordinators):
+            if reason := self.search.final_refusal():
                 raise ClusterError(reason)
             if spent >= timeout_s:
-                raise ClusterUnavailable(self._unavailable_message(timeout_s))
+                raise ClusterUnavailable(self.search.unavailable(timeout_s))
             await asyncio.sleep(min(pause / 1000, timeout_s - spent))
             spent += pause / 1000
             pause = min(2 * pause, limits.RECONNECT_MAX_MS // 2)
@@ -208,9 +195,8 @@ class ClusterConnection:
                 raise LinkError("another request could not connect")
             if self._link is None or not self._link.up:
                 handlers = Handlers(on_messages=self._messages, on_closed=self._closed)
-                address = self.coordinators[self._target]
-                self._link = await connect_once(address, "submit", self.identity, handlers)
-                self._refusals.record(address, None)
+                self._link = await connect_once(self.search.address, "submit", self.identity, handlers)
+                self.search.connected()
             return self._link
 
     def _messages(self, link: Link, payloads: list[bytes]) -> None:
@@ -246,36 +232,16 @@ class ClusterConnection:
             link.close()
 
     def _fail_over(self, reply: wire.NotLeader | None, error: Exception | None, *, late: bool) -> None:
-        """Record why the coordinator did not answer, and switch to the leader that it named or to the next in the list.
-
-        `late` means that the overall timeout cut this attempt short, which must not overwrite an earlier attempt's
-        error.
-        """
+        """Switch to another coordinator. `late` means that the overall timeout has passed."""
         self._failovers += 1
-        before, address = self._target, self.coordinators[self._target]
+        before = self.search.address
         if reply is not None:
-            self.trouble[address] = reply.reason or "does not lead and knows no leader yet"
-            self._has_no_route[address], self._has_heard_follower = False, True
-        elif not (late and isinstance(error, TimeoutError) and address in self.trouble):
-            self.trouble[address] = str(error).removeprefix(f"{address}: ") or "no answer in time"
-            self._has_no_route[address] = is_network_down(error)
-        if not (late and isinstance(error, TimeoutError)):
-            self._refusals.record(address, error)
-        if reply is not None and reply.address:
-            if reply.address not in self.coordinators:
-                self.coordinators.append(reply.address)  # The leader is a new member or has changed its address.
-            self._target = self.coordinators.index(reply.address)
-        else:
-            self._target = (self._target + 1) % len(self.coordinators)
-        if reply is None or self._target != before:
+            self.search.connected()
+            self.search.redirected(reply)
+        elif error is not None:
+            self.search.failed(error, is_cut_short=late and isinstance(error, TimeoutError))
+        if reply is None or self.search.address != before:
             self._drop_link("switching to another coordinator")
-
-    def _unavailable_message(self, seconds: float) -> str:
-        reasons = "; ".join(f"{address}: {why}" for address, why in self.trouble.items())
-        is_cut_off = self.trouble and all(self._has_no_route[address] for address in self.trouble)
-        question = NO_ROUTE if is_cut_off else "is a majority of the cluster running?"
-        moved = "" if self._has_heard_follower else MOVED
-        return f"no coordinator answered within {seconds:g} s ({reasons}): {moved}{question}"
 
 
 @asynccontextmanager

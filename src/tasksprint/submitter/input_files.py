@@ -222,7 +222,7 @@ class SubmittedFiles:
 
     async def _value(self, end: End) -> Any:
         # A small answer arrives with the task's outcome, but a large answer must be fetched from the client.
-        found = end.values.get("answer") or await self._calls.piece(end.task, "answer")
+        found = end.values.get("answer") or await self._calls.results.piece(end.task, "answer")
         assert isinstance(found, bytes)
         return json.loads(found)
 

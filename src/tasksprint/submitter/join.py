@@ -11,8 +11,9 @@ import msgspec
 from tasksprint import limits
 from tasksprint.members import Member, Members
 from tasksprint.names import is_loopback
-from tasksprint.submitter.connection import NO_ROUTE, REPLY_TIMEOUT_MS, ClusterConnection
+from tasksprint.submitter.connection import REPLY_TIMEOUT_MS, ClusterConnection
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
+from tasksprint.submitter.leader_search import NO_ROUTE
 from tasksprint.transport import Handlers, Identity, Link, LinkAbsent, LinkError, LinkRefused, connect_once
 from tasksprint.transport.addresses import is_network_down
 from tasksprint.view import RULES

@@ -68,7 +68,12 @@ def split_failure(error: str) -> tuple[str, str]:
     "timeout" or "crash" (see `operations.Failed`).
     """
     kind, _, description = error.partition(": ")
-    return kind, description.removesuffix(" (the only try)")
+    return kind, description.removesuffix(tries_text(1))
+
+
+def tries_text(tries: int) -> str:
+    """Return the end of the error of a task that has failed after this many tries."""
+    return " (the only try)" if tries == 1 else f" (the last of {tries} tries)"
 
 
 def stretch_for(clients: int) -> int:

@@ -67,7 +67,7 @@ class _WaitingConnection(ClusterConnection):
 
     def _note_outage(self, waited_s: float) -> None:
         """Tell the user about an outage, once. A request that is slow, but has not failed, is not an outage."""
-        if self.trouble and not self._is_outage:
+        if self.search.trouble and not self._is_outage:
             self._is_outage = True
-            problem = self._unavailable_message(waited_s)
+            problem = self.search.unavailable(waited_s)
             self._note(f"{problem} Still waiting: the job is not lost, and Ctrl-C stops only this command.")

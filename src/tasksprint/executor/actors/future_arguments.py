@@ -161,7 +161,7 @@ class FutureArguments:
         if not isinstance(error, outcomes.CallFailed | outcomes.CallKilled):
             try:
                 end = End(call.task, "done", {}, "", 0, "")
-                encoded = encoded_piece(await self._job.calls.read_only_piece(end, "value", MAP_BYTES))
+                encoded = encoded_piece(await self._job.calls.results.read_only_piece(end, "value", MAP_BYTES))
             except (ClusterError, OSError) as fault:
                 error = fault
         if encoded is None:

@@ -165,6 +165,6 @@ class PostOffice:
         if "value" in end.values:
             encoded: Any = end.values["value"][1:-1].decode()
         else:
-            encoded = encoded_piece(await self._job.calls.read_only_piece(end, "value", MAP_BYTES))
+            encoded = encoded_piece(await self._job.calls.results.read_only_piece(end, "value", MAP_BYTES))
         letters: dict[str, bytes] = decoded(encoded)[1]
         return letters

@@ -154,7 +154,7 @@ class Resident:
 
     async def _fetch(self, step: SentStep, end: End) -> None:
         try:
-            step.value = encoded_piece(await self.calls.read_only_piece(end, "value", MAP_BYTES))
+            step.value = encoded_piece(await self.calls.results.read_only_piece(end, "value", MAP_BYTES))
         except Exception as error:
             step.fetch_error = str(error) or type(error).__name__
         self._advance(step, end)

@@ -5,7 +5,6 @@ A call runs either one item or a *range* of consecutive items.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -16,7 +15,7 @@ from tasksprint.executor.map.items import Item
 from tasksprint.executor.options import DEFAULTS
 from tasksprint.executor.pickling.pickles import Pickled, plain
 from tasksprint.executor.runtime.task_builder import seed_of
-from tasksprint.view.vocabulary import calls_label
+from tasksprint.view.vocabulary import calls_label, tries_text
 from tasksprint.worker.map import ranges
 from tasksprint.worker.pickling import blobs, unpickling
 
@@ -104,11 +103,8 @@ def failure_after_retries(item: Item, error: str) -> Exception:
 
     The number of tries in the message is corrected to include the item's earlier failures in shared tasks.
     """
-
-    def recounted(found: re.Match[str]) -> str:
-        return f"(the last of {int(found[1] or 1) + item.tries} tries)"
-
-    return outcomes.failure(item, re.sub(r"\(the (?:only try|last of (\d+) tries)\)$", recounted, error))
+    own = item.request.options["retries"] + 1
+    return outcomes.failure(item, error.replace(tries_text(own), tries_text(own + item.tries)))
 
 
 def _use_retry(item: Item) -> bool:

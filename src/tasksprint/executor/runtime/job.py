@@ -52,7 +52,7 @@ class ExecutorJob:
             await cluster.listening()
         spec = JobSpec(settings.name or _script_name(), [], NODE, b"null", settings.seed)
         self.calls = await CallerJob.open(cluster.connection, spec, settings.name, grace_s=settings.grace_s)
-        self.calls.parent_folder, self.first_task = cluster.folder, self.calls.next_task
+        self.calls.results.parent_folder, self.first_task = cluster.folder, self.calls.next_task
         self.calls.is_temporary = self.backend.is_temporary
         self.clients = ClientList(self.calls.query)
         self.restarts = RestartWarnings(self.thread, self.clients)

@@ -22,7 +22,7 @@ async def fetch_copy(calls: CallerJob, end: End, key: str) -> tuple[Piece, memor
 
     If the piece has a path, the caller must remove that file.
     """
-    piece, tries = await calls.read_only_piece(end, key, MAP_BYTES), 1
+    piece, tries = await calls.results.read_only_piece(end, key, MAP_BYTES), 1
     while piece.path is not None:
         try:
             if piece.size > IN_THREAD_BYTES:
@@ -32,5 +32,5 @@ async def fetch_copy(calls: CallerJob, end: End, key: str) -> tuple[Piece, memor
             piece.path.unlink(missing_ok=True)
             if tries == TRIES:
                 raise
-        piece, tries = await calls.intact_piece(end, key), tries + 1
+        piece, tries = await calls.results.intact_piece(end, key), tries + 1
     return piece, memoryview(bytearray(piece.read())) if piece.is_file else None

@@ -130,8 +130,8 @@ class SimulatedCaller(Host):
                     calls, [task for task in self.used if task < calls.next_task and task not in received]
                 )
             # Sometimes break the connection while the caller's latest requests are in flight.
-            if calls._link is not None and self.world.chance(60):
-                self.loop.call_later(self.world.between(0, 3) / 1_000, calls._link.abort, "it broke")
+            if calls._leader.open is not None and self.world.chance(60):
+                self.loop.call_later(self.world.between(0, 3) / 1_000, calls._leader.open.abort, "it broke")
             await asyncio.sleep(self.world.between(0, pause_ms) / 1_000)
             for end in await calls.ends():
                 if end.task in received:
@@ -172,7 +172,7 @@ class SimulatedCaller(Host):
     async def _fetch(self, calls: CallerJob, end: End) -> None:
         """Fetch and check a call's full result, which must work even if the client that stored it was lost."""
         try:
-            found = await calls.read_only_piece(end, "value", CHUNK_BYTES)
+            found = await calls.results.read_only_piece(end, "value", CHUNK_BYTES)
         except ClusterError as error:
             if not (self.life > 1 and self.used.get(end.task)) and "has ended" not in str(error) and not calls._over:
                 self.world.violate("calls", f"{self.name}: the result of call {end.task} cannot be fetched: {error}")

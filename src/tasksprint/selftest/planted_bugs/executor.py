@@ -12,7 +12,7 @@ from tasksprint.executor.runtime.call_runner import CallRunner
 from tasksprint.executor.runtime.cancellation import Cancellation
 from tasksprint.selftest.plant_registry import EXECUTOR, plant
 from tasksprint.sim.runtime.patch import Patch
-from tasksprint.submitter.caller_job import CallerJob
+from tasksprint.submitter.caller_results import CallerResults
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.wire import node_protocol
 from tasksprint.worker.map import range_journal
@@ -91,4 +91,4 @@ def fetch_not_repeated(patch: Patch) -> None:
     async def give_up(*_: Any) -> None:
         raise ClusterError("the client does not answer")
 
-    patch.set(CallerJob, "_fetch", give_up)
+    patch.set(CallerResults, "_fetch", give_up)

@@ -42,7 +42,7 @@ from tasksprint.view.state.records import (
     TaskSpec,
 )
 from tasksprint.view.tasks import attempts, dependencies, failover, restarts, tombstones
-from tasksprint.view.vocabulary import DEATH_CAUSES, call_label
+from tasksprint.view.vocabulary import DEATH_CAUSES, call_label, tries_text
 
 READ_MAX = (1 << 63) - 1
 # The maximum number of tasks that are failed per log entry because one of their prerequisites has failed.
@@ -358,8 +358,7 @@ def try_failed(state: ClusterState, job: JobState, task: Task, attempt: Attempt,
     task.error = f"{kind}: {error}"[:ERROR_BYTES]
     # The retries of an actor's step are meant for the loss of its process, and not for a call that takes too long.
     if out_of_tries(task) or (task.spec.actor and kind == "timeout" and task.state is OPEN):
-        tries = "the only try" if task.tries == 1 else f"the last of {task.tries} tries"
-        fail(state, job, task, f"{task.error} ({tries})")
+        fail(state, job, task, task.error + tries_text(task.tries))
     else:
         # An exception is the call's own business, and so is the retry that the user has asked for.
         if kind in ("crash", "timeout") and attempt.client in state.clients:

@@ -1,0 +1,116 @@
+"""Fetches the results of a caller's tasks from the clients, into a temporary directory if they are large."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import shutil
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+from tasksprint import limits
+from tasksprint.sdk import machine_faults
+from tasksprint.submitter.announced_results import AnnouncedResults
+from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.submitter.errors import ClusterError, ClusterUnavailable, NotHeld, NotReached
+from tasksprint.submitter.outputs import CannotWrite, Destination, fetch_from, fetch_piece
+from tasksprint.transfer.fetch import Fetcher
+from tasksprint.wire.messages import CallEnd as End
+from tasksprint.wire.results import Piece
+
+POLL_MIN_MS = 50  # The initial backoff when polling for a result that is being recomputed.
+POLL_MAX_MS = 1_000  # The maximum of that backoff.
+AVOIDED_S = 60.0  # After a fetch from a client has failed, its address in task outcomes is ignored for this long.
+
+
+class CallerResults:
+    """The results of one job."""
+
+    def __init__(
+        self, connection: ClusterConnection, job_id: str, want: Callable[[int], None], is_over: Callable[[], bool]
+    ) -> None:
+        """`want` asks the cluster to recompute the result of a task if it is lost."""
+        self._connection, self.job_id, self._want, self._is_over = connection, job_id, want, is_over
+        self._clock = asyncio.get_running_loop().time
+        self._fetcher = Fetcher(connection.identity)
+        self._linker = Fetcher(connection.identity, shares_files=connection.may_link_results)
+        self._announced = AnnouncedResults()
+        self._linker.on_announced = lambda address, message: self._announced.expect(self.job_id, address, message)
+        # For each client address at which a fetch has failed, the time until which to ask the leader for a result's
+        # holders instead of trying that address.
+        self._avoided_until_s: dict[str, float] = {}
+        self._folder: Path | None = None  # A temporary directory for uploads and large results.
+        # The directory in which to create `_folder`. Files can be hard-linked only if the client uses the same file
+        # system.
+        self.parent_folder: Path | None = None
+
+    def close(self) -> None:
+        self._fetcher.close()
+        self._linker.close()
+        if self._folder is not None:
+            shutil.rmtree(self._folder, ignore_errors=True)
+
+    def new_file(self) -> Path:
+        if self._folder is None:
+            self._folder = Path(tempfile.mkdtemp(prefix="tasksprint-calls-", dir=self.parent_folder))
+        return self._folder / secrets.token_hex(16)
+
+    async def piece(self, task: int, key: str) -> Path | bytes:
+        """Fetch one piece of a result from a client, as a file or as JSON text. Raises ClusterError.
+
+        If the result was lost with its client, wait until it has been recomputed, and likewise wait through an outage
+        of the coordinators. If its holders are alive but unreachable from here, give up after the connection's timeout.
+        """
+        piece = await self._fetch(self._fetcher, task, key, Destination(self.new_file))
+        return piece.path if piece.value is None else piece.value  # type: ignore[return-value]
+
+    async def read_only_piece(self, end: End, key: str, memory_bytes: int = 0) -> Piece:
+        """Like `piece`, but faster, for a task that has just ended and whose files the caller will not modify.
+
+        The file of a client on this machine is hard-linked, if the connection allows it. A file smaller than
+        `memory_bytes` may be returned as a value. The holder that `end` names is tried first, which saves a request.
+        If `memory_bytes` exceeds ANNOUNCED_BYTES, that holder sends later values of up to that size unasked.
+        """
+        arrival = self._announced.take(end.task, end.attempt, key)
+        if arrival is not None and (piece := await arrival) is not None:
+            return piece
+        to = Destination(self.new_file, memory_bytes, follows=key == "value" and memory_bytes > limits.ANNOUNCED_BYTES)
+        if end.address and self._clock() >= self._avoided_until_s.get(end.address, 0):
+            try:
+                return await fetch_from(self._linker, end.address, self.job_id, end.task, end.attempt, key, to)
+            except CannotWrite:
+                pass  # The client is not at fault. The second try explains the error if it recurs.
+            except ClusterError:
+                # The client may have died, and many more outcomes may name it. Avoid it, so that they do not each wait
+                # for it.
+                self._avoided_until_s[end.address] = self._clock() + AVOIDED_S
+        return await self._fetch(self._linker, end.task, key, to)
+
+    async def intact_piece(self, end: End, key: str) -> Piece:
+        """Fetch a piece whose file has turned out to be damaged. Its holder verifies it, and may recompute it."""
+        return await self._fetch(self._linker, end.task, key, Destination(self.new_file, was_damaged=True))
+
+    async def _fetch(self, fetcher: Fetcher, task: int, key: str, to: Destination) -> Piece:
+        pause_ms, tries = POLL_MIN_MS, 0
+        # A holder that has died looks unreachable until the client timeout ends. Its result is then recomputed.
+        patience_s = self._connection.identity.timeouts.to_client(self._connection.patience_ms) / 1000
+        limit_s = self._clock() + patience_s
+        while True:
+            try:
+                return await fetch_piece(self._connection, fetcher, self.job_id, task, key, to, tries)
+            except CannotWrite as error:
+                folder = self.parent_folder or tempfile.gettempdir()
+                raise CannotWrite(f"{error}; {machine_faults.advice(folder, machine_faults.SCRIPT_SETTING)}") from None
+            except (NotHeld, ClusterUnavailable) as error:
+                if self._is_over():
+                    raise
+                if not isinstance(error, NotReached):
+                    limit_s = self._clock() + patience_s
+                elif self._clock() > limit_s:
+                    raise
+                if not tries:
+                    self._want(task)
+            tries += 1
+            await asyncio.sleep(pause_ms / 1000)
+            pause_ms = min(2 * pause_ms, POLL_MAX_MS)
