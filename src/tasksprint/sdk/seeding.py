@@ -4,8 +4,9 @@ The generators must be seeded before every task. Seeding takes several microseco
 that never imports these modules. So only modules that are already imported are seeded, and an import hook seeds a
 module that is first imported in the middle of a task.
 
-A generator that an actor or an initializer has seeded belongs to the user, and continues its sequence from task to
-task. torch tells its seed. The other two do not, so their functions that set the state are wrapped.
+A generator that an actor has seeded belongs to the user, and continues its sequence from task to task. An initializer's
+seed is mixed into the seeds of ordinary calls instead, whose numbers must not depend on their worker.
+torch tells its seed. The other two do not, so their functions that set the state are wrapped.
 """
 
 from __future__ import annotations
@@ -81,12 +82,20 @@ class UsersSeeds:
     def __init__(self) -> None:
         self.modules: set[str] = set()
         self.is_watching = False
+        self.salts: dict[str, int] = {}  # What to mix into each task's seed, by module.
 
     def __enter__(self) -> None:
         self.is_watching = True
 
     def __exit__(self, *error: object) -> None:
         self.is_watching = False
+
+    def mix_into_tasks(self) -> None:
+        """Seed these generators for each task again, with seeds that depend on their present states."""
+        from hashlib import sha256
+
+        self.salts |= {name: int.from_bytes(sha256(state).digest()[:8]) for name, state in self.states().items()}
+        self.modules = set()
 
     def states(self) -> dict[str, bytes]:
         import pickle
@@ -116,7 +125,7 @@ def watch(current: Callable[[], int]) -> list[Callable[[int], None]]:
 
 def has_drawn() -> bool:
     """Return whether a global generator has been used since it was seeded for the task."""
-    if users_seeds.modules:
+    if users_seeds.modules or users_seeds.salts:
         return False
     random, numpy = sys.modules.get("random"), sys.modules.get("numpy.random")
     # Seeding puts a Mersenne Twister at the end of its block of numbers.
@@ -160,12 +169,15 @@ def _seeder(name: str, module: ModuleType) -> Callable[[int], None]:
     for function in ("seed", _SETTERS[name]):
         _notice_calls(module, function)
     if name == "random":
-        return lambda number: None if name in users_seeds.modules else seed(number ^ _SEED_SALT)
+        return lambda number: (
+            None if name in users_seeds.modules else seed(number ^ users_seeds.salts.get(name, _SEED_SALT))
+        )
     generators = _seeded_generators(module)
 
     def seeder(number: int) -> None:
         if name not in users_seeds.modules:
-            seed([number & 0xFFFFFFFF, number >> 32])
+            mixed = number ^ users_seeds.salts.get(name, 0)
+            seed([mixed & 0xFFFFFFFF, mixed >> 32])
         generators[:] = number, 0
 
     return seeder

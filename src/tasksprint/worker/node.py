@@ -11,7 +11,7 @@ from functools import cached_property, partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from tasksprint.sdk import File, Node, task
+from tasksprint.sdk import File, Node, seeding, task
 from tasksprint.sdk.faults import RECURSION_FRAMES, TaskFailed, describe_error, truncate_recursion
 from tasksprint.sdk.machine_faults import CLIENT_SETTING, Unfit, advice, is_out_of_space, is_unfit
 from tasksprint.worker import inner, result_pieces, running
@@ -158,6 +158,9 @@ class Calls(Node):
                 worker.prepare(context, script)
             else:
                 worker.prepare_legacy(modules, preparation or {}, authkey)
+            if seeding.users_seeds.modules:  # The initializer has just seeded them.
+                seeding.users_seeds.mix_into_tasks()
+                self._sprint._seed(self._sprint.seed)
             # A recomputed result must have a value, because nobody would restart the call if it handed calls over.
             spreads = 0 if self._sprint.is_rerun else spreads
             if journal:

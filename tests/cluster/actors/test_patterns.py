@@ -224,16 +224,19 @@ def test_a_restored_actor_still_refers_to_the_global_generator_of_numpy(ex):
 
 
 @pytest.mark.slow
-def test_the_seed_of_an_initializer_holds_for_calls_and_actors():
-    def nested(executor):
-        return len(set(executor.map(lambda _: Dice().roll(), range(3))))
+def test_the_seed_of_an_initializer_changes_the_numbers_of_calls_and_holds_for_actors():
+    def rolls(executor):
+        return list(executor.map(lambda _: Dice().roll(), range(20)))
 
     plain = Dice(3)
     expected = [plain.roll() for _ in range(4)]
+    with Executor(1, initializer=seed_all, initargs=[4]) as executor:
+        of_another_seed = rolls(executor)
+    with Executor(2, initializer=seed_all, initargs=[3]) as executor:
+        on_two_workers = rolls(executor)
     with Executor(1, initializer=seed_all, initargs=[3]) as executor:
-        assert results([executor.submit(lambda: Dice().roll()) for _ in range(2)]) == expected[:2]
-        assert executor.submit(nested, executor).result() == 3
-        assert list(executor.map(lambda _: Dice().roll(), range(2))) == expected[2:]
+        assert rolls(executor) == on_two_workers
+        assert all(len(set(numbers)) == 40 for numbers in zip(*on_two_workers, *of_another_seed, strict=True))
         actor = executor.actor(Dice)
         first = actor.roll()
         os.kill(actor.pid().result(), 9)
