@@ -265,10 +265,11 @@ def test_many_small_values_leave_one_bundle(executor, monkeypatch):
     assert total.compute(optimize_graph=False) == 700 * 24_000
 
 
-def test_an_iterator_reaches_a_task_in_the_caller_as_a_list():
+def test_an_iterator_reaches_a_task_in_the_caller_as_a_list(caplog):
     lock = threading.Lock()
     numbers = dask.delayed(lambda: (n for n in (1, 2)))()
     assert dask.delayed(lambda numbers: lock and sum(numbers))(numbers).compute() == 3
+    assert {record.pathname for record in caplog.records} == {__file__}
 
 
 @pytest.mark.warns

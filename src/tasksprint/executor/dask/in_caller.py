@@ -21,6 +21,7 @@ from tasksprint.executor.dask.annotations import Requirements
 from tasksprint.executor.dask.calls import GraphCalls, RemoteResult
 from tasksprint.executor.dask.graph import Graph, Key, function_name, fused_parts
 from tasksprint.executor.dask.placement import Findings, search, stores_into_caller
+from tasksprint.user_warnings import for_this_line
 from tasksprint.worker.integrations.dask_task import Deferred, NotShared, concrete
 from tasksprint.worker.integrations.task_seeds import derive
 
@@ -49,7 +50,7 @@ class CallerTasks:
         self._unshared: set[str] = set()  # The local directories that at least one node cannot see.
         suspects = {} if self.is_clear else calls.constants
         self._clear_constants = {address for address, value in suspects.items() if search(value).is_clear}
-        self._threads = ThreadPoolExecutor(2 * slots, "tasksprint-dask")
+        self._threads = ThreadPoolExecutor(2 * slots, "tasksprint-dask", for_this_line(lambda: None))
         self._warn = cache(_logger.warning)  # The cache ensures that each distinct warning is logged only once.
 
     def search(self, node: GraphNode, inputs: Mapping[Key, Any]) -> Findings:

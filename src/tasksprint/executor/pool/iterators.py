@@ -12,6 +12,7 @@ from tasksprint.executor.map.items import Outcome, Submitter
 from tasksprint.executor.pickling.pickles import Arrays
 from tasksprint.executor.pool import errors
 from tasksprint.executor.pool.dispatcher import Dispatcher
+from tasksprint.user_warnings import for_this_line
 from tasksprint.worker.integrations.pool_functions import Chunk, Plain
 
 CALLS_PER_SLOT = 8  # This many calls for each slot may always be unfinished.
@@ -69,7 +70,7 @@ class ResultIterator(Iterator[_T]):
         try:
             submitter = self._dispatcher.submitter(self._function, Arrays(), self._on_done)
             threading.Thread(
-                target=self._feed, args=(submitter, arguments), name="tasksprint-imap", daemon=True
+                target=for_this_line(self._feed), args=(submitter, arguments), name="tasksprint-imap", daemon=True
             ).start()
         except Exception as error:
             self._end_input(error)
