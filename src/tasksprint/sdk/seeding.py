@@ -12,12 +12,14 @@ torch tells its seed. The other two do not, so their functions that set the stat
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import wraps
 from importlib import import_module
-from importlib.machinery import ModuleSpec, PathFinder
 from types import MethodType, ModuleType
 from typing import Any
+
+from tasksprint.sdk.import_hook import ImportHook
 
 _SEED_SALT = 0x9E3779B97F4A7C15  # Mixed into the seed, so that `random` and `self.random` give different numbers.
 _WATCHED = ("random", "numpy.random", "torch")
@@ -119,7 +121,14 @@ def watch(current: Callable[[], int]) -> list[Callable[[int], None]]:
     The list grows when one of the modules is imported later. `current` returns the seed of the running task.
     """
     seeders = [_seeder(name, sys.modules[name]) for name in _WATCHED if name in sys.modules]
-    sys.meta_path.insert(0, _Watcher(seeders, current))
+
+    @contextmanager
+    def seeding(name: str) -> Iterator[None]:
+        yield
+        seeders.append(_seeder(name, sys.modules[name]))
+        seeders[-1](current())
+
+    ImportHook(seeding, _WATCHED.__contains__).install()
     return seeders
 
 
@@ -229,30 +238,3 @@ def _seeded_generators(module: Any) -> list[int]:
     default_rng.made = state  # type: ignore[attr-defined]
     _replace(module, "default_rng", default_rng)
     return state
-
-
-class _Watcher:
-    """An import hook that seeds each watched module as soon as it has been loaded."""
-
-    def __init__(self, seeders: list[Callable[[int], None]], current: Callable[[], int]) -> None:
-        self._seeders = seeders
-        self._current = current
-
-    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
-        if name not in _WATCHED:
-            return None
-        spec = PathFinder.find_spec(name, path, target)
-        if spec is not None and spec.loader is not None:
-            self._seed_after_load(name, spec.loader)
-        return spec
-
-    def _seed_after_load(self, name: str, loader: Any) -> None:
-        execute = loader.exec_module
-
-        def execute_and_seed(module: ModuleType) -> None:
-            execute(module)
-            seeder = _seeder(name, module)
-            self._seeders.append(seeder)
-            seeder(self._current())
-
-        loader.exec_module = execute_and_seed

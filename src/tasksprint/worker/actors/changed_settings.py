@@ -13,8 +13,8 @@ from contextlib import contextmanager, suppress
 from importlib import import_module
 from typing import Any
 
+from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker.caller_code import library_settings, process_settings
-from tasksprint.worker.caller_code.import_hook import ImportHook
 
 Changes = dict[str, dict[Any, Any]]  # For each module, the new values of its settings.
 _MODULES = sorted({"os", *library_settings.MODULES, *process_settings.MODULES})
@@ -43,7 +43,7 @@ class ChangedSettings:
 
     def begin(self) -> None:
         self.changes()  # This records the settings of the modules that are imported already.
-        ImportHook(self._importing).watch(set(_MODULES) - self._first.keys())
+        ImportHook(self._importing, (set(_MODULES) - self._first.keys()).__contains__).install()
 
     @contextmanager
     def _importing(self, module: str) -> Iterator[None]:

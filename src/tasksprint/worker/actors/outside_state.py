@@ -15,13 +15,14 @@ from contextlib import contextmanager
 from enum import Enum
 from functools import lru_cache
 from importlib import import_module
+from importlib.machinery import ModuleSpec
 from itertools import islice
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker.actors.changed_settings import ChangedSettings
 from tasksprint.worker.actors.fingerprints import ExactTraversal
-from tasksprint.worker.caller_code.import_hook import ImportHook
 from tasksprint.worker.caller_code.object_graph import has_identity
 from tasksprint.worker.pickling import blobs, transient
 from tasksprint.worker.pickling.user_paths import is_user_path
@@ -75,10 +76,21 @@ _NOTHING = Content(MISSING, b"")
 
 def _is_users(module: object) -> bool:
     fields = vars(module) if type(module) is ModuleType else {}
-    name, file = str(fields.get("__name__")), fields.get("__file__")
+    return _is_users_file(str(fields.get("__name__")), fields.get("__file__"), "__path__" in fields)
+
+
+def _is_users_spec(spec: ModuleSpec) -> bool:
+    return _is_users_file(spec.name, spec.origin, spec.submodule_search_locations is not None)
+
+
+def _is_in_main_thread(_: str) -> bool:
+    return threading.current_thread() is threading.main_thread()
+
+
+def _is_users_file(name: str, file: object, is_package: bool) -> bool:
     if not isinstance(file, str) or os.sep not in file or name.partition(".")[0] == "tasksprint":
         return False
-    return is_user_path(file, name.count(".") + ("__path__" in fields))
+    return is_user_path(file, name.count(".") + is_package)
 
 
 @lru_cache(4096)
@@ -106,8 +118,7 @@ class OutsideState:
         self._modules: tuple[int, list[ModuleType]] = (0, [])  # The size of `sys.modules`, and the user's modules.
         self._routes: tuple[object, dict[int, Route]] = (None, {})  # A value of `_known`, and its routes.
         self._is_accepting = False
-        self._hook = ImportHook(self._importing)
-        self._hook.watches_outermost = True
+        self._hook = ImportHook(self._importing, _is_in_main_thread, _is_users_spec)
 
     def begin(self) -> None:
         """Record the state of a process that has been set up, and in which the actor has not run yet."""
@@ -115,7 +126,7 @@ class OutsideState:
             self._known = self._scan()
             self.accept_threads()
             self.settings.begin()
-            self._hook.watch(set())
+            self._hook.install()
 
     @contextmanager
     def accepting(self) -> Iterator[None]:
@@ -131,7 +142,7 @@ class OutsideState:
             self._known, self._is_accepting = self._scan() | changed, False
             self.accept_threads(but=threads)
             # What other hooks do around an import must count as part of it, so this one has to come first.
-            self._hook.watch(set())
+            self._hook.install()
 
     def changed(self) -> dict[Place, Content]:
         """Return the places that the actor has changed, with their current contents."""
@@ -159,7 +170,7 @@ class OutsideState:
         self._threads = set(threading.enumerate()).difference(but)
 
     def _scan(self) -> dict[Place, Content]:
-        if self._modules[0] != len(sys.modules):
+        while self._modules[0] != len(sys.modules):  # `_is_users` may import a module, and so may the hooks of that.
             self._modules = len(sys.modules), [*filter(_is_users, list(sys.modules.values()))]
         found: dict[Place, Content] = {}
         traversal, owners = ExactTraversal(), list[Any](dict.fromkeys([sys.modules["__main__"], *self._modules[1]]))
@@ -180,9 +191,6 @@ class OutsideState:
     @contextmanager
     def _importing(self, name: str) -> Iterator[None]:
         """Record the state of a user's module once it has been executed."""
-        if threading.current_thread() is not threading.main_thread() or not _is_users(sys.modules.get(name)):
-            yield
-            return
         with self.accepting():
             yield
         self.imported.append(name)

@@ -15,8 +15,8 @@ from contextlib import contextmanager, nullcontext, suppress
 from importlib import import_module
 from typing import Any, NamedTuple
 
+from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker.caller_code import library_settings, user_code
-from tasksprint.worker.caller_code.import_hook import ImportHook, being_imported
 from tasksprint.worker.caller_code.module_state import ModuleState
 from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.caller_code.own_values import Environment, OwnValues
@@ -46,7 +46,7 @@ class ImportedModules:
 
     def __init__(self, code: UserCode, environment: Environment) -> None:
         self._code = code
-        self._hook = ImportHook(self._importing)
+        self._hook = ImportHook(self._importing, self._is_watched)
         self._records = Records()
         self._state = ModuleState(OwnValues(self._records, code, environment))
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
@@ -62,8 +62,12 @@ class ImportedModules:
             with suppress(EOFError):
                 self._records.imported_by_script = pickle.load(stream)
         self.imports, self._module_count = imports, 0
-        self._hook.watch({*self._records.roots, *imports.settings, *imports.unrepeated})
-        self._hook.watches_outermost = bool(imports.repeated or self._records.roots)
+        self._hook.install()
+
+    def _is_watched(self, name: str) -> bool:
+        imports, roots = self.imports, self._records.roots
+        is_listed = name in roots or name in imports.settings or name in imports.unrepeated
+        return is_listed or (bool(imports.repeated or roots) and not being_imported())
 
     def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
         with self._working():
@@ -182,6 +186,19 @@ class ImportedModules:
                 import_module(name)
         for name in filter(_is_complete, changed):
             self._state.assign_early(name, changed[name])
+
+
+def being_imported() -> set[str]:
+    """Return the modules whose code this thread is executing.
+
+    The stack is the only evidence, because a module that mypyc has compiled runs before it has a `__spec__`.
+    """
+    found, frame = set(), sys._getframe().f_back
+    while frame is not None:
+        if frame.f_code is sys.modules["_frozen_importlib"]._load_unlocked.__code__:
+            found.add(frame.f_locals["spec"].name)
+        frame = frame.f_back
+    return found
 
 
 def _is_complete(name: str) -> bool:

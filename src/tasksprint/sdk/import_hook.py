@@ -1,4 +1,4 @@
-"""An import hook that reports the import of certain modules, so that the worker can adjust them before their use."""
+"""An import hook that reports the import of certain modules, so that a node can adjust them before their use."""
 
 from __future__ import annotations
 
@@ -11,40 +11,32 @@ from typing import Any
 
 
 class ImportHook:
-    """Executes each module in `names` inside the context that `around` returns for it."""
+    """Executes a module inside the context that `around` returns for it.
 
-    def __init__(self, around: Callable[[str], AbstractContextManager[None]]) -> None:
-        self.names: set[str] = set()
-        self.watches_outermost = False  # Whether it also covers each import that is not part of another.
-        self._around = around
+    That happens if `has_name` accepts the module's name, and then `has_spec` accepts what the other finders have found.
+    """
 
-    def watch(self, names: set[str]) -> None:
-        self.names |= names
-        # The hook must come first, because it has the other finders do the work.
+    def __init__(
+        self,
+        around: Callable[[str], AbstractContextManager[None]],
+        has_name: Callable[[str], bool],
+        has_spec: Callable[[ModuleSpec], bool] = bool,
+    ) -> None:
+        self._around, self._has_name, self._has_spec = around, has_name, has_spec
+
+    def install(self) -> None:
+        """Put the hook before all other finders, which it asks to do the work."""
         sys.meta_path[:] = [self, *(each for each in sys.meta_path if each is not self)]
 
     def find_spec(self, name: str, path: Any = None, target: ModuleType | None = None) -> ModuleSpec | None:
-        if name not in self.names and (not self.watches_outermost or being_imported()):
+        if not self._has_name(name):
             return None
         later = sys.meta_path[sys.meta_path.index(self) + 1 :]
         found = (each.find_spec(name, path, target) for each in later if hasattr(each, "find_spec"))
         spec = next(filter(None, found), None)
-        if spec is not None and hasattr(spec.loader, "exec_module"):
+        if spec is not None and hasattr(spec.loader, "exec_module") and self._has_spec(spec):
             spec.loader = _Loader(spec, self._around)  # type: ignore[assignment]
         return spec
-
-
-def being_imported() -> set[str]:
-    """Return the modules whose code this thread is executing.
-
-    The stack is the only evidence, because a module that mypyc has compiled runs before it has a `__spec__`.
-    """
-    found, frame = set(), sys._getframe().f_back
-    while frame is not None:
-        if frame.f_code is sys.modules["_frozen_importlib"]._load_unlocked.__code__:
-            found.add(frame.f_locals["spec"].name)
-        frame = frame.f_back
-    return found
 
 
 class _Loader:
