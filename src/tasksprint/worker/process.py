@@ -115,7 +115,7 @@ class Worker:
 
     def prepare_legacy(self, modules: int, preparation: Mapping[str, Any], authkey: str) -> None:
         """Prepare the process for a call in the format of release 0.2. This may restart the process."""
-        from tasksprint.worker.caller_code.modules import sent_modules
+        from tasksprint.worker.pickling.legacy_modules import sent_modules
 
         if self._caller:
             self._restart({})

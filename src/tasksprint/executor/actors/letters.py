@@ -201,7 +201,7 @@ class _AnswerPickler(by_value.Pickler):
     """Writes the script's classes and functions by name, with a copy for a sender that lacks them."""
 
     def reducer_override(self, value: Any) -> Any:
-        if isinstance(value, script.NAMED) and (name := script.name_in(sys.modules["__main__"], value)):
+        if isinstance(value, by_value.NAMED) and (name := script.name_in(sys.modules["__main__"], value)):
             return script.named_or, (name, by_value.small_pickle(value, script.FALLBACK_BYTES))
         return super().reducer_override(value)
 

@@ -27,8 +27,7 @@ from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling import pickles
 from tasksprint.executor.pickling.pickles import Pickled, Shared, plain
 from tasksprint.sdk.task_options import whole_number
-from tasksprint.worker import coverage_measurement, working_directory
-from tasksprint.worker.caller_code import process_settings
+from tasksprint.worker import coverage_measurement, settings, working_directory
 from tasksprint.worker.caller_code.context import Blob, Context, Setup, describe_filters
 from tasksprint.worker.caller_code.imported_modules import install, understood
 from tasksprint.worker.caller_code.user_code import Archive
@@ -172,11 +171,11 @@ class Contexts:
         """
         main = vars(sys.modules["__main__"])
         attributes = {name: main[name] for name in ("__file__", "__package__") if isinstance(main.get(name), str)}
-        settings = process_settings.changed() if self.inherits_process_state else []
+        calls = settings.changed() if self.inherits_process_state else []
         if self._preparation.seeds_torch:
-            settings.append(("tasksprint.worker.actors.torch_seeding", "seed_each_call", (), {}))
+            calls.append(("tasksprint.worker.actors.torch_seeding", "seed_each_call", (), {}))
         if self._preparation.is_on_own_cluster and not self._files:
-            settings.append((working_directory.__name__, "enter_shared", (os.getcwd(), os.stat(".").st_ino), {}))
+            calls.append((working_directory.__name__, "enter_shared", (os.getcwd(), os.stat(".").st_ino), {}))
         setup = Setup(
             caller=secrets.token_hex(8),
             environment=self._preparation.environment,
@@ -186,7 +185,7 @@ class Contexts:
             argv=list(sys.argv),
             calls_per_process=self._preparation.calls_per_process,
             warning_filters=describe_filters() if self.inherits_process_state else None,
-            process_settings=settings,
+            process_settings=calls,
         )
         if self._owner.is_local or self._preparation.is_on_own_cluster:
             loggers, disabled = _loggers(), logging.root.manager.disable

@@ -14,13 +14,12 @@ from typing import Any
 
 from cloudpickle import cloudpickle as internals
 
-from tasksprint.executor.caller_code.paths import path_to
 from tasksprint.executor.pickling import pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
 from tasksprint.worker.actors import array_views
 from tasksprint.worker.caller_code import script
-from tasksprint.worker.caller_code.object_graph import has_identity
 from tasksprint.worker.pickling import blobs, by_value
+from tasksprint.worker.pickling.layout import has_identity, path_to
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 PATHS_MAX = 10  # Finding the path to a part is slow, so it is done only for this many parts of a global.
@@ -82,7 +81,7 @@ def is_shareable(value: Any) -> bool:
     kind = type(value)
     if not has_identity(kind):
         return False
-    if issubclass(kind, script.NAMED):
+    if issubclass(kind, by_value.NAMED):
         return not script.name_in(sys.modules["__main__"], value) and not by_value.is_importable(value)
     return by_value.reduce_generator(value) is NotImplemented
 
@@ -125,7 +124,7 @@ class _DefinitionPickler(pickles.Pickler):
 
     def _reduce(self, value: Any) -> Any:
         reduced = self._overridden(value)
-        if reduced is not NotImplemented or issubclass(type(value), (*script.NAMED, dict, list, set, str, bytes)):
+        if reduced is not NotImplemented or issubclass(type(value), (*by_value.NAMED, dict, list, set, str, bytes)):
             return reduced
         reducer: Callable[[Any], Any] | None = self.dispatch_table.get(type(value))
         return reducer(value) if reducer else value.__reduce_ex__(blobs.PROTOCOL)

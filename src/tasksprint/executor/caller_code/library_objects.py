@@ -8,10 +8,8 @@ from contextlib import suppress
 from itertools import repeat
 from typing import Any, NamedTuple
 
-from tasksprint.executor.pickling.module_locations import may_be_user_module
-from tasksprint.worker.caller_code.object_graph import once_per_class
-
-_NOT_LIBRARIES = frozenset(["__main__", "__mp_main__", "tasksprint", "IPython", "ipykernel"])
+from tasksprint.worker.pickling.layout import once_per_class
+from tasksprint.worker.pickling.module_locations import NOT_LIBRARIES, is_library
 
 
 class Place(NamedTuple):
@@ -24,12 +22,8 @@ class Place(NamedTuple):
 
     @property
     def belongs_to_process(self) -> bool:
-        """Whether a worker's own object is right as it is. `library_settings` covers matplotlib."""
+        """Whether a worker's own object is right as it is. `worker.settings` covers matplotlib."""
         return self.module == "sys" or (self.module, self.name) in (("os", "environ"), ("matplotlib", "rcParams"))
-
-
-def is_library(name: str) -> bool:
-    return name in sys.modules and name.partition(".")[0] not in _NOT_LIBRARIES and not may_be_user_module(name)
 
 
 @once_per_class
@@ -69,7 +63,7 @@ class _LibraryObjects:
         self._module_count = len(sys.modules)
         found: dict[int, str] = {}
         for name in reversed(names):
-            if name.partition(".")[0] not in _NOT_LIBRARIES and name != "builtins":
+            if name.partition(".")[0] not in NOT_LIBRARIES and name != "builtins":
                 found.update(zip(map(id, _globals(name).values()), repeat(name)))
         self._modules = found | self._modules
         self._indexed.update(names)

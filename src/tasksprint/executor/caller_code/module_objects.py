@@ -19,13 +19,14 @@ from types import CellType, FunctionType, GenericAlias, ModuleType, UnionType
 from typing import Any
 from weakref import WeakValueDictionary
 
-from tasksprint.executor.caller_code.library_objects import Place, is_library, library_objects
+from tasksprint.executor.caller_code.library_objects import Place, library_objects
 from tasksprint.executor.pickling import bytecode
-from tasksprint.executor.pickling.module_locations import may_be_user_module
-from tasksprint.worker.caller_code import leaves, script
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.object_graph import Record, Step
-from tasksprint.worker.pickling import blobs, by_value
+from tasksprint.worker.caller_code import script
+from tasksprint.worker.caller_code.object_graph import Record
+from tasksprint.worker.pickling import blobs, by_value, layout, trial_copies
+from tasksprint.worker.pickling.layout import Step
+from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
 OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
 CONTAINER_ITEMS = 2_000  # A longer container is a leaf, whatever it holds.
@@ -114,7 +115,7 @@ class ModuleObjects:
         if leaf not in self.nodes or self._counts[self.nodes[leaf].root] > OBJECTS_PER_MODULE:
             return None
         if self._steps[0] != leaf:
-            self._steps = leaf, {id(each): step for step, each in graph.fields_of(self.nodes[leaf].value).items()}
+            self._steps = leaf, {id(each): step for step, each in layout.fields_of(self.nodes[leaf].value).items()}
         return self._number(value, leaf, self._steps[1][id(value)]) if id(value) in self._steps[1] else None
 
     def number_in_library(self, value: Any, *, has_state: bool) -> int | None:
@@ -145,13 +146,13 @@ class ModuleObjects:
         key = (id(value), -1 if issubclass(kind, Enum) and holder.value is kind else holder.root)
         if (known := self.numbers.get(id(value), self.numbers.get(key))) is not None:
             return known
-        if holder.place is None and graph.has_identity(kind):
+        if holder.place is None and layout.has_identity(kind):
             # The script may change what an attribute that it names leads to.
             is_inside = (holder.is_internal or self._is_of_library(holder)) and step not in self.mentioned
             number = self.number_in_library(value, has_state=not is_inside)
             if number is not None:
                 return number
-        is_at_top = issubclass(kind, script.NAMED) and _is_defined_at_top(value)
+        is_at_top = issubclass(kind, by_value.NAMED) and _is_defined_at_top(value)
         if is_at_top:
             # A worker finds it in its own module, even if nothing has registered it in the present one.
             parent, step = self.root(value.__module__), value.__qualname__
@@ -161,7 +162,7 @@ class ModuleObjects:
         with suppress(Exception):  # A proxy may raise anything. As a leaf, it is left to `pickle`.
             node.kind = self._kind(node, holder)
         # Unrelated modules may hold the same constant or function of a library. Neither must depend on the other.
-        is_owned = is_at_top or (graph.has_identity(kind) and node.kind not in (graph.NAMED, graph.SCRIPT))
+        is_owned = is_at_top or (layout.has_identity(kind) and node.kind not in (graph.NAMED, graph.SCRIPT))
         node.key = id(value) if is_owned else key
         number = self._add(node)
         if node.kind == graph.LEAF and issubclass(kind, dict | list | tuple) and _length(value) <= INDEXED_ITEMS:
@@ -187,13 +188,13 @@ class ModuleObjects:
     def _kind(self, node: NumberedObject, holder: NumberedObject) -> int:
         value, kind = node.value, type(node.value)
         if issubclass(kind, ModuleType):
-            return graph.MODULE if sys.modules.get(graph.signature(value).split()[1]) is value else graph.LEAF
-        if issubclass(kind, script.NAMED):
+            return graph.MODULE if sys.modules.get(layout.signature(value).split()[1]) is value else graph.LEAF
+        if issubclass(kind, by_value.NAMED):
             return self._kind_of_named(value)
         if holder.place is not None and holder.place.belongs_to_process:
             return graph.OPAQUE
         length = _length(value) if issubclass(kind, dict | list | tuple) else 0
-        is_long = length > CONTAINER_ITEMS or (length > graph.ITEMS_MAX and not _objects_in(value))
+        is_long = length > CONTAINER_ITEMS or (length > layout.ITEMS_MAX and not _objects_in(value))
         if is_long or (self._counts[node.root] > OBJECTS_PER_MODULE and kind is not CellType):
             return graph.LEAF
         is_member = issubclass(kind, Enum) and holder.value is kind
@@ -202,10 +203,10 @@ class ModuleObjects:
             return graph.OBJECT
         if kind is tuple:
             return graph.TUPLE
-        if not graph.is_open(kind) or kind.__module__.startswith(("tasksprint", "weakref", "_weakref")):
+        if not layout.is_open(kind) or kind.__module__.startswith(("tasksprint", "weakref", "_weakref")):
             return graph.LEAF
         # The inside of a library's object is left to its own pickling.
-        is_foreign = any(is_library(each.__module__) for each in graph.pickling_owners(kind))
+        is_foreign = any(is_library(each.__module__) for each in layout.pickling_owners(kind))
         is_nested = node.is_internal and self._is_of_library(NumberedObject(value, graph.OBJECT, -1, "", -1))
         return graph.LEAF if is_foreign or is_nested else graph.OBJECT
 
@@ -229,11 +230,11 @@ class ModuleObjects:
             code = getattr(value.__wrapped__, "__code__", None)
             if code is not None and not (code.co_argcount or code.co_kwonlyargcount or code.co_freevars):
                 result = value()
-                if graph.is_open(type(result)):
-                    return {graph.CONTENTS: [self._number(result, number, graph.CONTENTS)]}
+                if layout.is_open(type(result)):
+                    return {layout.CONTENTS: [self._number(result, number, layout.CONTENTS)]}
         if node.kind == graph.NAMED and not (isinstance(value, type) and may_be_user_module(value.__module__)):
             return {}
-        found = graph.fields_of(value)
+        found = layout.fields_of(value)
         if node.kind == graph.OBJECT and (flags := self._setup_flags(node)):
             # The library sets this object up once in each process. Only what the script names is its own change.
             found = {step: each for step, each in found.items() if step in self.mentioned and step not in flags}
@@ -248,7 +249,7 @@ class ModuleObjects:
                 if not str(step).startswith("_"):
                     items[step] = graph.KEEP
             else:
-                items[step] = each if graph.is_atom(each) else [self._number(each, number, step)]
+                items[step] = each if layout.is_atom(each) else [self._number(each, number, step)]
         return items
 
     def describe(self, number: int) -> Described:
@@ -258,7 +259,7 @@ class ModuleObjects:
             named = (name.module, name.name, False)
             return Described(Record(graph.NAMED, _REFERENCE, node.parent, node.step, named, {}, False, True))
         value, kind, fields = node.value, node.kind, self._fields(number)
-        found = Described(Record(kind, graph.signature(value), node.parent, node.step, None, fields))
+        found = Described(Record(kind, layout.signature(value), node.parent, node.step, None, fields))
         content: Any = None
         is_whole = node.place is None
         if kind == graph.ROOT:
@@ -277,7 +278,7 @@ class ModuleObjects:
             content = self._function(value, found)
         elif kind == graph.OBJECT:
             if (
-                not graph.is_open(type(value))
+                not layout.is_open(type(value))
                 or type(value) is WeakValueDictionary
                 or self._setup_flags(node)
                 or (self._is_of_library(node) and not _can_be_pickled(value))
@@ -315,25 +316,25 @@ class ModuleObjects:
     def _leaf(self, number: int, found: Described) -> tuple[int, Any]:
         def number_of(value: Any) -> int | None:
             kind, part = type(value), None
-            if issubclass(kind, script.NAMED):
+            if issubclass(kind, by_value.NAMED):
                 found.modules.add(str(getattr(value, "__module__", "")))
                 if value.__module__ == "__main__" and self._kind_of_named(value) != graph.LEAF:
                     part = self._number(value, number, "")
-            if part is None and graph.has_identity(kind):
+            if part is None and layout.has_identity(kind):
                 part = self.numbers.get(id(value), self.numbers.get((id(value), _REFERENCE)))
             found.parts += [] if part is None else [part]
             return part
 
         value = self.nodes[number].value
         try:
-            found.pickled = leaves.dumps(value, number_of)
+            found.pickled = trial_copies.dumps(value, number_of)
         except Exception as error:
             found.parts.clear()
             return graph.OPAQUE, f"a {type(value).__name__} cannot be pickled: {error}"
         return graph.LEAF, (blobs.checksum(*found.pickled), None)
 
 
-@graph.once_per_class
+@layout.once_per_class
 def _flags_of(kind: type) -> frozenset[str]:
     methods = (each for base in kind.__mro__ for each in vars(base).values() if type(each) is FunctionType)
     return frozenset().union(*(bytecode.flags_set_once(each.__code__) for each in methods))
@@ -378,7 +379,7 @@ def _is_left_alone(holder: Any, step: Step, value: Any) -> bool:
     if issubclass(kind, Executor) or kind.__name__ == "Pool":  # No call uses the pool that runs it.
         return True
     if issubclass(type(holder), ModuleType):
-        is_submodule = issubclass(kind, ModuleType) and graph.signature(value) == f"module {holder.__name__}.{name}"
+        is_submodule = issubclass(kind, ModuleType) and layout.signature(value) == f"module {holder.__name__}.{name}"
         return is_submodule or (name.startswith("__") and name.endswith("__")) or not name.isidentifier()
     inner = getattr(value, _DESCRIPTORS[kind]) if kind in _DESCRIPTORS else value
     if kind in _DESCRIPTORS or (name.startswith("_") and name.endswith("_")):
@@ -390,4 +391,4 @@ def _is_left_alone(holder: Any, step: Step, value: Any) -> bool:
 
 
 def _can_be_pickled(value: Any) -> bool:
-    return bool(leaves.digest(value, lambda each: 0 if issubclass(type(each), script.NAMED) else None))
+    return bool(trial_copies.digest(value, lambda each: 0 if issubclass(type(each), by_value.NAMED) else None))

@@ -16,13 +16,13 @@ from typing import Any
 
 from tasksprint.executor.caller_code import script_code, watches
 from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects, NumberedObject
-from tasksprint.executor.pickling.module_locations import may_be_user_module
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.object_graph import Record
-from tasksprint.worker.caller_code.records import Intent, Records, Route, Snapshot
-from tasksprint.worker.pickling import blobs
+from tasksprint.worker.caller_code.object_graph import Intent, Record, Records, Snapshot
+from tasksprint.worker.pickling import blobs, layout
+from tasksprint.worker.pickling.layout import Route
+from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # Most leaves are the same in the worker, so it does not need their pickles. Beyond this total, only their digests are
 # sent, unless the script's code names them. A worker then warns if its own value is different.
@@ -129,7 +129,7 @@ class ModuleSnapshots:
         if not (self._owner and self._owner.is_local) and any(map(_has_data, records.values())):
             (received := Records()).extend(snapshot)
             routes = tuple(received.routes())
-            versions = tuple(id(graph.global_at(str(each[0]), "__spec__")) for each in routes if len(each) == 1)
+            versions = tuple(id(layout.global_at(str(each[0]), "__spec__")) for each in routes if len(each) == 1)
             data += _fresh_import(routes, versions) if routes else b""
         return data, self._uploads_of(records.values())
 
@@ -220,7 +220,7 @@ class ModuleSnapshots:
         if node.kind == graph.ROOT or (issubclass(type(value), type) and may_be_user_module(value.__module__)):
             namespace = vars(value)
             holders = [namespace] if type(namespace) is dict else gc.get_referents(namespace)
-        elif node.kind == graph.OBJECT or (type(value) is set and len(value) <= graph.ITEMS_MAX):
+        elif node.kind == graph.OBJECT or (type(value) is set and len(value) <= layout.ITEMS_MAX):
             holders = [value, *([vars(value)] if type(value).__dictoffset__ else [])]
         elif type(value).__name__ == "ndarray" and value.nbytes <= watches.ARRAY_BYTES:
             arrays = [value]

@@ -17,11 +17,10 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code.imported_code import read_source
-from tasksprint.executor.caller_code.library_objects import is_library
 from tasksprint.executor.caller_code.script_code import REGISTRIES, Import, ScriptCode
 from tasksprint.executor.caller_code.script_source import is_guard
 from tasksprint.executor.pickling import bytecode
-from tasksprint.executor.pickling.module_locations import may_be_user_module
+from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
 USER_MODULES_READ = 50  # The user modules are read breadth first, starting with those that the script imports.
 PLUGIN_MODULES = 40  # A library with more modules is repeated only if the script imports it and never uses its name.

@@ -18,15 +18,15 @@ from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, Modul
 from typing import Any, NamedTuple
 
 from tasksprint.executor.caller_code.imported_code import functions_of
-from tasksprint.executor.caller_code.library_objects import Place, is_library, library_objects
+from tasksprint.executor.caller_code.library_objects import Place, library_objects
 from tasksprint.executor.pickling import bytecode
-from tasksprint.executor.pickling.module_locations import may_be_user_module
-from tasksprint.worker.caller_code import library_settings
-from tasksprint.worker.caller_code.object_graph import has_identity
+from tasksprint.worker import settings
+from tasksprint.worker.pickling.layout import has_identity
+from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
 # The modules of the standard library that have a registry which is not among the known settings.
 REGISTRIES = frozenset(["builtins", "codecs", "copyreg", "encodings", "mimetypes", "sqlite3"])
-_COVERED = frozenset(name.partition(".")[0] for name in library_settings.MODULES)
+_COVERED = frozenset(name.partition(".")[0] for name in settings.LIBRARIES)
 _LOADS_LOCAL = ("LOAD_FAST", "LOAD_DEREF")
 
 

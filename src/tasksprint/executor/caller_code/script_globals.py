@@ -21,17 +21,17 @@ from typing import Any
 
 import xxhash
 
-from tasksprint.executor.caller_code import definitions, lossy_pickles, script_source, watches
+from tasksprint.executor.caller_code import definitions, script_source, watches
 from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.imported_code import functions_of
-from tasksprint.executor.caller_code.library_objects import is_library
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.pickling import bytecode, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, are_same, plain, travelling
 from tasksprint.user_warnings import warn_user
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.script_import import SOURCE
-from tasksprint.worker.pickling import blobs, by_value
+from tasksprint.worker.pickling import blobs, by_value, trial_copies
+from tasksprint.worker.pickling.module_locations import is_library
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The size limit for an optional global. A global is optional if the call's code does not name it, but may look it up
@@ -228,7 +228,7 @@ class ScriptGlobals:
         if known is not None and known.identity == id(value):
             # Assume that an optional global is unchanged, because pickling all of the script's data for each call would
             # be too slow.
-            is_assumed = is_optional and not known.lenders and not issubclass(type(value), script.NAMED)
+            is_assumed = is_optional and not known.lenders and not issubclass(type(value), by_value.NAMED)
             is_sealed = known.seal is not None and not known.lenders and known.seal()
             if is_assumed or is_sealed or (stamp and known.stamp and are_same(stamp, known.stamp)):
                 checked[name] = known
@@ -335,7 +335,7 @@ class ScriptGlobals:
         if id(value) not in references:
             references |= self._borrow(subject, wanted.keys() - references.keys(), found, checked)
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
-        is_named = issubclass(type(value), script.NAMED)
+        is_named = issubclass(type(value), by_value.NAMED)
         if references or definitions.has_inner(own, value) or subject.is_partial or is_named:
             found.pickled = subject.linked(references, own)
             found.pickled.names |= whole.names | found.lenders.keys()
@@ -384,7 +384,7 @@ class ScriptGlobals:
     def _check_copy(self, subject: Subject, parts: Parts, found: _Global) -> None:
         in_order = (part for _, part in sorted(parts.values(), key=lambda it: it[0]))
         try:
-            path = lossy_pickles.first_loss(subject.value, in_order) if subject.name not in self._warned else None
+            path = trial_copies.first_loss(subject.value, in_order) if subject.name not in self._warned else None
         except pickle.UnpicklingError:
             path, found.is_doubtful = None, True
         if path is None:

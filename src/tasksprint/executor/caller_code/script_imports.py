@@ -10,11 +10,11 @@ from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.caller_code.repeated_imports import Repeated, repeated_imports
 from tasksprint.executor.caller_code.script_code import fingerprint
 from tasksprint.executor.caller_code.user_modules import UserModules
-from tasksprint.executor.pickling.module_locations import may_be_user_module
 from tasksprint.user_warnings import warn_user
-from tasksprint.worker.caller_code import library_settings
+from tasksprint.worker import settings
 from tasksprint.worker.caller_code.imported_modules import Imports
 from tasksprint.worker.pickling import by_value
+from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 SETTINGS_BYTES = 1 << 20
 
@@ -59,10 +59,10 @@ class ScriptImports:
         return name in self._modules.pinned or not may_be_user_module(name)
 
     def _take_settings(self) -> None:
-        names = (library_settings.MODULES & sys.modules.keys()) - self._settings.keys() if self.sends_settings else ()
+        names = (settings.LIBRARIES & sys.modules.keys()) - self._settings.keys() if self.sends_settings else ()
         for name in sorted(names):
-            settings = library_settings.read(name)
-            self._settings[name] = by_value.small_pickle(settings, SETTINGS_BYTES) or _picklable_part(name, settings)
+            values = settings.read_library(name)
+            self._settings[name] = by_value.small_pickle(values, SETTINGS_BYTES) or _picklable_part(name, values)
 
     def described(self, snapshot: Sequence[bytes | int], *, reports_draws: bool) -> Imports:
         script, order = self._snapshots.script, [name for name in list(sys.modules) if name in self._modules.pinned]

@@ -14,13 +14,12 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.executor.caller_code.imported_code import imported_code, read_source
-from tasksprint.executor.caller_code.library_objects import is_library
 from tasksprint.executor.pickling import bytecode
-from tasksprint.executor.pickling.module_locations import may_be_user_module
 from tasksprint.limits import MIB
-from tasksprint.worker.caller_code.object_graph import Step
 from tasksprint.worker.caller_code.script_import import follow
 from tasksprint.worker.pickling import by_value
+from tasksprint.worker.pickling.layout import Step
+from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
 
 class _Script(NamedTuple):

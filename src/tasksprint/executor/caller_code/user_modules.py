@@ -14,14 +14,14 @@ from typing import Any
 
 from tasksprint.executor.caller_code.imported_code import SourceFile, compiled, functions_of, imported_code, read_source
 from tasksprint.executor.pickling import bytecode
-from tasksprint.executor.pickling.module_locations import (
+from tasksprint.worker.caller_code.user_code import Module
+from tasksprint.worker.pickling.module_locations import (
     Location,
     is_user_module,
+    is_user_path,
     location_of,
     may_be_user_module,
 )
-from tasksprint.worker.caller_code.user_code import Module
-from tasksprint.worker.pickling.user_paths import is_user_path
 
 # A margin for comparing file timestamps with `time.time()`, needed because the timestamps come from a coarser clock.
 CLOCK_STEP_S = 0.02

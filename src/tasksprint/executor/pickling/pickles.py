@@ -23,11 +23,11 @@ from cloudpickle import cloudpickle as internals
 
 from tasksprint.executor.pickling import bytecode, memmaps
 from tasksprint.executor.pickling.kept_value import KeptValue
-from tasksprint.executor.pickling.module_locations import may_be_user_module
 from tasksprint.executor.pickling.spool import Spool, Spooled
 from tasksprint.sdk import machine_faults
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.pickling import blobs, by_value, given
+from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # Pickled arguments larger than this are cheaper to pass to local nodes in a temporary file than through the log.
 SPOOLED_BYTES = 2 << 10
@@ -157,7 +157,7 @@ class Pickler(by_value.Pickler):
             return self._future(value)
         if kind.__module__ == "numpy" and kind.__name__ in ("ndarray", "memmap"):
             return self._array(value)
-        if issubclass(kind, script.NAMED):
+        if issubclass(kind, by_value.NAMED):
             if self._main is not None and (name := script.name_in(self._main, value)):
                 return self.reduce_named(value, name)
             self._note(value.__module__)

@@ -26,9 +26,10 @@ from tasksprint.sdk.seeding import torch_seeds
 from tasksprint.worker.actors import array_views, tensors
 from tasksprint.worker.actors.outline import Outline
 from tasksprint.worker.actors.outside_state import Route, is_library
-from tasksprint.worker.caller_code.object_graph import once_per_class
-from tasksprint.worker.caller_code.script import NAMED, ResultPickler
+from tasksprint.worker.caller_code.script import ResultPickler
 from tasksprint.worker.pickling import blobs, copy_check, transient
+from tasksprint.worker.pickling.by_value import NAMED
+from tasksprint.worker.pickling.layout import once_per_class
 
 _ADDRESS_MIN = 1 << 20  # A smaller integer is not the `id` of an object.
 _OWN_PICKLING = ("__getstate__", "__setstate__", "__reduce__", "__reduce_ex__")

@@ -13,7 +13,8 @@ from operator import getitem, methodcaller
 from typing import Any
 
 from tasksprint.worker.actors import actor_state
-from tasksprint.worker.actors.outside_state import MISSING, OutsideState, Place
+from tasksprint.worker.actors.outside_state import OutsideState, Place
+from tasksprint.worker.pickling.layout import MISSING
 
 _MAPPINGS = (dict, OrderedDict, defaultdict, Counter)
 

@@ -14,25 +14,23 @@ from importlib import import_module
 from typing import Any
 
 from tasksprint.sdk.import_hook import ImportHook
-from tasksprint.worker.caller_code import library_settings, process_settings
+from tasksprint.worker import settings
 
 Changes = dict[str, dict[Any, Any]]  # For each module, the new values of its settings.
-_MODULES = sorted({"os", *library_settings.MODULES, *process_settings.MODULES})
+_MODULES = sorted({"os", *settings.MODULES})
 _DIRECTORY = ""  # The key of the working directory among the environment variables, which cannot have this name.
 
 
 def _read(module: str) -> dict[Any, Any]:
     if module != "os":
-        # A key of the form (name, None) tells `_write` that the name is a setter to call.
-        setters = {(setter, None): call for setter, call in process_settings.read(module).items()}
-        return library_settings.read(module) | setters
+        return settings.read(module)
     with suppress(OSError):  # The directory may have been deleted.
         return {**os.environ, _DIRECTORY: os.getcwd()}
     return dict(os.environ)
 
 
-def _texts(settings: dict[Any, Any]) -> dict[Any, str]:
-    return {key: repr(value) for key, value in settings.items()}
+def _texts(values: dict[Any, Any]) -> dict[Any, str]:
+    return {key: repr(value) for key, value in values.items()}
 
 
 class ChangedSettings:
@@ -74,7 +72,8 @@ def restoring(changes: Changes, unrestored: list[str]) -> Iterator[None]:
     with suppress(OSError):
         os.chdir(wanted or directory)
     for module in sorted(changes.keys() - {"os"}):
-        unrestored += _write(module, changes[module])
+        import_module(module)
+        unrestored += settings.write(module, changes[module])
     yield
     if wanted and os.getcwd() == directory:  # The directory is missing, and `__setstate__` has not chosen another.
         try:
@@ -84,13 +83,3 @@ def restoring(changes: Changes, unrestored: list[str]) -> Iterator[None]:
                 f"it cannot return to its working directory {wanted} ({error.strerror}), and continues in {directory}. "
                 "If it needs that directory, create and enter it in __setstate__"
             )
-
-
-def _write(module: str, settings: dict[Any, Any]) -> list[str]:
-    imported, of_library = import_module(module), {}
-    for key, value in settings.items():
-        if type(key) is tuple and key[1] is None:
-            getattr(imported, key[0])(*value[0], **value[1])
-        else:
-            of_library[key] = value
-    return library_settings.write(module, of_library)

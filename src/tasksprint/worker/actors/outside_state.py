@@ -7,7 +7,6 @@ new table of globals changes is accepted, because a new process repeats it.
 
 from __future__ import annotations
 
-import os
 import sys
 import threading
 from collections.abc import Iterable, Iterator, Mapping
@@ -15,7 +14,6 @@ from contextlib import contextmanager
 from enum import Enum
 from functools import lru_cache
 from importlib import import_module
-from importlib.machinery import ModuleSpec
 from itertools import islice
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
@@ -23,11 +21,10 @@ from typing import Any, NamedTuple
 from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker.actors.changed_settings import ChangedSettings
 from tasksprint.worker.actors.fingerprints import ExactTraversal
-from tasksprint.worker.caller_code.object_graph import has_identity
 from tasksprint.worker.pickling import blobs, transient
-from tasksprint.worker.pickling.user_paths import is_user_path
+from tasksprint.worker.pickling.layout import MISSING, has_identity
+from tasksprint.worker.pickling.module_locations import is_user_spec, may_be_user_module
 
-MISSING: Any = object()
 # The threads of these packages serve whoever uses them, and are started again on demand.
 _SERVICE_THREADS = ("tasksprint.", "concurrent.futures.", "multiprocessing.", "tqdm.", "joblib.", "loky.", "fsspec.")
 _POOL_MODULES = ("concurrent.futures.", "threading", "queue", "asyncio.", "tasksprint.")
@@ -75,22 +72,12 @@ _NOTHING = Content(MISSING, b"")
 
 
 def _is_users(module: object) -> bool:
-    fields = vars(module) if type(module) is ModuleType else {}
-    return _is_users_file(str(fields.get("__name__")), fields.get("__file__"), "__path__" in fields)
-
-
-def _is_users_spec(spec: ModuleSpec) -> bool:
-    return _is_users_file(spec.name, spec.origin, spec.submodule_search_locations is not None)
+    name = vars(module).get("__name__", "") if type(module) is ModuleType else ""
+    return name in sys.modules and may_be_user_module(name)
 
 
 def _is_in_main_thread(_: str) -> bool:
     return threading.current_thread() is threading.main_thread()
-
-
-def _is_users_file(name: str, file: object, is_package: bool) -> bool:
-    if not isinstance(file, str) or os.sep not in file or name.partition(".")[0] == "tasksprint":
-        return False
-    return is_user_path(file, name.count(".") + is_package)
 
 
 @lru_cache(4096)
@@ -118,7 +105,7 @@ class OutsideState:
         self._modules: tuple[int, list[ModuleType]] = (0, [])  # The size of `sys.modules`, and the user's modules.
         self._routes: tuple[object, dict[int, Route]] = (None, {})  # A value of `_known`, and its routes.
         self._is_accepting = False
-        self._hook = ImportHook(self._importing, _is_in_main_thread, _is_users_spec)
+        self._hook = ImportHook(self._importing, _is_in_main_thread, is_user_spec)
 
     def begin(self) -> None:
         """Record the state of a process that has been set up, and in which the actor has not run yet."""

@@ -12,11 +12,10 @@ from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code.imported_modules import Imports
 from tasksprint.worker.caller_code.user_code import Archive, Module
+from tasksprint.worker.settings import ProcessSetting
 
 Blob = str | int  # Either a pickle encoded as text, or the number of the task input that holds the pickle.
 Filter = tuple[str, Any, str, Any, int]  # An entry of `warnings.filters`, with the full name of its category.
-# A function call that applies a process-wide setting: module, function, arguments and keyword arguments.
-ProcessSetting = tuple[str, str, tuple[Any, ...], dict[str, Any]]
 
 
 class Setup(NamedTuple):

@@ -15,11 +15,11 @@ from typing import Any
 from xxhash import xxh3_64_intdigest
 
 from tasksprint.worker import lifecycle
-from tasksprint.worker.caller_code import leaves
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.records import Fingerprints, Route
+from tasksprint.worker.caller_code.object_graph import Fingerprints
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling import given
+from tasksprint.worker.pickling import given, layout, trial_copies
+from tasksprint.worker.pickling.layout import Route
 
 TIMEOUT_S = 60  # The import may wait for something that the first import holds, such as a lock on a file.
 _PROGRAM = f"import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); import {__name__} as it; it.answer()"
@@ -28,15 +28,15 @@ _PROGRAM = f"import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); im
 def fingerprint(value: Any) -> int:
     """Return a hash of an atom or a leaf, or of the type of an object whose fields are compared one by one."""
     kind = type(value)
-    if graph.is_atom(value):
+    if layout.is_atom(value):
         return xxh3_64_intdigest(pickle.dumps(value) if kind is int else ascii(value).encode())
-    if value is graph.MISSING:
+    if value is layout.MISSING:
         return 0
     if kind is graph.Record:  # It stands for an object of the script that has not been built.
         return xxh3_64_intdigest(value.signature.encode())
-    is_leaf = not callable(value) and kind is not tuple and (not graph.is_open(kind) or graph.has_own_pickling(kind))
-    digest = leaves.digest(value, lambda _: None) if is_leaf else b""
-    return xxh3_64_intdigest(digest or graph.signature(value).encode())
+    is_leaf = not callable(value) and kind is not tuple and (not layout.is_open(kind) or layout.has_own_pickling(kind))
+    digest = trial_copies.digest(value, lambda _: None) if is_leaf else b""
+    return xxh3_64_intdigest(digest or layout.signature(value).encode())
 
 
 def read(
@@ -71,7 +71,7 @@ def answer() -> None:
     objects: dict[Route, dict[Any, Any]] = {(): modules}
     for route in routes:
         if route[-1] in objects.get(route[:-1], ()):
-            objects[route] = graph.fields_of(objects[route[:-1]][route[-1]])
+            objects[route] = layout.fields_of(objects[route[:-1]][route[-1]])
     found = {route: {step: fingerprint(it) for step, it in each.items()} for route, each in objects.items() if route}
     with open(output, "wb") as stream:
         pickle.dump(found, stream)

@@ -1,7 +1,7 @@
 """Makes each module that a worker imports look as it does in the script, at the moment that it is imported.
 
 Three things are done for a module: the script's imports that extend it are repeated, its objects are compared with the
-script's (`module_state`), and its settings are applied (`library_settings`). A module that no call imports is
+script's (`module_state`), and its settings are applied (`settings`). A module that no call imports is
 left alone.
 """
 
@@ -16,11 +16,11 @@ from importlib import import_module
 from typing import Any, NamedTuple
 
 from tasksprint.sdk.import_hook import ImportHook
-from tasksprint.worker.caller_code import library_settings, user_code
+from tasksprint.worker import settings
+from tasksprint.worker.caller_code import user_code
 from tasksprint.worker.caller_code.module_state import ModuleState
-from tasksprint.worker.caller_code.object_graph import Record
+from tasksprint.worker.caller_code.object_graph import Record, Records
 from tasksprint.worker.caller_code.own_values import Environment, OwnValues
-from tasksprint.worker.caller_code.records import Records
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.pickling import notices
 
@@ -140,7 +140,7 @@ class ImportedModules:
     def _apply_settings(self, name: str) -> None:
         try:
             self._settings[name] = pickle.loads(self.imports.settings[name])
-            failures = library_settings.write(name, self._settings[name])
+            failures = settings.write(name, self._settings[name])
         except Exception as error:
             self._settings[name], failures = {}, [f"the settings of {name} cannot be unpickled in the workers: {error}"]
         for text in failures:
@@ -149,11 +149,11 @@ class ImportedModules:
     @contextmanager
     def _keeping_state(self, *, rewinds: bool) -> Iterator[None]:
         """Undo what the imports in the block do to the state that has been applied, which includes their effects."""
-        before = {name: library_settings.read(name) for name in self._settings}
+        before = {name: settings.read_library(name) for name in self._settings}
         with self._state.unchanged(rewinds=rewinds):
             yield
         for name in self._settings:  # A library that the block has imported gets the script's settings again.
-            library_settings.write(name, before.get(name, self._settings[name]))
+            settings.write(name, before.get(name, self._settings[name]))
 
     @contextmanager
     def _importing(self, name: str) -> Iterator[None]:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import io
 import marshal
+import pickle
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
@@ -20,12 +21,12 @@ from importlib import import_module
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from tasksprint.worker.caller_code import leaves, one_time_setups, script
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.object_graph import KEEP, MISSING, Record, Step
+from tasksprint.worker.caller_code import one_time_setups, script
+from tasksprint.worker.caller_code.object_graph import KEEP, Record, Snapshot
 from tasksprint.worker.caller_code.own_values import OwnValues
-from tasksprint.worker.caller_code.records import Snapshot
-from tasksprint.worker.pickling import by_value, given, unpickling
+from tasksprint.worker.pickling import by_value, given, layout, trial_copies, unpickling
+from tasksprint.worker.pickling.layout import MISSING, Step
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 DEPTH_MAX = 40  # Deeper objects are filled later, so that a long chain does not exhaust the stack.
@@ -132,18 +133,18 @@ class ModuleState:
         With `rewinds`, the import sees those objects as they were before the comparison, as it did in the script.
         """
         values = {number: self._objects[number] for number in self._originals.keys() & self._objects.keys()}
-        before = {number: graph.fields_of(value) for number, value in values.items()}
+        before = {number: layout.fields_of(value) for number, value in values.items()}
         are_leaves = (number for number, record in self._applied.items() if record.kind == graph.LEAF)
-        restorers = [leaves.restorer(self._objects.get(number)) for number in are_leaves]
+        restorers = [trial_copies.restorer(self._objects.get(number)) for number in are_leaves]
         for number, value in values.items() if rewinds else ():
-            graph.restore_fields(value, self._originals[number])
+            layout.set_fields(value, self._originals[number])
         try:
             yield
         finally:
             for restore in filter(None, restorers):
                 restore()
             for number, value in values.items():
-                graph.restore_fields(value, before[number])
+                layout.set_fields(value, before[number])
 
     @contextmanager
     def _working(self) -> Iterator[None]:
@@ -161,17 +162,17 @@ class ModuleState:
             record = self._records.snapshot.records[number]
             if record.parent in self._objects and number not in self._objects:
                 if record.parent not in fields:
-                    fields[record.parent] = graph.fields_of(self._objects[record.parent])
+                    fields[record.parent] = layout.fields_of(self._objects[record.parent])
                 found = fields[record.parent].get(record.step, MISSING)
                 is_free = id(found) not in self._numbers
-                if found is not MISSING and is_free and record.signature in (graph.signature(found), graph.ANY):
+                if found is not MISSING and is_free and record.signature in (layout.signature(found), graph.ANY):
                     self._bind(number, found)
 
     def _bind(self, number: int, value: Any) -> Any:
         if number in self._objects:
             self._numbers.pop(id(self._objects[number]), None)
         self._objects[number] = value
-        if graph.has_identity(type(value)) and self._records[number].kind not in (graph.NAMED, graph.SCRIPT):
+        if layout.has_identity(type(value)) and self._records[number].kind not in (graph.NAMED, graph.SCRIPT):
             self._numbers[id(value)] = number
         return value
 
@@ -234,7 +235,7 @@ class ModuleState:
         if reason := self._obstacle(number):
             raise _Unavailable(reason)
         if record.kind == graph.OBJECT:
-            return graph.new_empty(self._obtain(content))
+            return layout.new_empty(self._obtain(content))
         module = self._import(content[0])
         code = marshal.loads(content[1]) if content[1] else _code_in(module, record.signature)
         cells = [self._empty_cell(item[0]) for step, item in record.fields.items() if isinstance(step, int)]
@@ -268,7 +269,7 @@ class ModuleState:
 
     def _tuple(self, number: int) -> Any:
         own = self._objects.get(number)
-        fields = graph.fields_of(own) if own is not None else {}
+        fields = layout.fields_of(own) if own is not None else {}
         items = [
             self._chosen(number, step, item, fields.get(step, MISSING), is_first=own is not None)
             for step, item in self._records[number].fields.items()
@@ -281,7 +282,7 @@ class ModuleState:
     def _leaf(self, number: int, *, is_first: bool) -> Any:
         record, own = self._records[number], self._objects.get(number, MISSING)
         digest, data = record.content
-        if is_first and own is not MISSING and leaves.digest(own, self._reference) == digest:
+        if is_first and own is not MISSING and trial_copies.digest(own, self._reference) == digest:
             return own
         try:
             if data is None:
@@ -296,14 +297,15 @@ class ModuleState:
         if own is MISSING:
             return self._bind(number, copy)
         if is_first and (
-            leaves.are_equal(own, copy) or self._keeps_own(record.parent, record.step, own, copy, is_first=True)
+            trial_copies.are_equal(own, copy) or self._keeps_own(record.parent, record.step, own, copy, is_first=True)
         ):
             return own
-        if lost := leaves.lost_by_pickling(own):
-            self._records.report(number, None, f"its pickle leaves out {lost}")
-        if leaves.overwrite(own, copy):
+        with suppress(pickle.UnpicklingError):
+            if not hasattr(own, "__array_finalize__") and (lost := trial_copies.first_loss(own, [own])):
+                self._records.report(number, None, f"its pickle leaves out {lost}")
+        if trial_copies.overwrite(own, copy):
             return own
-        if graph.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
+        if layout.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
             self._records.report(
                 number, None, "it cannot be changed in place, so its library may keep using the old one"
             )
@@ -337,7 +339,7 @@ class ModuleState:
         elif (after := self._leaf(number, is_first=False)) is not before:
             for holder, record in self._applied.items():
                 if [number] in record.fields.values() and record.kind != graph.TUPLE:
-                    fields = graph.fields_of(self._objects[holder])
+                    fields = layout.fields_of(self._objects[holder])
                     self._set(holder, fields, {step: after for step, each in fields.items() if each is before})
 
     def _fill(self, number: int, old: Record | None) -> None:
@@ -345,13 +347,13 @@ class ModuleState:
         record, value = self._applied[number], self._objects[number]
         if not record.fields and (record.kind not in (graph.ROOT, graph.OBJECT) or not record.is_whole):
             return
-        own = graph.fields_of(value)
+        own = layout.fields_of(value)
         if record.kind != graph.FUNCTION and (own or record.parent >= 0):
             self._originals.setdefault(number, own)
         left = self._left_to_worker(number) if old is None else set()
         wanted = {step: item for step, item in record.fields.items() if step not in left}
         if old is not None:
-            wanted = {step: it for step, it in wanted.items() if not graph.is_same_atom(it, old.fields.get(step, own))}
+            wanted = {step: it for step, it in wanted.items() if not layout.is_same_atom(it, old.fields.get(step, own))}
             if any(isinstance(step, int) for step in [*wanted, *(old.fields.keys() - record.fields.keys())]):
                 wanted |= {step: item for step, item in record.fields.items() if not isinstance(step, str)}
         self._depth += 1
@@ -363,8 +365,8 @@ class ModuleState:
         finally:
             self._depth -= 1
         if type(value) is by_value.CachedFunction:
-            if new.get(graph.CONTENTS, MISSING) is not MISSING:
-                graph.prime_cache(value, new[graph.CONTENTS])
+            if new.get(layout.CONTENTS, MISSING) is not MISSING:
+                _prime_cache(value, new[layout.CONTENTS])
             return
         if record.kind == graph.FUNCTION:  # Its cells cannot be replaced.
             new = {step: each for step, each in new.items() if isinstance(step, str)}
@@ -381,13 +383,13 @@ class ModuleState:
         keys, own_keys = ([step for step in each if isinstance(step, tuple)] for each in (new, own))
         if any(isinstance(step, int) for step in changed) or (reorders and keys != own_keys):
             order = {**dict.fromkeys(self._applied[number].fields), **own, **new}
-            graph.set_items(
+            layout.set_items(
                 value, {step: it for step in order if (it := new.get(step, own.get(step, MISSING))) is not MISSING}
             )
         for step, each in changed.items():
             if not isinstance(step, int):
                 with suppress(AttributeError, TypeError):  # An attribute of a class may be read-only.
-                    graph.set_field(value, step, each)
+                    layout.set_field(value, step, each)
 
     def _is_deleted(self, number: int, step: Step, own: Any, *, is_first: bool) -> bool:
         record = self._records[number]
@@ -400,20 +402,20 @@ class ModuleState:
     def _chosen(self, holder: int, step: Step, item: Any, own: Any, *, is_first: bool) -> Any:
         """Return the value that a field should have. `own` is its present value."""
         if type(item) is not list:
-            is_kept = graph.is_same_atom(item, own) or self._keeps_own(holder, step, own, item, is_first=is_first)
+            is_kept = layout.is_same_atom(item, own) or self._keeps_own(holder, step, own, item, is_first=is_first)
             return own if is_kept else item
         if item == KEEP:
             return own
         number = item[0]
         record = self._records[number]
         if record.kind in (graph.MODULE, graph.NAMED) and own is not MISSING and number not in self._objects:
-            is_named = record.kind == graph.NAMED and own is graph.global_at(*record.content[:2])
-            if is_named or graph.signature(own) == record.signature:
+            is_named = record.kind == graph.NAMED and own is layout.global_at(*record.content[:2])
+            if is_named or layout.signature(own) == record.signature:
                 self._bind(number, own)
         elif record.kind not in (graph.MODULE, graph.NAMED):
             self._find(number)
         if number not in self._objects or self._objects[number] is not own:
-            if record.kind == graph.OPAQUE and own is not MISSING and graph.signature(own) == record.signature:
+            if record.kind == graph.OPAQUE and own is not MISSING and layout.signature(own) == record.signature:
                 return own
             if self._keeps_own(holder, step, own, record, is_first=is_first):
                 return own
@@ -444,7 +446,7 @@ class ModuleState:
             return False
         # An item that has only moved is no evidence about its old position.
         has_moved = isinstance(step, int) and any(
-            graph.is_atom(other) and graph.is_same_atom(other, each)
+            layout.is_atom(other) and layout.is_same_atom(other, each)
             for each in self._originals.get(holder, {}).values()
         )
         return not has_moved and self._own_values.is_own(holder, step, own, other)
@@ -456,6 +458,17 @@ class ModuleState:
                 return False
             number = record.parent
         return record.kind == graph.ROOT or record.parent in self._objects
+
+
+def _prime_cache(cached: Any, result: Any) -> None:
+    """Make a `functools.cache` function without arguments return `result`, without running its code."""
+    function = cached.__wrapped__
+    code, defaults = function.__code__, function.__defaults__
+    function.__code__, function.__defaults__ = (lambda result: result).__code__, (result,)
+    try:
+        cached()
+    finally:
+        function.__code__, function.__defaults__ = code, defaults
 
 
 def _code_in(module: Any, signature: str) -> CodeType:

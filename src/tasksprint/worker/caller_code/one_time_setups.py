@@ -19,8 +19,9 @@ from types import ModuleType
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.records import Records
+from tasksprint.worker.caller_code.object_graph import Records
 from tasksprint.worker.caller_code.user_code import Function, UserCode
+from tasksprint.worker.pickling import layout
 
 
 @dataclass(slots=True)
@@ -91,7 +92,7 @@ def left_to_worker(
     is_module = type(holder) is ModuleType
     if not code.is_pinned(module := holder.__name__ if is_module else type(holder).__module__):
         return set()
-    own, intent, left = graph.fields_of(holder), records.snapshot.intent, set[str]()
+    own, intent, left = layout.fields_of(holder), records.snapshot.intent, set[str]()
     flags = {step for step in records[number].fields if isinstance(step, str) and _has_run(records, number, own, step)}
     functions = code.functions(module) if flags else []
     for function, flag, body in ((each, *it) for each in functions for it in _guarded(each, is_module=is_module)):
@@ -123,9 +124,9 @@ def left_to_worker(
     return left
 
 
-def _has_run(records: Records, number: int, own: dict[graph.Step, Any], step: str) -> bool:
+def _has_run(records: Records, number: int, own: dict[layout.Step, Any], step: str) -> bool:
     """Return whether a field is blank in this process, and set in the script."""
-    value, part = own.get(step, graph.MISSING), records.part(number, step)
+    value, part = own.get(step, layout.MISSING), records.part(number, step)
     if part is None:
         item = records[number].fields[step]
         return (value is None or value is False) and bool(item) and item != graph.KEEP

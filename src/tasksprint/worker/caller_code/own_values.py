@@ -20,11 +20,11 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from tasksprint.worker.caller_code import leaves
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.object_graph import Step
-from tasksprint.worker.caller_code.records import Fingerprints, Records, Route
+from tasksprint.worker.caller_code.object_graph import Fingerprints, Records
 from tasksprint.worker.caller_code.user_code import UserCode
+from tasksprint.worker.pickling import layout, trial_copies
+from tasksprint.worker.pickling.layout import Route, Step
 
 Environment = Callable[[], Mapping[str, str] | None]  # It returns the script's variables, or None on another machine.
 
@@ -49,25 +49,25 @@ class OwnValues:
         if is_assigned or not self.code.is_pinned(module):
             return False
         # An import is not worth its time for what has plainly been filled in since.
-        is_blank = own is graph.MISSING or (own is None and self._may_assign(top, name))
+        is_blank = own is layout.MISSING or (own is None and self._may_assign(top, name))
         if is_blank and self._environment() is not None:
             return False
         route, present = (module, *steps), fingerprint(own)
         there = self._imported(route, step, is_worker=False)
         if there == present or (here := self._imported(route, step, is_worker=True)) in (None, there):
             return False
-        is_constant = not steps and not graph.has_identity(type(own))
+        is_constant = not steps and not layout.has_identity(type(own))
         may_be_changed = module in intent.passed or self._may_assign(top, name)
         if here == present:
             if there is None and is_constant and not may_be_changed:
                 records.report(holder, step, "it may depend on the machine, so each worker keeps its own value")
                 return True
             return there == fingerprint(other)
-        if leaves.is_generator(own):  # With copies, all workers would draw the same numbers.
+        if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
             if may_be_changed or top in intent.mentioned - intent.in_functions:
                 records.report(holder, step, "it is created without a seed, so each worker keeps its own")
             return True
-        is_alike = type(own) is type(other) and not graph.has_identity(type(own))
+        is_alike = type(own) is type(other) and not layout.has_identity(type(own))
         return is_alike and not may_be_changed and (is_constant or intent.mentioned.isdisjoint([top, name]))
 
     def _imported(self, route: Route, step: Step, *, is_worker: bool) -> int | None:

@@ -351,16 +351,13 @@ class ResultPickler(by_value.Pickler):
     def reducer_override(self, value: Any) -> Any:
         if isinstance(value, BaseException):
             return exceptions.reduce(value, self._survives)
-        if _current is None or not isinstance(value, NAMED) or not _current.has(value):
+        if _current is None or not isinstance(value, by_value.NAMED) or not _current.has(value):
             return super().reducer_override(value)
         # A class needs no fallback copy: a later call that takes this result as an argument also receives the classes
         # that this call used. That is not true of functions.
         if isinstance(value, type) and not self._outlives_caller:
             return NotImplemented
         return named_or, (value.__qualname__, _current.fallback(value))
-
-
-NAMED: Any = (type, FunctionType, by_value.CachedFunction)  # The types that `pickle` writes by name.
 
 
 def dumps_error(error: BaseException, *, outlives_caller: bool = False) -> bytes:

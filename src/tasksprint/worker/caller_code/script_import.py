@@ -14,8 +14,8 @@ from functools import reduce
 from types import FunctionType, ModuleType
 from typing import Any
 
-from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.object_graph import Step
+from tasksprint.worker.pickling import layout
+from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The entry of a table that holds the script. Its dot keeps it out of cache keys, and out of a worker of release 0.4.
@@ -60,7 +60,7 @@ def repeat(assignments: list[tuple[list[Step], bytes]], value: Any) -> None:
             holder, new = reduce(follow, route, value), pickle.loads(data)
             if isinstance(last, tuple):
                 holder[last[0]] = new
-            elif not graph.is_atom(new) or not graph.is_same_atom(new, getattr(holder, str(last), graph.MISSING)):
+            elif not layout.is_atom(new) or not layout.is_same_atom(new, getattr(holder, str(last), layout.MISSING)):
                 setattr(holder, str(last), new)
 
 
@@ -72,8 +72,8 @@ def holds(copy: Any, placeholder: Unsendable) -> bool:
     """Return whether a placeholder is the copy itself, or is reached through its fields."""
     waiting, seen = [copy], {id(copy)}
     for holder in waiting:
-        parts = {id(it): it for it in graph.fields_of(holder).values() if not issubclass(type(it), ModuleType)}
-        waiting += (each for key, each in parts.items() if key not in seen and not graph.is_atom(each))
+        parts = {id(it): it for it in layout.fields_of(holder).values() if not issubclass(type(it), ModuleType)}
+        waiting += (each for key, each in parts.items() if key not in seen and not layout.is_atom(each))
         seen.update(parts)
     return id(placeholder) in seen
 
@@ -85,13 +85,13 @@ def graft(copy: Any, original: Any) -> Iterator[tuple[Unsendable, Any]]:
         if type(holder) is Unsendable:
             yield holder, other
             continue
-        others = graph.fields_of(other)
-        for step, part in graph.fields_of(holder).items():
+        others = layout.fields_of(other)
+        for step, part in layout.fields_of(holder).items():
             real = others.get(step)
-            if graph.is_atom(real) or part is real or issubclass(type(real), ModuleType):
+            if layout.is_atom(real) or part is real or issubclass(type(real), ModuleType):
                 continue
             if type(part) is Unsendable and not isinstance(step, int):
-                graph.set_field(holder, step, real)
+                layout.set_field(holder, step, real)
             if id(part) not in seen and (type(part) is Unsendable or type(part).__name__ == type(real).__name__):
                 seen.add(id(part))
                 waiting.append((part, real))

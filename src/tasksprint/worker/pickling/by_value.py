@@ -24,6 +24,7 @@ from tasksprint.stored_names import has_stored_name
 from tasksprint.worker.pickling import blobs, exceptions
 
 CachedFunction = type(functools.lru_cache(id))
+NAMED: Any = (type, types.FunctionType, CachedFunction)  # The types that `pickle` writes by name.
 _DISPATCHER_CODE = functools.singledispatch(id).__code__  # type: ignore[attr-defined]
 _SENTINELS = {id(getattr(dataclasses, name)): name for name in ("MISSING", "_HAS_DEFAULT_FACTORY", "KW_ONLY")}
 # The data types that an Enum may be based on (such as int for IntEnum) if `custom_enum` is to rebuild it.

@@ -26,13 +26,12 @@ from types import (
     GetSetDescriptorType,
     MappingProxyType,
     MemberDescriptorType,
-    MethodDescriptorType,
     MethodType,
-    WrapperDescriptorType,
 )
 from typing import Any, NamedTuple, cast
 
 from tasksprint.worker.pickling import blobs, transient
+from tasksprint.worker.pickling.layout import MISSING, is_native, own_dict
 
 BUDGET_OBJECTS = 20_000
 BYTES_PER_OBJECT = 4_096  # Comparing this much memory costs about as much as visiting one object,
@@ -46,8 +45,6 @@ COMPUTED_DEPTH = 4
 _CONTAINERS = (dict, list, tuple, deque, set, frozenset)
 _VIEWS: Any = tuple(type(view(dict[int, int]())) for view in (dict.keys, dict.values, dict.items))
 _SHOW_ALL = (GeneratorType, GetSetDescriptorType, MemberDescriptorType)  # Their descriptors show all their state.
-_IMMUTABLE_TYPE, _HEAP_TYPE = 1 << 8, 1 << 9
-_MISSING: Any = object()
 
 # A path is None for the root, or else the parent's path, a format and the name or key to put in it.
 Path = tuple[Any, str, Any] | None
@@ -111,14 +108,14 @@ class _Layout(NamedTuple):
 def _layout(kind: type) -> _Layout:
     slots, getters, native = {}, {}, None
     for base in reversed(kind.__mro__[:-1]):
-        is_native = _is_native(base)
-        native = base if is_native else native
+        is_compiled = is_native(base)
+        native = base if is_compiled else native
         for name, each in vars(base).items():
-            if name in transient.derived(kind) or (is_native and transient.is_address(name)):
+            if name in transient.derived(kind) or (is_compiled and transient.is_address(name)):
                 continue
             if type(each) is MemberDescriptorType:
                 slots[name] = each
-            elif is_native and (type(each) is GetSetDescriptorType or _is_native_property(each)):
+            elif is_compiled and (type(each) is GetSetDescriptorType or _is_native_property(each)):
                 getters[name] = each
     return _Layout(slots, getters, native)
 
@@ -126,17 +123,6 @@ def _layout(kind: type) -> _Layout:
 def native_base(kind: type) -> type | None:
     """Return the nearest base class that is not written in Python, or None if that is `object`."""
     return _layout(kind).native
-
-
-def _is_native(kind: type) -> bool:
-    if kind.__flags__ & _IMMUTABLE_TYPE or not kind.__flags__ & _HEAP_TYPE:
-        return True
-    return any(
-        type(each).__name__ in ("instancemethod", "nb_method")  # The methods of pybind11 and nanobind.
-        or (type(each) in (MethodDescriptorType, WrapperDescriptorType) and each.__objclass__ is kind)
-        or (type(each) is BuiltinFunctionType and each.__self__ is kind)
-        for each in vars(kind).values()
-    )
 
 
 def _is_native_property(value: Any) -> bool:
@@ -151,27 +137,19 @@ def _read(descriptor: Any, value: Any) -> Any:
     try:
         return descriptor.__get__(value, type(value))
     except Exception:
-        return _MISSING
-
-
-def _attributes(value: Any) -> dict[Any, Any]:
-    try:
-        found = object.__getattribute__(value, "__dict__")
-    except AttributeError:
-        return {}
-    return found if isinstance(found, dict) else {}
+        return MISSING
 
 
 def stored_attributes(value: Any) -> dict[Any, Any]:
     """Return the attributes and slots that a comparison reads, without running any code of the object's class."""
     kind: type = type(value)
-    found = _attributes(value) | {name: _read(each, value) for name, each in _layout(kind).slots.items()}
+    found = own_dict(value) | {name: _read(each, value) for name, each in _layout(kind).slots.items()}
     return {name: each for name, each in found.items() if name not in transient.derived(kind)}
 
 
 def is_blank(value: Any) -> bool:
     kind = type(value)
-    return value is _MISSING or ((kind in blobs.SIMPLE or kind in _CONTAINERS or kind is OrderedDict) and not value)
+    return value is MISSING or ((kind in blobs.SIMPLE or kind in _CONTAINERS or kind is OrderedDict) and not value)
 
 
 def _is_from(kind: type, module: str, name: str) -> bool:
@@ -183,7 +161,7 @@ def _summary(value: Any, depth: int = 3) -> str:
     kind: type = type(value)
     if kind in blobs.SIMPLE:
         return repr(value)
-    parts = value if issubclass(kind, tuple) else [*_attributes(value).values()]
+    parts = value if issubclass(kind, tuple) else [*own_dict(value).values()]
     parts = [*islice(parts, SCALARS_PER_OBJECT), *(_read(each, value) for each in _layout(kind).slots.values())]
     return f"{kind.__name__}({','.join(_summary(each, depth - 1) for each in parts if depth)})"
 
@@ -249,11 +227,11 @@ class _Walk:
         layout = _layout(kind)
         if layout.native is not None:
             self._contents(old, new, layout.native)
-        if kind.__dictoffset__ and (attributes := _attributes(old)) is not old:
-            others, derived = _attributes(new), transient.derived(kind)
+        if kind.__dictoffset__ and (attributes := own_dict(old)) is not old:
+            others, derived = own_dict(new), transient.derived(kind)
             for name, each in list(islice(attributes.items(), self._affordable(len(attributes)))):
                 if name not in derived:
-                    self._attribute(kind, each, others.get(name, _MISSING), name)
+                    self._attribute(kind, each, others.get(name, MISSING), name)
         if layout.slots and kind not in (FunctionType, MethodType, FrameType) and not _is_from(kind, "numpy", "dtype"):
             descriptors = _layout(cast(type, type(new))).slots
             for name, descriptor in layout.slots.items():
@@ -269,13 +247,13 @@ class _Walk:
             self._memory(old, memoryview(new))
         elif kind.__module__ == "builtins" and kind.__name__.endswith("iterator") and hasattr(new, "__next__"):
             pass  # Most built-in iterators are loaded as an iterator over a list of the remaining items.
-        elif _is_from(kind, "numpy", "ndarray") and _is_from(type(new), "numpy", "ndarray") and not _attributes(old):
+        elif _is_from(kind, "numpy", "ndarray") and _is_from(type(new), "numpy", "ndarray") and not own_dict(old):
             self._array(old, new)
         else:
             self._differs()
 
     def _attribute(self, kind: type, old: Any, new: Any, name: Any) -> None:
-        if old is new or old is _MISSING or (is_blank(old) and (new is _MISSING or name == "_fill_value")):
+        if old is new or old is MISSING or (is_blank(old) and (new is MISSING or name == "_fill_value")):
             return
         if not (
             transient.is_cache(kind, name) and (is_blank(new) or is_blank(old) or transient.is_internal(kind, name))
@@ -338,7 +316,7 @@ class _Walk:
         if is_whole and not is_ordered and all(type(key) in (str, int) for key, _ in olds + news):
             others = dict(news)
             for key, each in olds:
-                self._part(each, others.pop(key, _MISSING), _ITEM, key)
+                self._part(each, others.pop(key, MISSING), _ITEM, key)
             # Loading may add a default for a setting that the original lacks.
             added = [key for key, each in others.items() if each is not None and each is not False]
             self.lost += [(self._path, _ITEM, key) for key in added[:PATHS_MAX]]
@@ -440,7 +418,7 @@ class _Walk:
         for name, getter in layout.getters.items():
             value = _read(getter, old)
             # A new object of the same type, such as a transpose, is derived from this one.
-            if value is not _MISSING and not transient.is_cache(native, name) and type(value) is not type(old):
+            if value is not MISSING and not transient.is_cache(native, name) and type(value) is not type(old):
                 self._part(value, _read(getter, new), _ATTRIBUTE, name, is_computed=True)
         with suppress(TypeError, ValueError, BufferError), memoryview(old) as one, memoryview(new) as other:
             if "O" not in one.format:
@@ -474,5 +452,5 @@ def _reduced(value: Any, native: Any) -> Any:
             with suppress(Exception):
                 found = method(value)
                 # The third part of a reduction may be the `__dict__`, which is compared separately.
-                return [each for each in found if each is not _attributes(value)] if type(found) is tuple else [found]
+                return [each for each in found if each is not own_dict(value)] if type(found) is tuple else [found]
     return None

@@ -2,7 +2,7 @@
 
 They come from the stored jobs of named Executors, and from scripts that still use that release. Such a call carries a
 copy of the script's globals with each function, and its caller can load only the pickles that cloudpickle and release
-0.2 write. The module `modules` has the import hook for these calls.
+0.2 write. The module `legacy_modules` has the import hook for these calls.
 """
 
 from __future__ import annotations

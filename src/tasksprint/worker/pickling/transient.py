@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import dis
 import io
-import os
 import re
 import sys
 from contextlib import suppress
@@ -16,6 +15,8 @@ from functools import lru_cache
 from itertools import islice
 from types import FunctionType
 from typing import Any
+
+from tasksprint.worker.pickling.module_locations import is_library
 
 ROWS_MAX = 10_000  # The number of rows of a database that are compared.
 # Every type of these modules is a lock or a handle.
@@ -162,6 +163,4 @@ def _use_of(method: FunctionType, name: object) -> str:
 
 @lru_cache(1024)
 def _is_of_library(kind: type) -> bool:
-    top = str(kind.__module__).partition(".")[0]
-    file = getattr(sys.modules.get(top), "__file__", None) or ""
-    return top in sys.stdlib_module_names or f"-packages{os.sep}" in file
+    return is_library(str(kind.__module__).partition(".")[0])

@@ -1,17 +1,19 @@
-"""Finds where a module is stored, and whether it is the user's own or an installed one."""
+"""Finds a module, and whether it is the user's or an installed one. Scripts and workers use the same test."""
 
 from __future__ import annotations
 
 import importlib.util
 import os
+import site
 import sys
+import sysconfig
 from contextlib import suppress
-from importlib.machinery import PathFinder
-from typing import NamedTuple
-
-from tasksprint.worker.pickling.user_paths import is_user_path
+from functools import cache
+from importlib.machinery import ModuleSpec, PathFinder
+from typing import Any, NamedTuple
 
 _NEVER_USER_MODULES = frozenset(["__main__", "__mp_main__", "tasksprint", *sys.builtin_module_names])
+NOT_LIBRARIES = frozenset(["__main__", "__mp_main__", "tasksprint", "IPython", "ipykernel"])
 
 
 class Location(NamedTuple):
@@ -24,6 +26,15 @@ def may_be_user_module(name: str) -> bool:
     if name.partition(".")[0] in _NEVER_USER_MODULES:
         return False
     return name not in sys.modules or is_user_module(name, location_of(name))
+
+
+def is_library(name: str) -> bool:
+    """Return whether a module is imported, and is part of Python or of an installed package."""
+    return name in sys.modules and name.partition(".")[0] not in NOT_LIBRARIES and not may_be_user_module(name)
+
+
+def is_user_spec(spec: ModuleSpec) -> bool:
+    return is_user_module(spec.name, _location(spec.has_location and spec.origin, spec.submodule_search_locations))
 
 
 def is_user_module(name: str, location: Location | None) -> bool:
@@ -51,5 +62,31 @@ def location_of(name: str) -> Location | None:
                 return None
             assert spec is not None
             file, folders = spec.origin if spec.has_location else None, spec.submodule_search_locations
-        return Location((file and os.path.abspath(file)) or "", None if folders is None else tuple(folders))
+        return _location(file, folders)
     return None
+
+
+def _location(file: Any, folders: Any) -> Location:
+    return Location(os.path.abspath(file) if file else "", None if folders is None else tuple(folders))
+
+
+@cache
+def is_user_path(path: str, depth: int) -> bool:
+    """Return whether a path is outside all installation directories.
+
+    `depth` is the number of package directories between the path and its entry in `sys.path`.
+    """
+    if "/site-packages/" in path or "/dist-packages/" in path or path.startswith(_installed()):
+        return False
+    try:  # A directory with a .dist-info entry was filled by `pip install --target`, so it counts as installed.
+        return not any(entry.endswith(".dist-info") for entry in os.listdir(path.rsplit("/", depth + 1)[0] or "/"))
+    except OSError:
+        return True
+
+
+@cache
+def _installed() -> tuple[str, ...]:
+    """Return the directories of the standard library and installed packages, which every machine should have."""
+    names = ("stdlib", "platstdlib", "purelib", "platlib")
+    folders = {sysconfig.get_path(name) for name in names} | {*site.getsitepackages(), site.getusersitepackages()}
+    return tuple(f"{folder.rstrip('/')}/" for folder in folders if folder)

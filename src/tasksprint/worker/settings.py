@@ -1,10 +1,13 @@
-"""The global settings of common libraries, which a script changes through functions that leave no other trace."""
+"""The settings of Python and of common libraries, which code changes through functions that leave no other trace.
+
+A worker gets them from the script, and an actor's are saved with it. The keys of the settings are therefore stored.
+"""
 
 from __future__ import annotations
 
 import sys
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -38,6 +41,12 @@ def _of_torch(torch: Any) -> dict[str, Any]:
 def _of_mpmath(mpmath: Any) -> dict[tuple[str, str], Any]:
     names = [("mp", "prec"), ("mp", "pretty"), ("mp", "trap_complex"), ("iv", "prec")]
     return {(context, name): getattr(getattr(mpmath, context), name) for context, name in names}
+
+
+def _decimal_context(decimal: Any) -> Any:
+    context = decimal.getcontext().copy()
+    context.clear_flags()
+    return context
 
 
 def _call(module: Any, name: str, value: Any) -> None:
@@ -76,23 +85,62 @@ _BY_MODULE = {
     "torch": _Settings(_of_torch, _call),
     "xarray": _Settings(lambda it: dict(it.get_options()), lambda it, name, value: it.set_options(**{name: value})),
 }
-MODULES = frozenset(_BY_MODULE)
+
+# These settings have known defaults, so a worker gets the others at once, without waiting for an import. Each row has a
+# module, its setter, a function that returns the setter's argument or a dict of keyword arguments, and the default.
+_NUMPY_ERRORS = {"divide": "warn", "over": "warn", "under": "ignore", "invalid": "warn"}
+_SETTERS: list[tuple[str, str, Callable[[Any], Any], Any]] = [
+    ("csv", "field_size_limit", lambda it: it.field_size_limit(), 131_072),
+    ("decimal", "setcontext", _decimal_context, None),
+    ("numpy", "seterr", lambda it: it.geterr(), _NUMPY_ERRORS),
+    ("socket", "setdefaulttimeout", lambda it: it.getdefaulttimeout(), None),
+    ("sys", "setrecursionlimit", lambda it: it.getrecursionlimit(), 1_000),
+    ("sys", "set_int_max_str_digits", lambda it: it.get_int_max_str_digits(), 4_300),
+]
+LIBRARIES = frozenset(_BY_MODULE)
+MODULES = LIBRARIES | {module for module, *_ in _SETTERS}
+# A function call that applies a setting: module, function, arguments and keyword arguments.
+ProcessSetting = tuple[str, str, tuple[Any, ...], dict[str, Any]]
 
 
-def read(name: str) -> dict[Any, Any]:
-    """Return the settings of a library, or {} if it is not imported."""
+def read_library(name: str) -> dict[Any, Any]:
+    """Return the settings of a library that wait for its import, or {} if it is not imported."""
     with suppress(Exception):  # Its import may still be in progress, or it may be another version.
         return _BY_MODULE[name].read(sys.modules[name])
     return {}
 
 
+def read(name: str) -> dict[Any, Any]:
+    """Return all settings of a module. The key `(setter, None)` has the arguments and keyword arguments of a setter."""
+    return read_library(name) | {(setter, None): (args, kwargs) for _, setter, args, kwargs in _setter_calls([name])}
+
+
+def changed() -> list[ProcessSetting]:
+    """Return the calls that reproduce the settings which do not have their defaults."""
+    found = list(_setter_calls(MODULES, skips_defaults=True))
+    if (logging := sys.modules.get("logging")) is not None:
+        names = logging.getLevelNamesMapping().items()
+        found += [("logging", "addLevelName", (level, name), {}) for name, level in names if not hasattr(logging, name)]
+    return found
+
+
+def _setter_calls(names: Container[str], *, skips_defaults: bool = False) -> Iterator[ProcessSetting]:
+    for name, setter, get, default in (row for row in _SETTERS if row[0] in names):
+        with suppress(KeyError, AttributeError):  # The module is not imported, or its import is still in progress.
+            value = get(module := sys.modules[name])
+            if not skips_defaults or repr(value) != repr(module.DefaultContext if name == "decimal" else default):
+                yield (name, setter, (), value) if isinstance(value, dict) else (name, setter, (value,), {})
+
+
 def write(name: str, settings: dict[Any, Any]) -> list[str]:
-    """Change the settings of an imported library that differ from these. Return a description of each failure."""
+    """Change the settings of an imported module that differ from these. Return a description of each failure."""
     present, failures = read(name), []
     with warnings.catch_warnings(action="ignore"):
         for key, value in settings.items():
             try:
-                if key not in present or repr(present[key]) != repr(value):
+                if type(key) is tuple and key[1] is None:
+                    getattr(sys.modules[name], key[0])(*value[0], **value[1])
+                elif key not in present or repr(present[key]) != repr(value):
                     _BY_MODULE[name].write(sys.modules[name], key, value)
             except Exception as error:
                 if key in present:  # Otherwise the machine has another version of the library.

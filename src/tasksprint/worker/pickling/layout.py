@@ -1,0 +1,301 @@
+"""Reads and writes the *fields* of any object, its attributes and items, without running the code of its class."""
+
+from __future__ import annotations
+
+import abc
+import gc
+import sys
+import threading
+from abc import ABCMeta
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from contextvars import ContextVar
+from enum import Enum, EnumType
+from functools import lru_cache
+from itertools import islice, takewhile
+from types import (
+    BuiltinFunctionType,
+    CellType,
+    FunctionType,
+    MemberDescriptorType,
+    MethodDescriptorType,
+    ModuleType,
+    SimpleNamespace,
+    WrapperDescriptorType,
+)
+from typing import Any, TypeVar
+from weakref import WeakValueDictionary
+
+from tasksprint.worker.pickling import blobs, by_value
+
+ITEMS_MAX, ATOM_CHARS = 500, 16 << 10  # A longer tuple or string is not an atom.
+SEARCHED_OBJECTS = 20_000
+CONTENTS = "$contents"  # The step to the value of a context variable, or to the result of a cached function.
+_REGISTERED = "$registered "  # The start of the step to a virtual subclass of an abstract class.
+MISSING: Any = object()
+GENERATORS = ("Random", "RandomState", "Generator", "SeedSequence")  # The types of `random` and numpy.
+_HEAP_TYPE, _IMMUTABLE_TYPE = 1 << 9, 1 << 8
+_BASES = frozenset([object, dict, list, OrderedDict, defaultdict, SimpleNamespace, CellType])
+_FUNCTION_ATTRIBUTES = ("__defaults__", "__kwdefaults__", "__name__", "__qualname__", "__module__")
+# These are compared by identity, but are pickled by name or are not state.
+_NEVER_SHARED = frozenset(
+    ["Logger", "RootLogger", "ufunc", "_ArrayFunctionDispatcher", "PickleBuffer", "memoryview", "ellipsis", "NAType"]
+)
+
+_T = TypeVar("_T")
+# A string is the name of an attribute, a tuple holds a key, and an integer is a position.
+Step = str | tuple[Any] | int
+Route = tuple[Step, ...]
+
+
+def once_per_class(function: Callable[[Any], _T]) -> Callable[[Any], _T]:
+    return lru_cache(4_096)(function)
+
+
+def is_atom(value: Any) -> bool:
+    """Return whether the value is small and immutable, so that a field can hold it directly."""
+    kind = type(value)
+    if kind is tuple:
+        return len(value) <= ITEMS_MAX and all(map(is_atom, value))
+    return kind in blobs.SIMPLE and (kind not in (str, bytes) or len(value) <= ATOM_CHARS)
+
+
+def is_same_atom(one: Any, other: Any) -> bool:
+    """Return whether an atom equals a value. Unlike `==`, this tells 1 from 1.0, and finds NaN equal to itself."""
+    if type(one) is not type(other):
+        return False
+    if type(one) in (tuple, list):
+        return len(one) == len(other) and all(map(is_same_atom, one, other))
+    return repr(one) == repr(other) if type(one) in (float, complex) else bool(one == other)
+
+
+@once_per_class
+def has_identity(kind: type) -> bool:
+    """Return whether it can matter that two references are to the same instance of this class."""
+    if issubclass(kind, type | ModuleType | Enum | BuiltinFunctionType) or kind in blobs.SIMPLE:
+        return False
+    if kind.__name__ in _NEVER_SHARED or str(kind.__module__).partition(".")[0] in ("tasksprint", "typing"):
+        return False
+    if kind.__hash__ is None or kind.__hash__ is object.__hash__:
+        return True
+    # An instance with a hash of its own is usually a value, such as a path. The user's classes make no such promise.
+    return bool(kind.__dictoffset__) and is_open(kind) and not has_own_pickling(kind)
+
+
+@once_per_class
+def is_open(kind: type) -> bool:
+    """Return whether the fields of an instance are all of its state, because no part of it is written in C."""
+    return not issubclass(kind, Enum) and all(each in _BASES or not is_native(each) for each in kind.__mro__)
+
+
+def is_native(kind: type) -> bool:
+    """Return whether a class, apart from its bases, is written in another language than Python."""
+    if kind.__flags__ & _IMMUTABLE_TYPE or not kind.__flags__ & _HEAP_TYPE:
+        return True
+    return any(
+        type(each).__name__ in ("instancemethod", "nb_method")  # The methods of pybind11 and nanobind.
+        or (type(each) in (MethodDescriptorType, WrapperDescriptorType) and each.__objclass__ is kind)
+        or (type(each) is BuiltinFunctionType and each.__self__ is kind)
+        for each in vars(kind).values()
+    )
+
+
+def is_of_executor(kind: type) -> bool:
+    """Return whether instances are futures or handles. Pickling one has effects, so it is done only for a call."""
+    return str(kind.__module__).startswith("tasksprint.executor.")
+
+
+def has_own_pickling(kind: type) -> bool:
+    return bool(pickling_owners(kind))
+
+
+def pickling_owners(kind: type) -> list[type]:
+    """Return the classes that define how an instance is pickled."""
+    hooks = ("__reduce__", "__reduce_ex__", "__getstate__", "__setstate__", "__getnewargs__", "__getnewargs_ex__")
+    return [each for each in kind.__mro__ if each not in _BASES and any(name in vars(each) for name in hooks)]
+
+
+def signature(value: Any) -> str:
+    kind = type(value)
+    if kind is FunctionType:
+        code = value.__code__
+        return f"function {value.__globals__.get('__name__')}.{code.co_qualname} {code.co_firstlineno}"
+    if issubclass(kind, type) or kind is by_value.CachedFunction:
+        return f"{kind.__name__} {getattr(value, '__module__', '')}.{getattr(value, '__qualname__', '')}"
+    return f"module {own_dict(value).get('__name__')}" if issubclass(kind, ModuleType) else _name_of(kind)
+
+
+@once_per_class
+def _name_of(kind: type) -> str:
+    return f"{kind.__module__}.{kind.__qualname__}"
+
+
+def fields_of(value: Any) -> dict[Step, Any]:
+    """Return the attributes and items of an object, without running any code of its class."""
+    kind = type(value)
+    if kind is WeakValueDictionary:
+        return {(key,): each for key, each in value.items() if is_atom(key)}
+    found: dict[Step, Any] = dict(own_dict(value))
+    if issubclass(kind, ABCMeta):
+        registered = filter(None, (each() for each in abc._get_dump(value)[0]))  # type: ignore[attr-defined]
+        found |= {_REGISTERED + signature(each): each for each in sorted(registered, key=signature)}
+    if kind is FunctionType:
+        found |= {name: getattr(value, name) for name in _FUNCTION_ATTRIBUTES}
+        found.update(enumerate(value.__closure__ or ()))
+    if issubclass(kind, EnumType):  # Some versions of Python keep the members elsewhere.
+        found.update(vars(value).get("_member_map_", {}))
+    elif kind is threading.local:
+        found.update(vars(value))
+    elif kind is ContextVar and value.get(MISSING) is not MISSING:
+        found[CONTENTS] = value.get()
+    for name, slot in _slots(kind).items():
+        with suppress(AttributeError, ValueError):
+            found[name] = slot.__get__(value)
+    if issubclass(kind, dict):
+        items = list(_dict_base(kind).items(value))
+        if all(is_atom(key) for key, _ in items):
+            found.update(((key,), each) for key, each in items)
+        else:
+            found.update(enumerate(each for pair in items for each in pair))
+    elif issubclass(kind, list) or kind is tuple:
+        found.update(enumerate(list.copy(value) if kind is not tuple else value))
+    return found
+
+
+def global_at(module: str, name: str) -> Any:
+    """Return a global of a module if that is imported, or else MISSING."""
+    return own_dict(sys.modules.get(module)).get(name, MISSING)
+
+
+def set_field(value: Any, step: Step, new: Any) -> None:
+    """Set an attribute or a key, or delete it if `new` is MISSING."""
+    kind = type(value)
+    if isinstance(step, str) and step.startswith(_REGISTERED):
+        if new is not MISSING:
+            value.register(new)
+    elif isinstance(step, tuple):
+        _set_key(_dict_base(kind), value, step[0], new)
+    elif kind is threading.local:
+        _set_key(dict, vars(value), step, new)
+    elif kind is ContextVar:
+        if new is not MISSING:
+            value.set(new)
+    elif issubclass(kind, type):
+        if new is MISSING:
+            type.__delattr__(value, str(step))
+        else:
+            type.__setattr__(value, str(step), new)
+    elif slot := _slots(kind).get(str(step)):
+        if new is MISSING:
+            slot.__delete__(value)
+        else:
+            slot.__set__(value, new)
+    elif kind is FunctionType and step in _FUNCTION_ATTRIBUTES:
+        setattr(value, str(step), new)
+    else:
+        attributes = own_dict(value)
+        _set_key(type(attributes), attributes, step, new)
+
+
+def _set_key(base: Any, mapping: Any, key: Any, new: Any) -> None:
+    """Set or delete a key with the methods of the class `base`."""
+    if new is MISSING:
+        base.pop(mapping, key, None)
+    else:
+        base.__setitem__(mapping, key, new)
+
+
+def set_items(value: Any, fields: dict[Step, Any]) -> None:
+    """Replace the items of a list or dict by those among `fields`, in their order."""
+    in_order = [each for step, each in fields.items() if isinstance(step, int)]
+    if issubclass(type(value), list):
+        list.__setitem__(value, slice(None), in_order)
+    elif issubclass(type(value), dict | WeakValueDictionary):
+        base = _dict_base(type(value))
+        base.clear(value)
+        keyed = [(step[0], each) for step, each in fields.items() if isinstance(step, tuple)]
+        for key, each in [*keyed, *zip(in_order[::2], in_order[1::2], strict=True)]:
+            base.__setitem__(value, key, each)
+
+
+def set_fields(value: Any, fields: dict[Step, Any]) -> None:
+    """Give an object exactly these fields. A module keeps the submodules that it has gained."""
+    now = fields_of(value)
+    changed = [step for step in {**fields, **now} if now.get(step, MISSING) is not fields.get(step, MISSING)]
+    if any(not isinstance(step, str) for step in changed):
+        set_items(value, fields)
+    for step in changed:
+        if isinstance(step, str) and (step in fields or not (step.startswith("__") or type(now[step]) is ModuleType)):
+            with suppress(AttributeError, TypeError):  # An attribute of a class may be read-only.
+                set_field(value, step, fields.get(step, MISSING))
+
+
+def new_empty(kind: type) -> Any:
+    """Create an instance of an open class without running any of its code."""
+    base: Any = next(each for each in kind.__mro__ if each in _BASES)
+    return base.__new__(kind)
+
+
+def step_text(step: Step) -> str:
+    if isinstance(step, str):
+        return "" if step in ("cell_contents", CONTENTS) else f".{step}"
+    return f"[{step[0]!r:.40}]" if isinstance(step, tuple) else f"[{step}]"
+
+
+def _dict_base(kind: type) -> Any:
+    return kind if kind is WeakValueDictionary else OrderedDict if issubclass(kind, OrderedDict) else dict
+
+
+def walk(root: Any) -> Iterator[tuple[Route, Any, Any]]:
+    """Yield the shortest route to each part of an object, the part's holder and the part. Modules are not entered."""
+    waiting: list[tuple[Route, Any, Any]] = [((), None, root)]
+    seen = {id(root)}
+    for route, holder, value in waiting:
+        yield route, holder, value
+        is_entered = value is root or not issubclass(type(value), ModuleType | type)
+        for step, each in fields_of(value).items() if is_entered else ():
+            if id(each) not in seen and type(each) not in blobs.SIMPLE:
+                seen.add(id(each))
+                waiting.append(((*route, step), value, each))
+
+
+def follow(value: Any, route: Iterable[Step]) -> Any:
+    """Return the part to which a route leads, or MISSING."""
+    for step in route:
+        value = fields_of(value).get(step, MISSING)
+    return value
+
+
+def path_to(root: Any, part: Any) -> str:
+    """Return an expression such as `.pool['a']`. It ends early at a callable, whose inside the user has not named."""
+    for route, _, value in islice(walk(root), SEARCHED_OBJECTS):
+        # The collector also knows the parts that are not fields, such as the object of a method.
+        if value is part or (not is_open(type(value)) and any(each is part for each in _hidden_parts(value))):
+            named = takewhile(lambda at: type(follow(root, route[:at])) is not FunctionType, range(len(route)))  # noqa: B023
+            return "".join(step_text(route[at]) for at in named)
+    return ""
+
+
+def _hidden_parts(value: Any) -> list[Any]:
+    parts = [] if issubclass(type(value), tuple | type | ModuleType | FunctionType) else gc.get_referents(value)
+    return [*parts, *gc.get_referents(*(each for each in parts if not issubclass(type(each), type | ModuleType)))]
+
+
+def own_dict(value: Any) -> Any:
+    if issubclass(type(value), type):
+        return type.__dict__["__dict__"].__get__(value)
+    try:
+        found = object.__getattribute__(value, "__dict__") if type(value).__dictoffset__ else {}
+    except AttributeError:
+        return {}
+    return found if isinstance(found, dict) else {}
+
+
+@once_per_class
+def _slots(kind: type) -> dict[str, Any]:
+    if kind is CellType:
+        return {"cell_contents": vars(CellType)["cell_contents"]}
+    classes = kind.__mro__ if is_open(kind) and kind is not SimpleNamespace else ()
+    members = ((name, it) for each in classes for name, it in vars(each).items() if name != "__dict__")
+    return {name: each for name, each in members if type(each) is MemberDescriptorType}

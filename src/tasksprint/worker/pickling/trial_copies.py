@@ -1,0 +1,162 @@
+"""Pickles single objects to learn about them: whether two are equal, and whether a copy of one would be faithful."""
+
+from __future__ import annotations
+
+import gc
+import io
+import pickle
+import sys
+from collections import deque
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from types import FunctionType
+from typing import Any
+
+from tasksprint.worker.pickling import blobs, by_value, layout
+
+COMPARED_OBJECTS = 1_000_000
+CHECKED_OBJECTS, CHECKED_BYTES = 100, 4 << 20  # The limits of one search for lost state.
+_FAITHFUL = frozenset(["ndarray", "set", "bytearray", "deque", "function", "cell", "partial", "lock", "RLock"])
+NumberOf = Callable[[Any], int | None]
+
+
+class _Pickler(by_value.Pickler):
+    """Writes the parts of `root` for which `number_of` returns a number as references."""
+
+    def __init__(self, stream: io.BytesIO, collector: Any = None, *, root: Any, number_of: NumberOf) -> None:
+        self._root, self._number_of = root, number_of
+        super().__init__(stream, collector)
+
+    def persistent_id(self, value: Any) -> Any:
+        return None if type(value) in blobs.SIMPLE or value is self._root else self._number_of(value)
+
+    def reducer_override(self, value: Any) -> Any:
+        reduced = by_value.reduce_lock(value)
+        return super().reducer_override(value) if reduced is NotImplemented else reduced
+
+
+class _ContentsPickler(_Pickler):
+    def reducer_override(self, value: Any) -> Any:
+        if type(value) is io.TextIOWrapper or type(value).__name__ == "memmap":
+            raise TypeError("it refers to an open file")  # The pickle would hold the file's contents.
+        if layout.is_of_executor(type(value)):
+            raise TypeError("it belongs to an Executor, so pass it as an argument")
+        return super().reducer_override(value)
+
+
+def dumps(value: Any, number_of: NumberOf) -> tuple[bytes, blobs.Buffers]:
+    return by_value.dumps(value, partial(_ContentsPickler, root=value, number_of=number_of))
+
+
+def digest(value: Any, number_of: NumberOf) -> bytes:
+    """Return the digest of a value's pickle, or `b""` if it has none. Equal objects may have different digests."""
+    with suppress(Exception):
+        return blobs.checksum(*dumps(value, number_of))
+    return b""
+
+
+def are_equal(own: Any, copy: Any) -> bool:
+    """Return whether the copy of the script's object is known to equal the worker's own."""
+    from tasksprint.worker.pickling.copy_check import compare
+
+    found = compare(own, copy, budget=COMPARED_OBJECTS)
+    return found.is_complete and not found.lost and not found.opaque and not compare(copy, own).lost
+
+
+def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
+    """Return the path to some state that the copy of one of the parts of `root` lacks, or None.
+
+    Raise UnpicklingError if a part can be pickled, but not loaded.
+    """
+    kept: list[Any] = []  # A copy for this process has the same functions and classes.
+
+    def number_of(value: Any) -> int | None:
+        kind = type(value)
+        # Dropping the copy must not release a resource of the original, such as a temporary directory.
+        if hasattr(kind, "__del__") and kind.__module__.partition(".")[0] not in sys.stdlib_module_names:
+            raise pickle.PicklingError("the object has a finalizer")
+        if not issubclass(kind, by_value.NAMED) and not layout.is_of_executor(kind):
+            return None
+        kept.append(value)
+        return len(kept) - 1
+
+    left_bytes, covered = CHECKED_BYTES, set[int]()
+    doubtful = (part for part in parts if _may_lose(type(part)) and id(part) not in covered)
+    for _, part in zip(range(CHECKED_OBJECTS), doubtful, strict=False):
+        from tasksprint.worker.pickling.copy_check import lost_state
+
+        stream = by_value.BoundedStream(left_bytes)
+        pickler = _Pickler(stream, root=None, number_of=number_of)
+        try:
+            pickler.dump(part)
+        except Exception:  # Its smaller parts are tried next.
+            continue
+        finally:
+            left_bytes -= stream.tell()
+        unpickler = pickle.Unpickler(io.BytesIO(stream.getvalue()))
+        unpickler.persistent_load = kept.__getitem__  # type: ignore[method-assign]
+        try:
+            copy = unpickler.load()
+        except Exception as error:
+            raise pickle.UnpicklingError from error
+        covered.update(pickler.memo.copy())
+        if lost := lost_state(part, copy):
+            return layout.path_to(root, part) + lost[0]
+    return None
+
+
+@layout.once_per_class
+def _may_lose(kind: type) -> bool:
+    if hasattr(kind, "__get__"):  # A method or property is part of a class's definition.
+        return False
+    if not layout.is_open(kind):
+        return kind.__name__ not in _FAITHFUL
+    hooks = (getattr(kind, name, None) for name in ("__new__", "__getattr__"))  # Unpickling calls these too.
+    return layout.has_own_pickling(kind) or any(type(each) is FunctionType for each in hooks)
+
+
+def is_generator(value: Any) -> bool:
+    kind = type(value)
+    return kind.__name__ in layout.GENERATORS and kind.__module__.partition(".")[0] in ("random", "numpy")
+
+
+def restorer(value: Any) -> Callable[[], object] | None:
+    """For a container or a small array, return a function that undoes any change to its items."""
+    if type(value) in (list, dict, set, deque):
+        items, copy = gc.get_referents(value), value.copy()
+        return lambda: list(map(id, gc.get_referents(value))) == list(map(id, items)) or overwrite(value, copy)
+    if type(value).__name__ == "ndarray" and value.nbytes <= CHECKED_BYTES:
+        copy = value.copy()
+        return lambda: value.tobytes() == copy.tobytes() or overwrite(value, copy)
+    return None
+
+
+def overwrite(own: Any, copy: Any) -> bool:
+    """Give an object the state of a copy, in place. Return False if that is impossible."""
+    kind = type(own)
+    if kind is not type(copy) or not layout.has_identity(kind):
+        return False
+    with suppress(Exception):
+        if layout.is_open(kind):
+            fields = layout.fields_of(copy)
+            layout.set_items(own, fields)
+            for step in {**layout.fields_of(own), **fields}:
+                if isinstance(step, str):
+                    layout.set_field(own, step, fields.get(step, layout.MISSING))
+        elif isinstance(own, set):
+            own.clear()
+            own.update(copy)
+        elif isinstance(own, deque | bytearray):
+            own.clear()
+            own.extend(copy)
+        elif kind.__name__ == "ndarray" and (own.shape, own.dtype) == (copy.shape, copy.dtype):
+            own[...] = copy
+        elif kind.__name__ == "Generator":
+            own.bit_generator.state = copy.bit_generator.state
+        elif is_generator(own):
+            own.__setstate__(copy.__getstate__())
+        else:
+            return False
+        return True
+    return False
