@@ -21,7 +21,7 @@ from importlib.util import MAGIC_NUMBER, cache_from_source
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.executor.pickling import bytecode
+from tasksprint.worker.pickling import bytecode
 from tasksprint.worker.pickling.by_value import CachedFunction
 
 
@@ -42,18 +42,21 @@ def compiled(source: SourceFile | None, file: str) -> CodeType | None:
     return None
 
 
+def code_on_disk(name: str) -> CodeType | None:
+    """Return the code that a new import of an imported module would execute."""
+    with suppress(Exception):  # A loader need not have code.
+        return sys.modules[name].__loader__.get_code(name)  # type: ignore[union-attr, no-any-return]
+    return None
+
+
 def imported_code(module: ModuleType, file: str, source: SourceFile | None, earlier: CodeType | None) -> CodeType:
     """Return the code that the module executed, or code that raises ImportError if it cannot be recovered.
 
     `source` is the oldest known text of the file. `earlier` is the module's code from before its last reload.
     """
-    loader = getattr(module, "__loader__", None)
     # A custom loader may transform the code, so the live functions cannot be compared with the source.
-    if type(loader) is not SourceFileLoader:
-        found = compiled(source, file)
-        with suppress(Exception):
-            found = found or loader.get_code(module.__name__)  # type: ignore[union-attr]
-        return found or _raising_import_error(file)
+    if type(getattr(module, "__loader__", None)) is not SourceFileLoader:
+        return compiled(source, file) or code_on_disk(module.__name__) or _raising_import_error(file)
     cached, is_current = _cached(file, source)
     # Importing a module rewrites its outdated bytecode cache if the cache is writable. So if a writable cache is
     # outdated, the source file was edited after the import.

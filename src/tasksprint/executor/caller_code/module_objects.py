@@ -19,12 +19,11 @@ from types import CellType, FunctionType, GenericAlias, ModuleType, UnionType
 from typing import Any
 from weakref import WeakValueDictionary
 
-from tasksprint.executor.caller_code.library_objects import Place, library_objects
-from tasksprint.executor.pickling import bytecode
+from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import Record
-from tasksprint.worker.pickling import blobs, by_value, layout, trial_copies
+from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, trial_copies
 from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
@@ -123,7 +122,7 @@ class ModuleObjects:
 
         Without `has_state`, its record is a mere reference, and the worker's object stays as it is.
         """
-        if type(value) is FunctionType or (place := library_objects.place_of(value)) is None:
+        if type(value) is FunctionType or (place := place_of(value)) is None:
             return None
         if has_state:
             return None if (root := self.root_at(place)) is None else self._number(value, root, place.name)
@@ -337,7 +336,7 @@ class ModuleObjects:
 @layout.once_per_class
 def _flags_of(kind: type) -> frozenset[str]:
     methods = (each for base in kind.__mro__ for each in vars(base).values() if type(each) is FunctionType)
-    return frozenset().union(*(bytecode.flags_set_once(each.__code__) for each in methods))
+    return frozenset().union(*(effects.flags_set_once(each.__code__) for each in methods))
 
 
 def _length(value: Any) -> int:

@@ -38,7 +38,6 @@ class ModuleSnapshots:
         self.generation = 0
         self._owner = owner
         self.script = script_code.ScriptCode()
-        self._script_version: object = None
         self.reset()
 
     def reset(self) -> None:
@@ -96,8 +95,8 @@ class ModuleSnapshots:
 
     def read_script(self) -> None:
         """Read the script's code again if there may be more of it."""
-        if (version := script_code.fingerprint()) != self._script_version:
-            self.script, self._script_version = script_code.read_script(), version
+        if (version := script_code.current_version()) != self.script.version:
+            self.script = script_code.ScriptCode(version)
         self._objects.mentioned = self.script.mentioned
 
     def include(self, modules: Iterable[str]) -> None:

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
-from tasksprint.executor.caller_code.repeated_imports import Repeated, repeated_imports
-from tasksprint.executor.caller_code.script_code import fingerprint
+from tasksprint.executor.caller_code.repeated_imports import repeated_imports
+from tasksprint.executor.caller_code.script_code import current_version, module_of
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.user_warnings import warn_user
 from tasksprint.worker import settings
@@ -24,7 +24,7 @@ class ScriptImports:
 
     def __init__(self, modules: UserModules, snapshots: ModuleSnapshots) -> None:
         self._modules, self._snapshots = modules, snapshots
-        self._repeated: Repeated = {}
+        self._repeated: dict[str, set[str]] = {}
         self._settings: dict[str, bytes] = {}
         self.sends_settings = False  # Whether the workers get the settings of libraries.
         self._reloads = 0
@@ -33,7 +33,7 @@ class ScriptImports:
     def update(self, needed: set[str]) -> bool:
         """Add the modules that a call needs, and return whether the workers need a new context."""
         modules, snapshots = self._modules, self._snapshots
-        has_new_code, script_version = modules.update(needed), fingerprint()
+        has_new_code, script_version = modules.update(needed), current_version()
         if not has_new_code and self._seen == (script_version, snapshots.version):
             return False
         snapshots.read_script()
@@ -48,7 +48,9 @@ class ScriptImports:
             # A user module that is not sent cannot be imported by a call, and so cannot be a host.
             self._repeated = {name: hosts for name, hosts in found.items() if any(map(self._may_be_imported, hosts))}
             is_growing = modules.update(
-                snapshots.changes.modules | snapshots.script.changed | set(filter(may_be_user_module, self._repeated))
+                snapshots.changes.modules
+                | snapshots.script.changed_modules()
+                | set(filter(may_be_user_module, self._repeated))
             )
             has_new_code |= is_growing
         self._take_settings()
@@ -66,7 +68,7 @@ class ScriptImports:
 
     def described(self, snapshot: Sequence[bytes | int], *, reports_draws: bool) -> Imports:
         script, order = self._snapshots.script, [name for name in list(sys.modules) if name in self._modules.pinned]
-        direct = {each.module for each in script.imports}
+        direct = {module_of(name) for name, _ in script.imports}
 
         def imported_before(name: str) -> list[str]:
             return [each for each in order[: order.index(name)] if each in direct] if name in order else []
@@ -78,7 +80,7 @@ class ScriptImports:
         ]
         unrepeated: dict[str, list[str]] = {}
         for module, function in sorted(script.unrepeated) if self.sends_settings else ():
-            unrepeated.setdefault(module, []).append(function)
+            unrepeated.setdefault(module, []).append(f"{module}.{function}")
         return Imports(
             snapshot, self._snapshots.generation, repeated, late, dict(self._settings), unrepeated, reports_draws
         )

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-import ast
 import marshal
 import sys
-import threading
 from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
 from functools import lru_cache, reduce
-from types import ModuleType
+from inspect import CO_OPTIMIZED
+from itertools import takewhile
+from types import FrameType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.executor.caller_code.imported_code import imported_code, read_source
-from tasksprint.executor.pickling import bytecode
+from tasksprint.executor.caller_code.imported_code import code_on_disk, imported_code, read_source
+from tasksprint.executor.caller_code.script_code import module_of, running_frames
 from tasksprint.limits import MIB
 from tasksprint.worker.caller_code.script_import import follow
-from tasksprint.worker.pickling import by_value
+from tasksprint.worker.pickling import by_value, bytecode, effects
 from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
@@ -39,7 +39,7 @@ def describe(names: Collection[str]) -> tuple[bytes, dict[str, Any]] | None:
     """
     main = sys.modules["__main__"]
     script = _read(main)
-    if script is None or _running_line(main) not in {None, *script.guarded_lines}:
+    if script is None or ((frame := _top_level(main)) and frame.f_lineno not in script.guarded_lines):
         return None
     found: dict[str, Any] = dict.fromkeys(script.assigned)
     for name in sorted(name for name in names if [] not in script.assigned.get(name, [[]])):
@@ -66,60 +66,33 @@ def needs_its_body(kind: type) -> bool:
     """Return whether a library has made a class from the body of this one, which a copy would refer to by name."""
     for each in vars(kind).values():
         if issubclass(type(each), type) and is_library(each.__module__) and by_value.is_importable(each):
-            with suppress(Exception):  # A loader need not have code.
-                loader: Any = sys.modules[each.__module__].__loader__
-                if each.__qualname__.partition(".")[0] not in bytecode.names_in(loader.get_code(each.__module__)):
-                    return True
+            code = code_on_disk(each.__module__)
+            if code and each.__qualname__.partition(".")[0] not in bytecode.names_in(code):
+                return True
     return False
 
 
-def is_guard(node: ast.AST) -> bool:
-    tests = ("__name__ == '__main__'", "'__main__' == __name__")
-    return isinstance(node, ast.If) and ast.unparse(node.test).partition(" and ")[0] in tests
-
-
-def _running_line(main: ModuleType) -> int | None:
-    """Return the line of the script's top level that is being executed, or None if that has ended."""
-    line, frame = None, sys._current_frames().get(threading.main_thread().ident or 0)
-    while frame is not None:
-        line = frame.f_lineno if frame.f_globals is vars(main) and frame.f_code.co_name == "<module>" else line
-        frame = frame.f_back
-    return line
+def _top_level(main: ModuleType) -> FrameType | None:
+    frames = [each for each in running_frames() if each.f_globals is vars(main) and each.f_code.co_name == "<module>"]
+    return frames[-1] if frames else None
 
 
 @lru_cache(1)
 def _read(main: ModuleType) -> _Script | None:
-    file = vars(main).get("__file__") or ""
-    source = read_source(file) if "get_ipython" not in vars(main) else None
-    try:
-        tree = ast.parse(source.text if source else b"")
-    except (SyntaxError, ValueError):
+    if not (file := vars(main).get("__file__")) or "get_ipython" in vars(main):
         return None
-    guarded: list[Any] = [
-        each for node in tree.body if isinstance(node, ast.If) and is_guard(node) for each in node.body
-    ]
-    if not guarded:
-        return None
-    functions = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
-    assigned: dict[str, list[list[Step]]] = defaultdict(list)
-    for part in [*guarded, *functions]:
-        declared = {name for node in ast.walk(part) if isinstance(node, ast.Global) for name in node.names}
-        for node in (each for each in ast.walk(part) if isinstance(getattr(each, "ctx", None), ast.Store)):
-            name, route = _route(node)
-            if route or part in guarded or name in declared:
-                assigned[name].append(route)
-    lines = {line for each in guarded for line in range(each.lineno, each.end_lineno + 1)}
-    code = imported_code(main, file, source, None)
-    tree.body = [node for node in tree.body if not is_guard(node)]
-    imports = bytecode.imports(compile(tree, file, "exec"), vars(main).get("__package__") or "")
-    return _Script(marshal.dumps(code), imports, lines, dict(assigned))
-
-
-def _route(node: ast.AST) -> tuple[str, list[Step]]:
-    """Return the variable and the steps of a target such as `a.b["c"]`. A computed key stands for its container."""
-    if not isinstance(node, ast.Attribute | ast.Subscript):
-        return getattr(node, "id", ""), []
-    name, route = _route(node.value)
-    if isinstance(node, ast.Attribute):
-        return name, [*route, node.attr]
-    return name, [*route, (node.slice.value,)] if isinstance(node.slice, ast.Constant) else route
+    code = frame.f_code if (frame := _top_level(main)) else imported_code(main, file, read_source(file), None)
+    guarded, assigned, imports = effects.guarded_lines(code), defaultdict(list), set()
+    for each in bytecode.nested(code) if guarded else ():
+        is_function = each.co_flags & CO_OPTIMIZED
+        for action, (name, *route), lines, *_ in effects.of(each, vars(main).get("__package__") or ""):
+            is_later = (is_function and name not in effects.local_variables(each)) or (
+                each is code and lines.start in guarded
+            )
+            if action == effects.ASSIGNS and is_later:  # A computed key stands for its container.
+                assigned[name].append(
+                    list(takewhile(lambda step: step not in (effects.COMPUTED_KEY, effects.RESULT), route))
+                )
+            elif action == effects.IMPORTS and lines.start not in guarded:
+                imports.add(module_of(name))
+    return _Script(marshal.dumps(code), frozenset(imports), guarded, dict(assigned)) if guarded else None

@@ -13,8 +13,8 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code.imported_code import SourceFile, compiled, functions_of, imported_code, read_source
-from tasksprint.executor.pickling import bytecode
 from tasksprint.worker.caller_code.user_code import Module
+from tasksprint.worker.pickling import bytecode
 from tasksprint.worker.pickling.module_locations import (
     Location,
     is_user_module,

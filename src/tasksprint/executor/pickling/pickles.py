@@ -21,12 +21,12 @@ from typing import Any, Protocol
 
 from cloudpickle import cloudpickle as internals
 
-from tasksprint.executor.pickling import bytecode, memmaps
+from tasksprint.executor.pickling import memmaps
 from tasksprint.executor.pickling.kept_value import KeptValue
 from tasksprint.executor.pickling.spool import Spool, Spooled
 from tasksprint.sdk import machine_faults
 from tasksprint.worker.caller_code import script
-from tasksprint.worker.pickling import blobs, by_value, given
+from tasksprint.worker.pickling import blobs, by_value, bytecode, given
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # Pickled arguments larger than this are cheaper to pass to local nodes in a temporary file than through the log.

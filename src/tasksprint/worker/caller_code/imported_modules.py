@@ -157,7 +157,7 @@ class ImportedModules:
 
     @contextmanager
     def _importing(self, name: str) -> Iterator[None]:
-        is_of_user = self._code.is_pinned(name)
+        is_of_user = name in self._code.modules
         is_outermost = not self._user_imports
         self._user_imports += is_of_user
         try:

@@ -114,11 +114,6 @@ class Records:
                 found[number] = (*found[record.parent], record.step)
         return list(found.values())
 
-    def is_plain_value(self, number: int, step: Step) -> bool:
-        """Return whether a field holds an atom or a random generator."""
-        part = self.part(number, step)
-        return part is None or self[part].signature.rpartition(".")[2] in layout.GENERATORS
-
     def report(self, number: int, step: Step | None, reason: str) -> None:
         """Warn that an object, or one of its fields, stays different."""
         if not self[number].is_internal:

@@ -7,114 +7,104 @@ with other effects, or one whose flag cannot be copied, is left for the worker t
 
 from __future__ import annotations
 
-import ast
 import builtins
 import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from functools import reduce
 from inspect import getattr_static
-from types import ModuleType
+from types import CodeType, ModuleType
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.object_graph import Records
-from tasksprint.worker.caller_code.user_code import Function, UserCode
-from tasksprint.worker.pickling import layout
+from tasksprint.worker.caller_code.user_code import UserCode
+from tasksprint.worker.pickling import effects, layout
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, IMPORTS, RETURNS, TESTS, Effect
+
+_METHODS = vars(list).keys() | vars(dict).keys() | vars(set).keys()  # They change nothing but their container.
 
 
-@dataclass(slots=True)
-class _Effects:
-    """What some statements do. `holder` is the module or instance whose fields they set up."""
+class _Setup:
+    """What some statements do to `holder`, a module or an instance, and apart from it."""
 
-    namespace: dict[str, Any]
-    holder: Any
-    unread: dict[str, Function]
-    results: set[str] = field(default_factory=set)  # The fields that they assign or fill.
-    has_others: bool = False
-    asks_library: bool = False
-    inputs: set[str] = field(default_factory=set)  # The names and attributes that they read.
+    def __init__(self, holder: Any, namespace: dict[str, Any], function: CodeType, body: list[Effect]) -> None:
+        self.results: set[str] = set()  # The fields that they assign or fill.
+        self.inputs: set[Any] = set()  # The names and attributes that they use.
+        self.has_others = self.asks_library = False
+        self._holder, self._namespace, self._entered = holder, namespace, {function}
+        self._read(function, body)
 
-    def read(self, function: Function, body: list[ast.stmt]) -> None:
-        declared = {name for node in ast.walk(function) if isinstance(node, ast.Global) for name in node.names}
-        stored = (it for it in ast.walk(function) if isinstance(it, ast.Name) and isinstance(it.ctx, ast.Store))
-        local = {each.id for each in stored} - declared
-        scope = vars(builtins) | self.namespace
-        if type(self.holder) is not ModuleType and function.args.args:
-            scope[function.args.args[0].arg] = self.holder
-        for node in (each for statement in body for each in ast.walk(statement)):
-            match node:
-                case ast.Name(name, ast.Load()) | ast.Attribute(_, name, ast.Load()):
-                    self.inputs.add(name)
-                case ast.Name(name, ast.Store()) if name in declared:
-                    self.results.add(name)
-                case ast.Subscript(target, _, ast.Store()) | (ast.Attribute(_, _, ast.Store()) as target):
-                    self._change(_path(target), scope, local, is_call=False)
-                case ast.Import(names) | ast.ImportFrom(_, names):
-                    self.results |= declared.intersection((it.asname or it.name).partition(".")[0] for it in names)
-                    self.has_others = True
-                case ast.Call(ast.Name(name) | ast.Attribute(ast.Name(), name)) if self._is_unread(node, name, scope):
-                    called = self.unread.pop(name)
-                    self.read(called, called.body)
-                case ast.Expr(ast.Call(target)) if not self._is_own(_resolve(_path(target), scope)):
-                    self._change(_path(target), scope, local, is_call=True)
-                case ast.Call(target):
-                    first = scope.get(_path(target)[0])
-                    self.asks_library |= _path(target)[0] in self.namespace and not self._is_own(first)
+    def _read(self, function: CodeType, body: list[Effect]) -> None:
+        is_module, namespace = type(self._holder) is ModuleType, self._namespace
+        instance = dict.fromkeys(() if is_module else function.co_varnames[: function.co_argcount][:1], self._holder)
+        local = effects.local_variables(function) - instance.keys()
+        scope = vars(builtins) | namespace | dict.fromkeys(local) | instance
+        for action, path, *_ in body:
+            owner, value = (reduce(_part, steps, scope.get(path[0])) for steps in (path[1:-1], path[1:]))
+            is_own = callable(value) and getattr(value, "__module__", None) == namespace["__name__"]
+            self.inputs.update(path[: -1 if action == ASSIGNS else None])
+            self.asks_library |= action == CALLS and not is_own and path[0] in namespace.keys() - local
+            is_output = "logging" in (type(owner).__module__, _part(owner, "__name__")) or id(value) in _HARMLESS
+            if is_own and action in (CALLS, DROPS):
+                if (code := getattr(getattr(value, "__wrapped__", value), "__code__", function)) not in self._entered:
+                    self._entered.add(code)
+                    self._read(code, effects.of(code))
+            elif action == IMPORTS or path[0] in local:  # A new object becomes a result only by an assignment.
+                self.has_others |= action == IMPORTS or (action == DROPS and path[-1] not in _METHODS)
+            elif action == ASSIGNS or (action == DROPS and not is_output):
+                is_global = is_module and (path[0] in namespace or action == ASSIGNS)
+                is_rebound = action == ASSIGNS and len(path) == 1
+                is_field = len(path) > 1 and (path[0] in instance or (is_global and not _is_module(scope.get(path[0]))))
+                self.results.update([path[path[0] in instance]] if is_field or is_rebound else ())
+                depth = len(path) - isinstance(path[-1], tuple)
+                is_plain = depth < 3 if action == ASSIGNS else isinstance(owner, dict | list | set | deque | None)
+                self.has_others |= not (is_rebound or (is_field and is_plain))
 
-    def _is_own(self, value: Any) -> bool:
-        return callable(value) and getattr(value, "__module__", None) == self.namespace["__name__"]
 
-    def _is_unread(self, call: Any, name: str, scope: dict[str, Any]) -> bool:
-        return name in self.unread and self._is_own(_resolve(_path(call.func), scope))
+_HARMLESS = (id(print), id(time.sleep))
 
-    def _change(self, path: list[str], scope: dict[str, Any], local: set[str], *, is_call: bool) -> None:
-        owner = _resolve(path[:-1], scope)
-        is_logging = "logging" in (type(owner).__module__, getattr_static(owner, "__name__", ""))
-        if is_call and (is_logging or any(_resolve(path, scope) is each for each in (print, time.sleep))):
-            return
-        if path[0] in local:  # The object is new, and becomes a result only by an assignment.
-            self.has_others |= is_call and _resolve(path[-1:], vars(list) | vars(dict) | vars(set)) is None
-            return
-        is_on_instance = scope.get(path[0]) is self.holder and len(path) > 1
-        is_on_module = type(self.holder) is ModuleType and type(scope.get(path[0], sys)) is not ModuleType
-        if is_on_instance or is_on_module:
-            self.results.add(path[is_on_instance])
-        is_plain = isinstance(owner, dict | list | set | deque | None) and len(path) > 1 if is_call else len(path) < 3
-        self.has_others |= not (is_plain and (is_on_instance or is_on_module))
+
+def _is_module(value: Any) -> bool:
+    return type(value) is ModuleType
+
+
+def _part(value: Any, step: Any) -> Any:
+    return getattr_static(value, step, None) if isinstance(step, str) else None
 
 
 def left_to_worker(
-    records: Records, code: UserCode, number: int, holder: Any, is_sendable: Callable[[str], bool]
+    records: graph.Records, code: UserCode, number: int, holder: Any, is_sendable: Callable[[str], bool]
 ) -> set[str]:
     """Return the fields of a module or instance that a setup has filled in the script, and will fill in this worker."""
-    is_module = type(holder) is ModuleType
-    if not code.is_pinned(module := holder.__name__ if is_module else type(holder).__module__):
+    is_module = _is_module(holder)
+    if (module := holder.__name__ if is_module else type(holder).__module__) not in code.modules:
         return set()
     own, intent, left = layout.fields_of(holder), records.snapshot.intent, set[str]()
     flags = {step for step in records[number].fields if isinstance(step, str) and _has_run(records, number, own, step)}
-    functions = code.functions(module) if flags else []
+    functions = (
+        [it for it in code.functions(module) if not flags.isdisjoint([it.co_name, *it.co_names])] if flags else []
+    )
     for function, flag, body in ((each, *it) for each in functions for it in _guarded(each, is_module=is_module)):
-        name, effects = function.name, _Effects(vars(sys.modules[module]), holder, {it.name: it for it in functions})
+        name = function.co_name
         if flag not in flags or (flag == name and not callable(own.get(name))):
             continue
-        effects.read(function, body)
-        results = effects.results
+        setup = _Setup(holder, vars(sys.modules[module]), function, body)
+        results = setup.results
         # A plain value or a generator that comes from a library alone may describe the process or the machine.
-        data = {it for it in effects.inputs - results if not callable(own.get(it, id))}
-        is_local = effects.asks_library and all(type(own[it]) is ModuleType for it in data)
-        is_local = is_local and all(records.is_plain_value(number, it) for it in results)
-        has_others = effects.has_others or not all(map(is_sendable, results))
+        data = {it for it in setup.inputs - results if not callable(own.get(it, id))}
+        is_local = setup.asks_library and all(_is_module(own[it]) for it in data)
+        is_local = is_local and all(_is_plain_value(records, records.part(number, it)) for it in results)
+        has_others = setup.has_others or not all(map(is_sendable, results))
         if flag != name and not (flag in results and (has_others or is_local)):
             continue
-        parameters = {each.arg for each in [*function.args.args, *function.args.kwonlyargs][not is_module :]}
-        has_input = any(getattr(node, "id", "") in parameters for each in body for node in ast.walk(each))
-        returns = any(isinstance(node, ast.Return) and node.value for node in ast.walk(function))
+        parameters = function.co_varnames[not is_module : function.co_argcount + function.co_kwonlyargcount]
+        returns = any(each.action == RETURNS and each.path != ((None,),) for each in effects.of(function))
         is_lazy = returns or name in intent.in_functions or code.is_used_by_a_function(name)
         named = {it for it in results if not is_module or f"{module}.{it}" in intent.qualified}
         is_changed = named & intent.written or (is_module and named - intent.in_functions)
-        if is_lazy and not is_changed and not (has_input and name in intent.mentioned):
+        has_input = name in intent.mentioned and any(each.path[0] in parameters for each in body)
+        if is_lazy and not is_changed and not has_input:
             left |= results
         elif has_others or (flag == name and is_lazy and results):
             records.warn(
@@ -124,7 +114,11 @@ def left_to_worker(
     return left
 
 
-def _has_run(records: Records, number: int, own: dict[layout.Step, Any], step: str) -> bool:
+def _is_plain_value(records: graph.Records, part: int | None) -> bool:
+    return part is None or records[part].signature.rpartition(".")[2] in layout.GENERATORS
+
+
+def _has_run(records: graph.Records, number: int, own: dict[layout.Step, Any], step: str) -> bool:
     """Return whether a field is blank in this process, and set in the script."""
     value, part = own.get(step, layout.MISSING), records.part(number, step)
     if part is None:
@@ -136,30 +130,12 @@ def _has_run(records: Records, number: int, own: dict[layout.Step, Any], step: s
     return value is None or value is False or (type(value) in (dict, list) and not value and is_filled)
 
 
-def _guarded(function: Function, *, is_module: bool) -> Iterator[tuple[str, list[ast.stmt]]]:
-    """Yield each flag that the function tests, and the statements that depend on it. A cache is its own flag."""
-    if function.decorator_list and is_module:
-        yield function.name, function.body
-    instance = [each.arg for each in function.args.args[:1]]
-    for node in (each for each in ast.walk(function) if isinstance(each, ast.If)):
-        match node.test:
-            case ast.UnaryOp(ast.Not(), tested) | ast.Compare(tested, [ast.Is() | ast.IsNot()]) | tested:
-                *start, flag = _path(tested)
-        if start == ([] if is_module else instance):
-            body = function.body if isinstance(node.body[-1], ast.Return) else [node]
-            yield flag, [each for each in body if not isinstance(each, ast.Return)]
-
-
-def _path(node: ast.expr) -> list[str]:
-    """Return the names in an expression such as `a.b[0].c`. Anything else is an empty name."""
-    if isinstance(node, ast.Attribute | ast.Subscript):
-        return [*_path(node.value), getattr(node, "attr", "")]
-    return [getattr(node, "id", "")]
-
-
-def _resolve(path: list[str], scope: Any) -> Any:
-    """Return the value of a path without running any code, or None."""
-    value = scope.get(path[0]) if path else None
-    for name in path[1:]:
-        value = getattr_static(value, name, None)
-    return value
+def _guarded(function: CodeType, *, is_module: bool) -> Iterator[tuple[str, list[Effect]]]:
+    """Yield each flag that the function tests, and the effects that depend on it. A cache is its own flag."""
+    found = effects.of(function)
+    if is_module:
+        yield function.co_name, found
+    for at, test in enumerate(found):
+        if test.action == TESTS and test.path[:-1] == (() if is_module else function.co_varnames[:1]):
+            block = [each for each in found[at:] if each.lines.start in test.lines]
+            yield test.path[-1], found[at:] if block[-1].action == RETURNS else block

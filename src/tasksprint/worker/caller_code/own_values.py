@@ -14,7 +14,6 @@ remote cluster, unless it is of release 0.4.
 
 from __future__ import annotations
 
-import ast
 import os
 import sys
 from collections.abc import Callable, Mapping
@@ -23,7 +22,7 @@ from typing import Any
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling import layout, trial_copies
+from tasksprint.worker.pickling import effects, layout, trial_copies
 from tasksprint.worker.pickling.layout import Route, Step
 
 Environment = Callable[[], Mapping[str, str] | None]  # It returns the script's variables, or None on another machine.
@@ -46,7 +45,7 @@ class OwnValues:
             return False
         module, top, name = records[root].content[0], [*steps, step][0], step[0] if isinstance(step, tuple) else step
         is_assigned = name in intent.written or top in intent.written or records.part(root, top) in intent.taken
-        if is_assigned or not self.code.is_pinned(module):
+        if is_assigned or module not in self.code.modules:
             return False
         # An import is not worth its time for what has plainly been filled in since.
         is_blank = own is layout.MISSING or (own is None and self._may_assign(top, name))
@@ -83,30 +82,23 @@ class OwnValues:
 
     def _may_assign(self, top: Step, name: object) -> bool:
         """Return whether a function that is in use, other than a constructor, may assign a field inside a global."""
-        mentioned = self.records.snapshot.intent.mentioned
+        code, mentioned = self.code, self.records.snapshot.intent.mentioned
+        functions = (each for module in code.modules.keys() & sys.modules.keys() for each in code.functions(module))
         return any(
-            _assigns(node, top, name)
-            for module in self.code.names & sys.modules.keys()
-            for function in self.code.functions(module)
-            if function.name in mentioned or self.code.is_used_by_a_function(function.name)
-            for node in ast.walk(function)
-            if not function.name.startswith("__")
+            _assigns(effect, top, name) and effect.path[0] not in (effects.local_variables(each) & {top})
+            for each in functions
+            if not each.co_name.startswith("__") and {top, name, "globals"} & {*each.co_names, *each.co_consts}
+            if each.co_name in mentioned or code.is_used_by_a_function(each.co_name)
+            for effect in effects.of(each)
         )
 
 
-def _assigns(node: ast.AST, top: Step, name: object) -> bool:
-    match node:
-        case ast.Global(names):
-            return top in names
-        case ast.Attribute(_, key, ast.Store()) | ast.Subscript(_, ast.Constant(key), ast.Store()):
-            return bool(key == name)
-        case ast.Expr(ast.Call(_, [], keywords)) if all(each.arg for each in keywords):
-            return any(each.arg == name for each in keywords)
-        case (
-            ast.Subscript(target, _, ast.Store())
-            | ast.AugAssign(target)
-            | ast.Expr(ast.Call(ast.Name("setattr"), [target, *_]) | ast.Call(ast.Attribute(target)))
-        ):  # The key is computed, so it may be any in the object. A method of a generator only draws or seeds.
-            inside = {getattr(each, "id", None) or getattr(each, "attr", None) for each in ast.walk(target)}
-            return "globals" in inside or (top in inside and top != name)
-    return False
+def _assigns(effect: effects.Effect, top: Step, name: object) -> bool:
+    *holder, last = effect.path
+    if effect.action == effects.ASSIGNS and last != effects.COMPUTED_KEY:
+        return bool(effects.name_of(last) == name if holder else last == top)
+    if effect.action == effects.DROPS and len(effect.keywords) == len(effect.arguments):
+        return name in effect.keywords
+    # The key is computed, so it may be any in the object. A method of a generator only draws or seeds.
+    is_inside = "globals" in holder or (top in holder and top != name)
+    return effect.action in (effects.ASSIGNS, effects.DROPS) and is_inside

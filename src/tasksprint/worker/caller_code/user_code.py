@@ -10,17 +10,17 @@ The names of the classes in this module are part of stored pickles.
 from __future__ import annotations
 
 import _imp
-import ast
 import io
 import marshal
 import math
 import os
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
 from importlib import invalidate_caches
 from importlib.machinery import ModuleSpec, SourceFileLoader
+from inspect import CO_OPTIMIZED
 from pathlib import PurePath
 from time import monotonic
 from types import CodeType, ModuleType
@@ -28,9 +28,9 @@ from typing import Any, NamedTuple
 
 from tasksprint.limits import FILE_FRESH_MS, MIB, REHASHED_BYTES_PER_MS
 from tasksprint.sdk.machine_faults import is_disk_error
+from tasksprint.worker.pickling import bytecode
 
 UNPACKED = ".tasksprint-code"  # The directory for unpacked archives, relative to the job's working directory.
-Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
 class Module(NamedTuple):
@@ -86,7 +86,7 @@ class UserCode:
     def __init__(self, folder: str) -> None:
         """Unpack archives below `folder`, which the job's other nodes on this machine share."""
         self._folder = os.path.join(folder, UNPACKED)
-        self._modules: Mapping[str, Module] = {}
+        self.modules: Mapping[str, Module] = {}
         # Module name → version, for every module whose code the caller has ever sent to this process.
         self._versions: dict[str, str] = {}
         self._moved: dict[str, str] = {}  # Path on the caller's machine → local path.
@@ -99,22 +99,14 @@ class UserCode:
         """Return whether this process has imported another version of one of the modules."""
         return any(name in sys.modules and self._versions.get(name, "") != it.version for name, it in modules.items())
 
-    def is_pinned(self, name: str) -> bool:
-        return name in self._modules
-
-    @property
-    def names(self) -> Set[str]:
-        return self._modules.keys()
-
-    def functions(self, module: str) -> list[Function]:
-        """Return the functions and methods in the source of a module."""
-        return _functions_in(self._local_path(self._modules[module].file)) if module in self._modules else []
+    def functions(self, module: str) -> list[CodeType]:
+        """Return the functions and methods of a module."""
+        return _functions_in(self.modules[module].code)
 
     def is_used_by_a_function(self, name: str) -> bool:
         """Return whether a function in one of the modules has this name in it."""
-        modules = (module for module, each in self._modules.items() if name.encode() in each.code)
-        nodes = (node for module in modules for each in self.functions(module) for node in ast.walk(each))
-        return any(name in (getattr(node, "id", None), getattr(node, "attr", None)) for node in nodes)
+        modules = (module for module, each in self.modules.items() if name.encode() in each.code)
+        return any(name in each.co_names for module in modules for each in self.functions(module))
 
     def is_moved_path(self, own: Any, original: Any) -> bool:
         """Return whether a value is a path among the unpacked files, and the script's value is the same path there."""
@@ -131,9 +123,9 @@ class UserCode:
     def pin(self, modules: Mapping[str, Module]) -> None:
         for name, module in modules.items():
             self._versions[name] = module.version
-            if name in sys.modules and (name not in self._modules or self._modules[name].constants != module.constants):
+            if name in sys.modules and (name not in self.modules or self.modules[name].constants != module.constants):
                 _assign(sys.modules[name], module.constants)
-        self._modules = modules
+        self.modules = modules
         if modules and self not in sys.meta_path:
             sys.meta_path.insert(0, self)
 
@@ -221,7 +213,7 @@ class UserCode:
         return False
 
     def find_spec(self, name: str, path: Any = None, target: ModuleType | None = None) -> ModuleSpec | None:
-        module = self._modules.get(name)
+        module = self.modules.get(name)
         if module is None:
             return None
         if module.file:
@@ -242,10 +234,8 @@ class UserCode:
 
 
 @cache
-def _functions_in(path: str) -> list[Function]:
-    with suppress(OSError, SyntaxError, ValueError), open(path, "rb") as file:
-        return [node for node in ast.walk(ast.parse(file.read())) if isinstance(node, Function)]
-    return []
+def _functions_in(code: bytes) -> list[CodeType]:
+    return [each for each in bytecode.nested(marshal.loads(code)) if each.co_flags & CO_OPTIMIZED] if code else []
 
 
 def install(modules: Mapping[str, Module], archives: Sequence[Archive]) -> UserCode | None:

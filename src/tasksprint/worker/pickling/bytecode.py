@@ -1,4 +1,4 @@
-"""Bytecode analysis: find the globals that a function uses and the modules that it imports."""
+"""Finds the globals that code uses and the modules that it imports."""
 
 from __future__ import annotations
 
@@ -61,43 +61,23 @@ def globals_assigned(code: CodeType) -> frozenset[str]:
 @lru_cache(_CACHED)
 def imports(code: CodeType, package: str) -> frozenset[str]:
     """Return the names of all modules that the code may import. Relative imports are resolved against `package`."""
-    found = set()
-    for each in nested(code):
-        if dis.opmap["IMPORT_NAME"] not in each.co_code[::2]:
-            continue
-        steps = steps_of(each)
-        for place, step in enumerate(steps):
-            if step.opname == "IMPORT_NAME":
-                module, taken = import_at(steps, place, package)
-                found |= {module, *(f"{module}.{name}" for name in taken if name != "*")}
-    return frozenset(filter(None, found))
-
-
-def flags_set_once(code: CodeType) -> set[str]:
-    """Return the attributes that a method tests and sets to True, as in `if not self.ready: self.ready = True`."""
-    steps = [step for step in steps_of(code) if step.opname != "TO_BOOL"]
-    triples = list(zip(steps, steps[1:], steps[2:], strict=False))
-    tested = {it.argval for it, jump, _ in triples if it.opname == "LOAD_ATTR" and jump.opname.startswith("POP_JUMP")}
-    return tested & {it.argval for value, _, it in triples if it.opname == "STORE_ATTR" and value.argval is True}
-
-
-def statements(code: CodeType) -> Iterator[list[dis.Instruction]]:
-    """Split code after each instruction that consumes a value: a store, a jump, a return or a dropped result."""
-    current = []
-    for step in steps_of(code):
-        if step.opname not in ("RESUME", "PUSH_NULL", "NOP", "PRECALL", "KW_NAMES", "NOT_TAKEN"):
-            current.append(step)
-        if step.opname.startswith(("STORE_", "DELETE_", "POP_", "RETURN_", "JUMP_", "FOR_ITER")):
-            yield current
-            current = []
-
-
-def import_at(steps: list[dis.Instruction], place: int, package: str) -> tuple[str, tuple[str, ...]]:
-    """Return the module that the IMPORT_NAME at `place` imports, and the names that the statement takes from it."""
-    level, taken, name = (step.argval for step in steps[place - 2 : place + 1])
-    start = package.rsplit(".", level - 1)[0] if level else ""
-    return ".".join(filter(None, [start, name])), taken or ()
+    importing = (steps_of(each) for each in nested(code) if dis.opmap["IMPORT_NAME"] in each.co_code[::2])
+    found = {name for steps in importing for at in range(len(steps)) for name, _ in imported_at(steps, at, package)}
+    return frozenset(filter(None, found | {name.rpartition(".")[0] for name in found}))
 
 
 def steps_of(code: CodeType) -> list[dis.Instruction]:
     return [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
+
+
+def imported_at(steps: list[dis.Instruction], at: int, package: str) -> list[tuple[str, str]]:
+    """Return the full name and the variable of everything that an instruction imports."""
+    if steps[at].opname != "IMPORT_NAME":
+        return []
+    level, taken, name = (step.argval for step in steps[at - 2 : at + 1])
+    module = ".".join(filter(None, [package.rsplit(".", level - 1)[0] if level else "", name]))
+    stores = (step.argval for step in steps[at:] if step.opname.startswith("STORE_"))
+    variables = (each[0] if isinstance(each, tuple) else each for each in stores)
+    if taken == ("*",):
+        return [(module, "*")]
+    return list(zip([f"{module}.{each}" for each in taken] if taken else [module], variables, strict=False))

@@ -1,0 +1,198 @@
+"""Lists what a piece of code does with its variables: what it reads, assigns, calls, tests and imports.
+
+Scripts, the user's modules and libraries' functions are all read through this list. It comes from the bytecode, which
+is at hand even if the source is missing or has been edited.
+"""
+
+from __future__ import annotations
+
+import dis
+from collections.abc import Sequence
+from functools import lru_cache, partial
+from itertools import takewhile
+from types import CodeType
+from typing import Any, NamedTuple
+
+from tasksprint.worker.pickling.bytecode import imported_at, steps_of
+
+# A path stands for an expression such as `a.b["c"]()`. It has a variable, and then the names of attributes, keys in
+# tuples of their own, and RESULT. If the expression does not start with a variable, the path starts with "", with
+# DEFINITION or GUARD, or with a constant in a tuple of its own.
+Path = tuple[Any, ...]
+COMPUTED_KEY, RESULT, DEFINITION, GUARD = (...,), "()", "<definition>", "<__name__ == '__main__'>"
+# The actions. A call has one of three: its result is used, or is dropped, or it is given a new function or class.
+READS, ASSIGNS, CALLS, DROPS, DECORATES, TESTS, RETURNS, IMPORTS = range(8)
+
+
+class Effect(NamedTuple):
+    action: int
+    path: Path  # For an import, the full name and the variable.
+    lines: range  # For a test, this includes the block that follows it.
+    inputs: frozenset[str] = frozenset()  # The variables from which the value or the arguments are computed.
+    arguments: tuple[Path, ...] = ()
+    keywords: tuple[str, ...] = ()  # The names of the last arguments.
+
+    @property
+    def is_for_effect(self) -> bool:
+        return self.action in (DROPS, DECORATES)
+
+
+class _Value(NamedTuple):
+    path: Path = ("",)
+    inputs: frozenset[str] = frozenset()
+
+
+_NULL = _Value(())  # The empty slot that a call has beside its function.
+
+
+def name_of(step: Any) -> Any:
+    """Return the name of an attribute, or the key of an item."""
+    return step[0] if isinstance(step, tuple) else step
+
+
+def local_variables(code: CodeType) -> frozenset[str]:
+    return frozenset([*code.co_varnames, *code.co_cellvars, *code.co_freevars])
+
+
+@lru_cache(4_096)
+def of(code: CodeType, package: str = "") -> list[Effect]:
+    """Return what code does with its variables, in order. This leaves out the functions and classes in it."""
+    steps, reader = steps_of(code), _Reader(code)
+    stacks: dict[int, list[_Value]] = {}  # The stack at the target of each jump.
+    for at, step in enumerate(steps):
+        reader.stack = stacks.pop(step.offset, reader.stack)
+        line = (step.positions and step.positions.lineno) or reader.lines.start
+        is_jump = step.opcode in dis.hasjrel
+        block = takewhile(partial(_is_before, step.argval), steps[at:]) if is_jump else ()
+        reader.lines = range(line, max([line, *((it.positions and it.positions.lineno) or 0 for it in block)]) + 1)
+        reader.found += (Effect(IMPORTS, each, reader.lines) for each in imported_at(steps, at, package))
+        reader.execute(step, is_dropped=at + 1 < len(steps) and steps[at + 1].opname == "POP_TOP")
+        if is_jump:
+            surplus = dis.stack_effect(step.opcode, step.arg, jump=True) - _stack_effect(step)
+            stacks[step.argval] = [*reader.stack, *[_Value()] * surplus][: len(reader.stack) + surplus]
+    return reader.found
+
+
+def guarded_lines(code: CodeType) -> set[int]:
+    """Return the lines of a module that are under `if __name__ == "__main__":`."""
+    return {line for each in of(code) if (each.action, each.path) == (TESTS, (GUARD,)) for line in each.lines}
+
+
+def flags_set_once(code: CodeType) -> set[str]:
+    """Return the attributes that a method tests and sets to True, as in `if not self.ready: self.ready = True`."""
+    tested = {each.path for each in of(code) if each.action == TESTS and len(each.path) > 1}
+    assigned = (each for each in of(code) if each.action == ASSIGNS and each.path in tested)
+    return {each.path[-1] for each in assigned if each.arguments and name_of(each.arguments[0][0]) is True}
+
+
+def _is_before(offset: int, step: dis.Instruction) -> bool:
+    return step.offset < offset
+
+
+def _stack_effect(step: dis.Instruction) -> int:
+    if step.opname in ("PRECALL", "CALL"):  # Python 3.11 divides the effect between the two.
+        return -1 - step.argval if step.opname == "CALL" else 0
+    return dis.stack_effect(step.opcode, step.arg, jump=False)
+
+
+class _Reader:
+    """Executes instructions on a stack of paths. Of most instructions, it knows only how they change its height."""
+
+    def __init__(self, code: CodeType) -> None:
+        self.found: list[Effect] = []
+        self.stack: list[_Value] = []
+        self.lines = range(code.co_firstlineno, code.co_firstlineno + 1)
+        self._code, self._keywords = code, tuple[str, ...]()
+
+    def execute(self, step: dis.Instruction, *, is_dropped: bool) -> None:
+        name, operand, growth = step.opname, step.argval, _stack_effect(step)
+        if name.startswith(("LOAD_FAST", "LOAD_GLOBAL", "LOAD_NAME", "LOAD_DEREF", "STORE_FAST_")):
+            self._variables(name, operand if isinstance(operand, tuple) else (operand,), growth)
+        elif name in ("LOAD_CONST", "LOAD_SMALL_INT", "PUSH_NULL"):
+            self.stack.append(_NULL if name == "PUSH_NULL" else _Value(((operand,),)))
+        elif name in ("LOAD_ATTR", "LOAD_METHOD"):
+            (holder,) = self._take(1)
+            self.stack += [*[_NULL] * growth, holder._replace(path=(*holder.path, operand))]
+        elif name == "BINARY_SUBSCR" or (name, step.argrepr) == ("BINARY_OP", "[]"):
+            self.stack.append(self._item(*self._take(2)))
+        elif name.startswith(("STORE_", "DELETE_")):
+            self._store(name.partition("_")[2], operand, self._take(-growth))
+        elif name in ("CALL", "CALL_KW", "CALL_FUNCTION_EX"):
+            self._call([each for each in self._take(1 - growth) if each.path] or [_Value()], name, is_dropped)
+        elif name == "KW_NAMES":
+            self._keywords = self._code.co_consts[step.arg or 0]
+        elif name in ("COPY", "SWAP"):
+            first, *others = self._take(operand)
+            self.stack += [first, *others, first] if name == "COPY" else [others[-1], *others[:-1], first]
+        elif name.startswith(("POP_", "RETURN_", "JUMP_")) and name != "RETURN_GENERATOR":
+            action = RETURNS if name.startswith("RETURN") else TESTS if "JUMP" in name else READS
+            for each in self._take(-growth) or [_Value(((operand,),))] * (action == RETURNS):
+                if each.path != (GUARD,) or name.endswith("FALSE"):
+                    self._note(action, each.path)
+        elif name in ("BEFORE_WITH", "BEFORE_ASYNC_WITH"):  # The call that ends the block is no effect of its own.
+            self._note(READS, self._take(1)[0].path)
+            self.stack += [_Value(((None,),)), _Value()]
+        elif growth > 0:
+            self.stack += [_Value(("__build_class__",) if name == "LOAD_BUILD_CLASS" else ("",))] * growth
+        elif growth < 0 or name == "MAKE_FUNCTION":
+            self._compute(name, operand, self._take(1 - growth))
+
+    def _take(self, count: int) -> list[_Value]:
+        """Pop some values. Those of an exception handler are missing, because no jump leads to it."""
+        return [self.stack.pop() if self.stack else _Value() for _ in range(count)][::-1]
+
+    def _note(self, action: int, path: Path, values: Sequence[_Value] = (), keywords: tuple[str, ...] = ()) -> None:
+        paths = tuple(each.path for each in values if each.path)
+        self.found += (Effect(READS, each, self.lines) for each in paths if isinstance(each[0], str) and each[0])
+        if path and (action != READS or (isinstance(path[0], str) and path[0])):
+            self.found.append(Effect(action, path, self.lines, _inputs(values), paths, keywords))
+
+    def _variables(self, name: str, variables: tuple[str, ...], growth: int) -> None:
+        stores = name.count("STORE_")  # One instruction may stand for two.
+        for variable in variables[:stores]:
+            self._store("FAST", variable, self._take(1))
+        loaded = [_Value((each,), frozenset([each])) for each in variables[stores:]]
+        self.stack += [*[_NULL] * (growth + stores - len(loaded)), *loaded]
+
+    def _item(self, holder: _Value, key: _Value) -> _Value:
+        self._note(READS, key.path)
+        step = key.path[0] if len(key.path) == 1 and isinstance(key.path[0], tuple) else COMPUTED_KEY
+        return _Value((*holder.path, step), holder.inputs | key.inputs)
+
+    def _store(self, kind: str, name: Any, values: list[_Value]) -> None:
+        if kind == "ATTR":
+            self._note(ASSIGNS, (*values[-1].path, name), values[:-1])
+        elif kind == "SUBSCR":
+            self._note(ASSIGNS, self._item(*values[-2:]).path, [*values[:-2], values[-1]])
+        elif kind == "SLICE":
+            self._note(ASSIGNS, (*values[1].path, COMPUTED_KEY), values[:1])
+        else:
+            self._note(ASSIGNS, (name,), values)
+
+    def _call(self, values: list[_Value], name: str, is_dropped: bool) -> None:
+        keywords, self._keywords = values.pop().path[0][0] if name == "CALL_KW" else self._keywords, ()
+        function, *arguments = values
+        is_decorator = any(each.path == (DEFINITION,) for each in arguments)
+        if isinstance(function.path[0], tuple):
+            self._note(READS, (), arguments)
+        elif function.path == ("setattr",) and len(arguments) == 3:
+            *holder, key = self._item(*arguments[:2]).path
+            self._note(READS, tuple(holder))
+            self._note(ASSIGNS, (*holder, key[0] if isinstance(key[0], str) else key), arguments[2:])
+        else:
+            self._note(
+                DROPS if is_dropped else DECORATES if is_decorator else CALLS, function.path, arguments, keywords
+            )
+        self.stack.append(_Value((DEFINITION,) if is_decorator else (*function.path, RESULT), _inputs(values)))
+
+    def _compute(self, name: str, operand: Any, values: list[_Value]) -> None:
+        paths = [each.path for each in values]
+        path = (DEFINITION,) if "FUNCTION" in name else paths[0] if name == "IS_OP" else ("",)
+        if operand == "==" and ("__name__",) in paths and (("__main__",),) in paths:
+            path = (GUARD,)
+        self._note(READS, (), values)
+        self.stack.append(_Value(path, _inputs(values)))
+
+
+def _inputs(values: Sequence[_Value]) -> frozenset[str]:
+    return frozenset[str]().union(*(each.inputs for each in values))

@@ -1,0 +1,60 @@
+"""The one reader of what code does gives the same answers however Python compiles the statements."""
+
+import asyncio.base_events
+import textwrap
+
+import pytest
+
+from tasksprint.worker.pickling import bytecode, effects
+from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, COMPUTED_KEY, DECORATES, DROPS, IMPORTS, READS, TESTS
+
+
+def compiled(text):
+    return compile(textwrap.dedent(text), "<test>", "exec")
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("a.b['c'].d = f(x)", [(CALLS, ("f",)), (ASSIGNS, ("a", "b", ("c",), "d"))]),
+        ("table[x + y] = 1", [(ASSIGNS, ("table", COMPUTED_KEY))]),
+        ("rows[:2] = []", [(ASSIGNS, ("rows", COMPUTED_KEY))]),
+        ("a.b += 1", [(ASSIGNS, ("a", "b"))]),
+        ("del a.b", [(ASSIGNS, ("a", "b"))]),
+        ("setattr(a.b, 'c', 1)", [(ASSIGNS, ("a", "b", "c"))]),
+        ("a.update(1 if x else 2)", [(TESTS, ("x",)), (DROPS, ("a", "update"))]),
+        ("if a.b is None: f(*x)", [(TESTS, ("a", "b")), (DROPS, ("f",))]),
+        ("@a.b\n@c\ndef f(x=y): ...", [(DECORATES, ("c",)), (DECORATES, ("a", "b")), (ASSIGNS, ("f",))]),
+        ("with lock: f()", [(DROPS, ("f",))]),
+        ("import a.b as c", [(IMPORTS, ("a.b", "c")), (ASSIGNS, ("c",))]),
+        ("from .. import a as b", [(IMPORTS, ("top.a", "b")), (ASSIGNS, ("b",))]),
+    ],
+)
+def test_the_effects_of_a_statement(text, expected):
+    found = [
+        each[:2] for each in effects.of(compiled(text), "top.inner") if each.action not in (READS, effects.RETURNS)
+    ]
+    assert [each for each in dict.fromkeys(found) if each[1] != ("",)] == expected
+
+
+def test_a_call_knows_its_arguments_and_what_they_come_from():
+    (call,) = (each for each in effects.of(compiled("f(a.b, 2, rate=c + d)")) if each.action == DROPS)
+    assert call[3:] == ({"a", "c", "d"}, (("a", "b"), ((2,),), ("",)), ("rate",))
+
+
+@pytest.mark.parametrize(
+    ("test", "lines"),
+    [
+        ("__name__ == '__main__'", {2, 3, 4}),
+        ("'__main__' == __name__ and x", {2, 3, 4}),
+        ("__name__ != '__main__'", set()),
+    ],
+)
+def test_the_guarded_lines(test, lines):
+    assert effects.guarded_lines(compiled(f"before()\nif {test}:\n    with a:\n        b()\nafter()")) == lines
+
+
+def test_each_attribute_that_a_large_module_assigns_is_listed():
+    for code in bytecode.nested(asyncio.base_events.__loader__.get_code("asyncio.base_events")):
+        assigned = {step.argval for step in bytecode.steps_of(code) if step.opname == "STORE_ATTR"}
+        assert assigned <= {each.path[-1] for each in effects.of(code) if each.action == ASSIGNS}
