@@ -20,7 +20,7 @@ from tasksprint.apps.mapreduce.functions import MAPS
 from tasksprint.apps.mapreduce.writing import OUTPUT_FORMATS
 from tasksprint.data.inputs.options import check_choice
 from tasksprint.data.inputs.stores import saved_variables
-from tasksprint.executor.caller_code.context import standalone_source
+from tasksprint.executor.caller_code.script_imports import standalone_source
 from tasksprint.executor.pickling.pickles import pickled
 from tasksprint.executor.runtime.backends import OpenBackend
 from tasksprint.native.extensions import unpacker

@@ -58,7 +58,7 @@ class Requests:
         self._spool = spool
         self.contexts = Contexts(owner, preparation)
         self._owner = owner
-        self._snapshots = self.contexts.snapshots
+        self._snapshots = self.contexts.imports.snapshots
         self._script = ScriptGlobals(owner, self._snapshots, self.contexts.lock)
         self._pickles: weakref.WeakKeyDictionary[Any, tuple[tuple[Any, ...], Pickled]] = weakref.WeakKeyDictionary()
         self._preparation_key: str | None = None
@@ -70,7 +70,7 @@ class Requests:
         what = f"the initializer {name_of(initializer)}"
         made = pickled((initializer, arguments), self._owner, lambda: what, pickler=pickler)
         table = self._script.table([made], {}, initializes=True)
-        self.contexts.initialize_with(travelling(made, self._owner), table)
+        self.contexts.initializer = travelling(made, self._owner), table
 
     def function(self, function: Callable[..., Any], options: Options) -> Function:
         """Pickle a function. Raise PicklingError if that fails, or ValueError if it cannot have a cache key."""

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import hashlib
 import io
 import json
 import logging
 import os
 import sys
 import zipfile
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from tasksprint.limits import MIB
+from tasksprint.worker.caller_code.user_code import Archive
 
 PACKAGE_BYTES = 64 * MIB  # If a package is larger than this, its data files are left out and only its code is sent.
 PACKAGE_FILES = 10_000
@@ -23,6 +25,9 @@ _logger = logging.getLogger("tasksprint")
 
 # Maps each name in an archive to the file's (path, size). The names of directories end in a slash.
 Entries = dict[str, tuple[str, int]]
+Store = Callable[
+    [bytes], tuple[bytes | int, ...]
+]  # It returns the chunks of some data, or the numbers of their uploads.
 
 
 def of_package(name: str, paths: Sequence[str], limit_bytes: int = PACKAGE_BYTES) -> bytes:
@@ -43,16 +48,25 @@ def of_package(name: str, paths: Sequence[str], limit_bytes: int = PACKAGE_BYTES
     return _zipped(entries, skips_unreadable=True)
 
 
+def described(data: bytes, paths: Sequence[str], store: Store) -> Archive:
+    """Describe the archive of these paths for a worker."""
+    return Archive(hashlib.sha256(data).hexdigest()[:32], {path: os.path.basename(path) for path in paths}, store(data))
+
+
 @lru_cache(16)
-def of_metadata(paths: tuple[str, ...]) -> dict[str, bytes]:
-    """Return, by name, an archive of the metadata directory of each editable project that has one of these paths."""
+def of_metadata(paths: tuple[str, ...]) -> list[Archive]:
+    """Return the metadata directory of each editable project that has one of these paths."""
     found = {}
-    for entry in sys.path:
-        for folder in [*Path(entry).glob("*.dist-info"), *Path(entry).glob("*.egg-info")]:
-            project = _editable_project(folder)
-            if project and any(Path(path).resolve().is_relative_to(project) for path in paths):
-                found[folder.name] = _zipped(dict(_walk(str(folder), folder.name)), skips_unreadable=True)
-    return found
+    for folder in (it for entry in sys.path for kind in ("dist", "egg") for it in Path(entry).glob(f"*.{kind}-info")):
+        project = _editable_project(folder)
+        if project and any(Path(path).resolve().is_relative_to(project) for path in paths):
+            found[folder.name] = _zipped(dict(_walk(str(folder), folder.name)), skips_unreadable=True)
+    # No machine has this origin, so a worker never adds the script's `site-packages` to its path.
+    return [described(data, [f"{os.devnull}/{name}"], embed) for name, data in found.items()]
+
+
+def embed(data: bytes) -> tuple[bytes | int, ...]:
+    return (data,) if data else ()
 
 
 def _editable_project(metadata: Path) -> Path | None:

@@ -19,7 +19,7 @@ from tasksprint.executor.caller_code.module_objects import Described, ModuleObje
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.object_graph import Intent, Record, Records, Snapshot
+from tasksprint.worker.caller_code.object_graph import Intent, Record, Snapshot
 from tasksprint.worker.pickling import blobs, layout
 from tasksprint.worker.pickling.layout import Route
 from tasksprint.worker.pickling.module_locations import may_be_user_module
@@ -35,14 +35,12 @@ class ModuleSnapshots:
     """The state of the user's modules that calls need, and of the parts of libraries that the script names."""
 
     def __init__(self, owner: Owner | None) -> None:
-        self.generation = 0
-        self._owner = owner
-        self.script = script_code.ScriptCode()
-        self.reset()
+        self._owner, self.script = owner, script_code.ScriptCode()
+        self._reset(1)
 
-    def reset(self) -> None:
+    def _reset(self, generation: int) -> None:
         """Forget all records, because a module has been reloaded."""
-        self.generation += 1
+        self.generation = generation
         self._objects = ModuleObjects(has_script=self._owner is not None)
         self._base: dict[int, Described] = {}
         self._changes: dict[int, Described] = {}
@@ -59,8 +57,9 @@ class ModuleSnapshots:
 
     # --- For the script's globals ---
 
-    def numbers_of(self, parts: dict[int, Any], whole: Any) -> dict[int, int]:
-        """Return the numbers of those parts of a global that modules own, by `id`. `cover` must have been called."""
+    def link(self, name: str, parts: dict[int, Any], whole: Any) -> dict[int, int]:
+        """Return the numbers of those parts of a new version of a global that modules own, and update their records."""
+        self._cover(has_modules=bool(parts))
         objects, found = self._objects, {}
         for key, part in parts.items():
             if part is os.environ and not (self._owner and self._owner.is_local):  # A worker has other variables.
@@ -69,41 +68,19 @@ class ModuleSnapshots:
             # The script names the library's globals that it changes. The others are the library's internal state.
             if number is not None or (number := objects.number_in_library(part, has_state=part is whole)) is not None:
                 found[key] = number
+        if found or name in self._linked:
+            self._linked[name] = list(found.values())
+            self._refresh(self._linked[name], is_deep=True)
         return found
-
-    def cover(self) -> None:
-        """Number the objects of all user modules, and of the parts of libraries that the script names."""
-        self.read_script()
-        if len(self._covered) == len(sys.modules):
-            return
-        for name in list(sys.modules):
-            if name not in self._covered and may_be_user_module(name) and name in sys.modules:
-                self._objects.root(name)
-                self._objects.explore()
-        self._covered = set(sys.modules)
-        for place in self.script.places:
-            self._objects.root_at(place)
-        self._objects.explore()
-
-    def link(self, name: str, numbers: list[int]) -> None:
-        """Record that a new version of a global refers to these objects, and bring their records up to date."""
-        if numbers or name in self._linked:
-            self._linked[name] = numbers
-            self._refresh(numbers, is_deep=True)
 
     # --- For the context ---
 
-    def read_script(self) -> None:
-        """Read the script's code again if there may be more of it."""
-        if (version := script_code.current_version()) != self.script.version:
-            self.script = script_code.ScriptCode(version)
-        self._objects.mentioned = self.script.mentioned
-
-    def include(self, modules: Iterable[str]) -> None:
+    def include(self, modules: Iterable[str], generation: int) -> None:
         """Add user modules to the snapshot, along with the parts of libraries that the script names."""
+        if generation != self.generation:
+            self._reset(generation)
         names = [name for name in modules if name in sys.modules]
-        if names:
-            self.cover()
+        self._cover(has_modules=bool(names))
         places = [self._objects.root_at(place) for place in self.script.places if not place.belongs_to_process]
         if self._extend([*map(self._objects.root, names), *(each for each in places if each is not None)]):
             self._publish()
@@ -116,18 +93,13 @@ class ModuleSnapshots:
         steps = {step[0] if isinstance(step, tuple) else step for it in records.values() for step in it.fields}
         main = map(id, list(vars(sys.modules["__main__"]).values()))
         taken = frozenset(self._objects.numbers[each] for each in main if each in self._objects.numbers)
-        script = self.script
-        written, mentioned, in_functions = (
-            frozenset(it & steps) for it in (script.written, script.mentioned, script.in_functions)
-        )
+        script, only = self.script, frozenset[Any](steps).intersection
         qualified = frozenset(name for name in script.qualified if name.rpartition(".")[2] in steps)
-        snapshot = Snapshot(
-            records, Intent(written, mentioned, qualified, in_functions, frozenset(script.passed), taken)
-        )
+        names = only(script.written), only(script.mentioned), qualified, only(script.in_functions)
+        snapshot = Snapshot(records, Intent(*names, frozenset(script.passed), taken))
         data = pickle.dumps(snapshot, blobs.PROTOCOL)
         if not (self._owner and self._owner.is_local) and any(map(_has_data, records.values())):
-            (received := Records()).extend(snapshot)
-            routes = tuple(received.routes())
+            routes = graph.routes(records)
             versions = tuple(id(layout.global_at(str(each[0]), "__spec__")) for each in routes if len(each) == 1)
             data += _fresh_import(routes, versions) if routes else b""
         return data, self._uploads_of(records.values())
@@ -137,6 +109,21 @@ class ModuleSnapshots:
             self._refresh(changed, is_deep=False)
 
     # --- Records ---
+
+    def _cover(self, *, has_modules: bool) -> None:
+        """Read the script. With `has_modules`, number the objects of all user modules and of the libraries' parts."""
+        if (version := script_code.current_version()) != self.script.version:
+            self.script = script_code.ScriptCode(version)
+        self._objects.mentioned = self.script.mentioned
+        if has_modules and len(self._covered) != len(sys.modules):
+            for name in list(sys.modules):
+                if name not in self._covered and may_be_user_module(name) and name in sys.modules:
+                    self._objects.root(name)
+                    self._objects.explore()
+            self._covered = set(sys.modules)
+            for place in self.script.places:
+                self._objects.root_at(place)
+            self._objects.explore()
 
     def _extend(self, starts: Iterable[int]) -> bool:
         """Add objects to the snapshot, with everything that they refer to. Return whether any was new."""

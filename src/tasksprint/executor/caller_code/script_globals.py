@@ -16,7 +16,7 @@ import weakref
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
-from types import FunctionType, ModuleType
+from types import FunctionType
 from typing import Any
 
 import xxhash
@@ -25,8 +25,7 @@ from tasksprint.executor.caller_code import definitions, script_source, watches
 from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
-from tasksprint.executor.pickling import pickles
-from tasksprint.executor.pickling.pickles import Owner, Pickled, are_same, plain, travelling
+from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelling
 from tasksprint.user_warnings import warn_user
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.script_import import SOURCE
@@ -53,10 +52,8 @@ class _Global:
     version: bytes  # It differs between any two definitions, so that a worker reloads the global.
     pickled: Pickled
     identity: int = 0  # The `id()` of the global's value.
-    # The objects from which the pickle was made. The pickle can be reused as long as the value still consists of these
-    # same objects. If this is None, the value must be pickled again to detect changes.
-    stamp: tuple[Any, ...] | None = None
-    seal: Callable[[], bool] | None = None  # For a long container, it returns whether that is unchanged.
+    # It returns whether the value is unchanged. Without it, only pickling the value again reveals a change.
+    seal: Callable[[], bool] | None = None
     parts: dict[int, int] = field(default_factory=dict)  # The position of each object that it can lend, by `id`.
     shared: set[int] = field(default_factory=set)  # The `id` of each inner part that is lent or borrowed.
     lenders: dict[str, _Global] = field(default_factory=dict)
@@ -64,6 +61,7 @@ class _Global:
     is_partial: bool = False  # Whether it has placeholders.
     is_doubtful: bool = False  # Whether a worker may have to take it from an import of the script.
     needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
+    source: bytes = b""  # The pickle of an entry that is not a global.
     class_ref: weakref.ref[type] | None = None  # The value, if it is a class.
 
 
@@ -95,10 +93,8 @@ class ScriptGlobals:
         self._class_versions: dict[str, tuple[weakref.ref[type], int]] = {}
         self._serials = itertools.count(1)
         self._in_progress: set[str] = set()  # The globals that are being defined. They cannot lend yet.
-        self._changes: tuple[Pickled | None, _Global] = (None, _DELETED)
         self._warned: set[str] = set()
         self._wasted_s: dict[str, float] = defaultdict(float)
-        self._partial: set[str] = set()  # The globals that have had a part that cannot be pickled.
 
     def table(
         self, needs: Sequence[Pickled], checked: Checked, *, initializes: bool = False, has_modules: bool = True
@@ -122,30 +118,26 @@ class ScriptGlobals:
                 checked.pop(script.CHANGES, None)
                 needed |= self._reach(changes.names, checked)
             if has_modules and changes.data:
-                needed[script.CHANGES] = checked.setdefault(script.CHANGES, self._current_changes())
-            if has_modules and any(each.is_doubtful for each in needed.values()) and (source := self._source(needed)):
+                needed[script.CHANGES] = checked.setdefault(script.CHANGES, self._entry(script.CHANGES, changes))
+            if has_modules and (source := self._source(needed)):
                 optional[SOURCE] = source
             return self._table(needed, optional and {name: it for name, it in optional.items() if name not in needed})
 
     def _source(self, needed: Checked) -> _Global | None:
         """Return the definition with which a worker can import the script, or None if it must not."""
-        doubtful = {name.partition(".")[0] for name, each in needed.items() if each.is_doubtful}
-        if (described := script_source.describe(doubtful)) is None:
+        doubtful = {name.partition(".")[0] for name, each in needed.items() if each.is_doubtful or each.is_partial}
+        if not doubtful or (described := script_source.describe(doubtful)) is None:
             return None
         classes = {name: each.needs_import for name, each in needed.items() if _is_generated(_value_of(name))}
-        made = plain((*described, classes))
-        made.modules, known = script_source.modules(), self._globals.get(SOURCE)
-        if known is not None and known.digest == made.digest():
-            return known
-        return self._replace(SOURCE, _Global(made.digest(), made.digest(), travelling(made, self._owner)))
+        return self._entry(SOURCE, replace(plain((*described, classes)), modules=script_source.modules()))
 
-    def _current_changes(self) -> _Global:
-        changes = self._snapshots.changes
-        if self._changes[0] is not changes:
-            made = travelling(replace(changes, names=set()), self._owner)
-            digest = changes.digest()
-            self._changes = changes, self._replace(script.CHANGES, _Global(digest, digest, made))
-        return self._changes[1]
+    def _entry(self, name: str, made: Pickled) -> _Global:
+        """Return the definition of an entry of the table that is not a global."""
+        known = self._globals.get(name)
+        if known is None or known.source != made.data:
+            sent = travelling(replace(made, names=set()), self._owner)
+            known = self._replace(name, _Global(made.digest(), made.digest(), sent, source=made.data))
+        return known
 
     def _table(self, needed: Checked, optional: Checked) -> GlobalsTable:
         everything = {**needed, **optional}
@@ -222,32 +214,33 @@ class ScriptGlobals:
     def _check(self, name: str, checked: Checked, *, is_optional: bool = False) -> _Global:
         """Return the definition of a global, creating a new one if the value has changed."""
         value, known = _value_of(name), self._globals.get(name)
-        stamp = _stamp(value)
         if known is not None and known.generation not in (0, self._snapshots.generation):
             known = None
-        if known is not None and known.identity == id(value):
+        if known is not None and known.identity == id(value) and not known.lenders:
             # Assume that an optional global is unchanged, because pickling all of the script's data for each call would
             # be too slow.
-            is_assumed = is_optional and not known.lenders and not issubclass(type(value), by_value.NAMED)
-            is_sealed = known.seal is not None and not known.lenders and known.seal()
-            if is_assumed or is_sealed or (stamp and known.stamp and are_same(stamp, known.stamp)):
+            if (is_optional and not issubclass(type(value), by_value.NAMED)) or (known.seal and known.seal()):
                 checked[name] = known
                 return known
-        # A global that changes all the time is not worth a seal.
-        subject, seal = self._subject(name, value), None if known and known.seal else watches.seal(value)
+        seal = watches.seal(value, has_changed=bool(known and known.seal))
         self._in_progress.add(name)
         try:
-            found = checked[name] = self._current(subject, known, checked, is_optional=is_optional)
-        except pickle.PicklingError as error:
-            found = checked[name] = self._placeholder(value, known, error)
+            found = checked[name] = self._current(self._subject(name, value), known, checked, is_optional=is_optional)
+        except pickle.PicklingError as error:  # No part of it can be pickled.
+            made = _placeholder(str(error))
+            is_same = known is not None and (known.identity, known.digest) == (id(value), made.digest())
+            found = checked[name] = known if known and is_same else self._new(value, made, is_partial=True)
         finally:
             self._in_progress.discard(name)
-        found.identity, found.stamp, found.seal = id(value), stamp, seal
-        if found is not known:
-            others = (each.is_doubtful for each in found.lenders.values())
-            found.is_doubtful |= found.is_partial or _is_generated(value) or any(others)
-            found.class_ref = weakref.ref(value) if issubclass(type(value), type) else None
+        found.identity, found.seal = id(value), seal
         return self._replace(name, found)
+
+    def _new(self, value: Any, made: Pickled, *, is_partial: bool) -> _Global:
+        digest = made.digest()
+        found = _Global(digest, b"%b%d" % (digest, next(self._serials)), made, is_partial=is_partial)
+        found.is_doubtful = _is_generated(value)
+        found.class_ref = weakref.ref(value) if issubclass(type(value), type) else None
+        return found
 
     def _is_left_to_import(self, subject: Subject) -> bool:
         """Return whether a global is a class that only an import of the script can create."""
@@ -261,51 +254,36 @@ class ScriptGlobals:
             self._warn(name, f"a copy of the class {name} may lose what its body defines: move the class into a module")
         return False
 
-    def _placeholder(self, value: Any, known: _Global | None, error: pickle.PicklingError) -> _Global:
-        """Return the definition of a global of which no part can be pickled."""
-        made = plain(_Placeholder(str(error)))
-        digest = made.digest()
-        if known is not None and known.identity == id(value) and known.digest == digest:
-            return known
-        return _Global(digest, self._version(digest), made, is_partial=True)
-
     def _subject(self, name: str, value: Any) -> Subject:
         version = 0
         if issubclass(type(value), type):
             if name not in self._class_versions or self._class_versions[name][0]() is not value:
                 self._class_versions[name] = (weakref.ref(value), self._class_versions.get(name, (0, 0))[1] + 1)
             version = self._class_versions[name][1]
-        return Subject(name, value, self._owner, version, is_partial=name in self._partial)
+        return Subject(name, value, self._owner, version, self._globals.get(name, _DELETED).is_partial)
 
     def _current(self, subject: Subject, known: _Global | None, checked: Checked, *, is_optional: bool) -> _Global:
         began_s = time.thread_time()
-        made, value = subject.fingerprint(), subject.value
-        if subject.is_partial:
-            self._partial.add(subject.name)
+        made, name, value = subject.fingerprint(), subject.name, subject.value
         if is_optional and (made.given or len(made.data) + sum(each.nbytes for each in made.buffers) > OPTIONAL_BYTES):
             raise _TooLarge
-        digest, spent_s = made.digest(), time.thread_time() - began_s
-        is_same_object = known is not None and (known.identity == id(value) or type(value) in blobs.SIMPLE)
-        if (
-            known is not None
-            and known.digest == digest
-            and is_same_object
-            and self._still_shares(subject, known, checked)
-        ):
-            self._warn_of_cost(subject.name, spent_s)
+        is_same = (
+            known and (known.identity == id(value) or type(value) in blobs.SIMPLE) and known.digest == made.digest()
+        )
+        spent_s = time.thread_time() - began_s
+        if known and is_same and self._still_shares(subject, known, checked):
+            self._warn_of_cost(name, spent_s)
             return known
-        found = _Global(digest, self._version(digest), made, is_partial=subject.is_partial)
+        found = self._new(value, made, is_partial=subject.is_partial)
         if self._is_left_to_import(subject):
-            found.pickled = replace(plain(_Placeholder(f"the class {subject.name} cannot be copied")), names=made.names)
+            found.pickled = replace(_placeholder(f"the class {name} cannot be copied"), names=made.names)
             found.needs_import = True
-        elif _stamp(value) is None:
+        elif watches.stamp(value) is None:
             self._link(subject, found, checked)
         found.is_partial &= Unsendable.__name__.encode() in found.pickled.data
+        found.is_doubtful |= any(each.is_doubtful or each.is_partial for each in found.lenders.values())
         found.pickled = travelling(found.pickled, self._owner)
         return found
-
-    def _version(self, digest: bytes) -> bytes:
-        return b"%b%d" % (digest, next(self._serials))
 
     def _still_shares(self, subject: Subject, known: _Global, checked: Checked) -> bool:
         """Return whether a global whose contents are unchanged still has the very objects that it shares."""
@@ -326,13 +304,9 @@ class ScriptGlobals:
         parts = subject.shareable_parts()
         roots = (definitions.root_of_view(part) for _, part in parts.values())
         wanted = {key: part for key, (_, part) in parts.items()} | {id(it): it for it in roots if it is not None}
-        references: dict[int, Any] = {}
-        if wanted:
-            self._snapshots.cover()
-            references = self._snapshots.numbers_of(wanted, value)
-        self._snapshots.link(subject.name, list(references.values()))
+        references: dict[int, Any] = self._snapshots.link(subject.name, wanted, value)
         found.generation = self._snapshots.generation if references else 0
-        if id(value) not in references:
+        if id(value) not in references and wanted.keys() - references.keys():
             references |= self._borrow(subject, wanted.keys() - references.keys(), found, checked)
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
         is_named = issubclass(type(value), by_value.NAMED)
@@ -348,8 +322,6 @@ class ScriptGlobals:
 
     def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
         """Return references to those of the wanted objects that other globals have."""
-        if not wanted:
-            return {}
         # A global that lies inside this one comes first. It then stays loaded when only this one changes.
         for name in _inner_candidates(subject, wanted):
             if id(_value_of(name)) in wanted and name not in checked and name not in self._in_progress:
@@ -390,12 +362,9 @@ class ScriptGlobals:
         if path is None:
             return
         # The state of a library's client, such as a database engine, is outside it. A new one is as good.
-        if (
-            subject.has_resource
-            and is_library(type(subject.value).__module__)
-            and script_source.can_import(subject.name)
-        ):
-            found.pickled = plain(_Placeholder(f"{subject.describe(subject.value)} cannot be copied"))
+        is_client = subject.has_resource and is_library(type(subject.value).__module__)
+        if is_client and script_source.can_import(subject.name):
+            found.pickled = _placeholder(f"{subject.describe(subject.value)} cannot be copied")
             found.parts, found.lenders, found.shared = {}, {}, set()
         else:
             self._warn(
@@ -420,12 +389,8 @@ class _TooLarge(Exception):
     """An optional global is too large, or refers to a future or to uploaded data."""
 
 
-@dataclass(slots=True)
-class _Placeholder:
-    message: str
-
-    def __reduce__(self) -> Any:
-        return Unsendable, (self.message,)
+def _placeholder(message: str) -> Pickled:
+    return plain(by_value.Call(Unsendable, message))
 
 
 def redefined_classes(names: Iterable[str], checked: Checked) -> list[str]:
@@ -475,19 +440,6 @@ def _is_data(attribute: Any, holder: type) -> bool:
 
 def _all_lenders(found: _Global) -> set[str]:
     return found.lenders.keys() | set().union(*map(_all_lenders, found.lenders.values()))
-
-
-def _stamp(value: Any) -> tuple[Any, ...] | None:
-    """Return the objects from which the pickle of `value` is made.
-
-    As long as a later call returns these same objects, the pickle is unchanged. Return None if the value can change in
-    place, so that only pickling it again reveals a change.
-    """
-    if type(value) in blobs.SIMPLE or issubclass(type(value), ModuleType):
-        return (value,)
-    if type(value) is FunctionType and value.__globals__ is _namespace():
-        return pickles.unchanging(value, shares_globals=True)
-    return None
 
 
 def _blob(found: _Global) -> bytes | int | None:

@@ -7,8 +7,10 @@ import sys
 from collections.abc import Callable
 from itertools import chain
 from operator import is_
+from types import FunctionType, ModuleType
 from typing import Any
 
+from tasksprint.executor.pickling import pickles
 from tasksprint.limits import KIB
 from tasksprint.worker.pickling import blobs
 
@@ -19,10 +21,22 @@ ARRAY_ITEMS = 10  # An array counts as this many items.
 SEALED_ITEMS = 1_000  # Pickling a shorter container is quick enough.
 
 
-def seal(value: Any) -> Callable[[], bool] | None:
-    """For a long container of numbers, strings and tuples of those, return a quick test that it is unchanged."""
+def stamp(value: Any) -> tuple[Any, ...] | None:
+    """Return the objects from which the pickle of a global is made, or None if its value can change in place."""
+    if type(value) is FunctionType and value.__globals__ is vars(sys.modules["__main__"]):
+        return pickles.unchanging(value, shares_globals=True)
+    return (value,) if type(value) in blobs.SIMPLE or issubclass(type(value), ModuleType) else None
+
+
+def seal(value: Any, *, has_changed: bool) -> Callable[[], bool] | None:
+    """Return a quick test that a global is unchanged, if it has a stamp or is a long container of plain values.
+
+    A container that changes all the time is not worth it.
+    """
+    if parts := stamp(value):
+        return lambda: pickles.are_same(parts, stamp(value) or ())
     kind = type(value)
-    if kind not in (dict, list, tuple, frozenset) or len(value) < SEALED_ITEMS:
+    if has_changed or kind not in (dict, list, tuple, frozenset) or len(value) < SEALED_ITEMS:
         return None
     import ctypes
 
@@ -41,7 +55,7 @@ class _Contents:
     """What some objects contain. The garbage collector lists that in one pass, without running any Python code."""
 
     def __init__(self, holders: list[Any], arrays: list[Any]) -> None:
-        self.holders, self.arrays = holders, arrays
+        self.holders, self.arrays, self.cost = holders, arrays, 0
         self.items, self.data = gc.get_referents(*holders), [array.tobytes() for array in arrays]
 
     def has_changed(self) -> bool:
@@ -56,7 +70,6 @@ class Watches:
 
     def __init__(self) -> None:
         self._each: dict[int, _Contents] = {}
-        self._costs: dict[int, int] = {}
         self._total = 0
         self._all: _Contents | None = None
 
@@ -64,13 +77,12 @@ class Watches:
         """Remember what an object contains now, unless that would exceed the limit."""
         self.drop(number)
         contents = _Contents(holders, arrays)
-        cost = 0 if is_free else len(contents.items) + ARRAY_ITEMS * len(arrays)
-        if self._total + cost <= WATCHED_ITEMS:
-            self._each[number], self._costs[number], self._total = contents, cost, self._total + cost
+        contents.cost = 0 if is_free else len(contents.items) + ARRAY_ITEMS * len(arrays)
+        if self._total + contents.cost <= WATCHED_ITEMS:
+            self._each[number], self._total = contents, self._total + contents.cost
 
     def drop(self, number: int) -> None:
-        self._each.pop(number, None)
-        self._total -= self._costs.pop(number, 0)
+        self._total -= self._each.pop(number).cost if number in self._each else 0
         self._all = None
 
     def changed(self) -> list[int]:

@@ -7,26 +7,17 @@ from __future__ import annotations
 
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from operator import getitem, methodcaller
 from typing import Any
 
 from tasksprint.worker.actors import actor_state
 from tasksprint.worker.actors.outside_state import OutsideState, Place
+from tasksprint.worker.pickling.by_value import Call
 from tasksprint.worker.pickling.layout import MISSING
 
 _MAPPINGS = (dict, OrderedDict, defaultdict, Counter)
-
-
-class Call:
-    """A call that is made when it is unpickled."""
-
-    def __init__(self, function: Callable[..., Any], *arguments: Any) -> None:
-        self._reduced = function, arguments
-
-    def __reduce__(self) -> Any:
-        return self._reduced
 
 
 def repeating(place: Place, outside: OutsideState) -> list[Call]:

@@ -31,7 +31,7 @@ from tasksprint.worker.actors.actor_state import NotSaveable, State, has_default
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.actors.outline import CheckSchedule
 from tasksprint.worker.actors.outside_state import Content, OutsideState, Place, content_of, follow, is_users_class
-from tasksprint.worker.pickling import blobs, unpickling
+from tasksprint.worker.pickling import blobs, by_value, unpickling
 
 # A state is checked by loading it, which takes as much memory again. The first limit applies if the object has only
 # parts that are known to be pickled whole.
@@ -103,9 +103,7 @@ class Saver:
         if not (state.has_references or outside.imported or of_torch or settings or digests or seeded):
             return Saved(state.pickled, state.buffers, doubt)
         parts = [pickle.PickleBuffer(each) for each in state.buffers]
-        whole = changed_globals.Call(
-            load, state.pickled + digests, parts, outside.imported, of_torch, settings, *seeded
-        )
+        whole = by_value.Call(load, state.pickled + digests, parts, outside.imported, of_torch, settings, *seeded)
         return Saved(*blobs.dumps_simple(whole), doubt)
 
     def _missing_setup(self, value: Any, places: list[Place], threads: list[threading.Thread]) -> str:

@@ -206,7 +206,7 @@ def _is_complete(name: str) -> bool:
 
 
 def understood(context: Any) -> Any:
-    """Return the context. A node that lacks this function cannot apply it."""
+    """Return the context. Its pickle calls this, so a node of release 0.3 cannot load it, and passes the call on."""
     return context
 
 

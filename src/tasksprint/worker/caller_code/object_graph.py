@@ -68,6 +68,17 @@ class Snapshot(NamedTuple):
     intent: Intent
 
 
+def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:
+    """Return the routes to the objects of the user's modules, parents first. Each starts with a module's name."""
+    found: dict[int, Route] = {}
+    for number, record in sorted(records.items()):
+        if record.kind == ROOT and record.is_whole:
+            found[number] = (record.content[0],)
+        elif record.parent in found and record.fields:
+            found[number] = (*found[record.parent], record.step)
+    return tuple(found.values())
+
+
 class Records:
     """The current version of each record, by its number."""
 
@@ -103,16 +114,6 @@ class Records:
             number = record.parent
             steps.append(record.step)
         return number, steps[::-1]
-
-    def routes(self) -> list[Route]:
-        """Return the routes to the objects of the user's modules, parents before children."""
-        found: dict[int, Route] = {}
-        for number, record in sorted(self.snapshot.records.items()):
-            if record.kind == ROOT and record.is_whole:
-                found[number] = (record.content[0],)
-            elif record.parent in found and record.fields:
-                found[number] = (*found[record.parent], record.step)
-        return list(found.values())
 
     def report(self, number: int, step: Step | None, reason: str) -> None:
         """Warn that an object, or one of its fields, stays different."""

@@ -77,7 +77,8 @@ class OwnValues:
         if (environment := os.environ if is_worker else self._environment()) is None:
             self._imports[key] = self.records.imported_by_script
         elif key not in self._imports:
-            self._imports[key] = fresh_import.read(self.records.routes(), self.code, environment, is_worker=is_worker)
+            routes = graph.routes(self.records.snapshot.records)
+            self._imports[key] = fresh_import.read(routes, self.code, environment, is_worker=is_worker)
         return self._imports[key][route].get(step, 0) if route in self._imports[key] else None
 
     def _may_assign(self, top: Step, name: object) -> bool:

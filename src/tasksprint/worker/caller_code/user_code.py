@@ -16,12 +16,11 @@ import math
 import os
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from functools import cache
-from importlib import invalidate_caches
+from importlib import import_module, invalidate_caches
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from inspect import CO_OPTIMIZED
-from pathlib import PurePath
+from pathlib import Path, PurePath
 from time import monotonic
 from types import CodeType, ModuleType
 from typing import Any, NamedTuple
@@ -66,18 +65,12 @@ class _Loader(SourceFileLoader):
 
     def exec_module(self, module: ModuleType) -> None:
         super().exec_module(module)
-        _assign(module, self._pinned.constants)
+        _assign(module, self._pinned)
 
 
-def _assign(module: ModuleType, constants: Mapping[str, bytes]) -> None:
-    for name, data in constants.items():
-        value, present = marshal.loads(data), vars(module).get(name)
-        # Update a dict in place, because other modules may have imported this very object.
-        if isinstance(present, dict) and isinstance(value, dict):
-            present.clear()
-            present.update(value)
-        else:
-            vars(module)[name] = value
+def _assign(module: ModuleType, pinned: Module) -> None:
+    if pinned.constants:
+        import_module("tasksprint.worker.pickling.legacy_modules").assign(module, pinned.constants)
 
 
 class UserCode:
@@ -124,7 +117,7 @@ class UserCode:
         for name, module in modules.items():
             self._versions[name] = module.version
             if name in sys.modules and (name not in self.modules or self.modules[name].constants != module.constants):
-                _assign(sys.modules[name], module.constants)
+                _assign(sys.modules[name], module)
         self.modules = modules
         if modules and self not in sys.meta_path:
             sys.meta_path.insert(0, self)
@@ -255,19 +248,13 @@ def joined(parts: Iterable[bytes | int], read: Callable[[int], bytes]) -> io.Byt
 
 
 def _replace(path: str, content: bytes, mode: int, changed_ns: int) -> None:
-    """Replace a file atomically. Other processes may do the same at the same time."""
-    unfinished = f"{path}.unfinished-{os.urandom(4).hex()}"
+    from tasksprint.atomic_files import replacing
+
     os.makedirs(os.path.dirname(path), exist_ok=True)
-    try:
-        with open(unfinished, "wb") as file:
-            file.write(content)
-        os.chmod(unfinished, mode)
-        os.utime(unfinished, ns=(changed_ns, changed_ns))
-        os.replace(unfinished, path)
-    except OSError:
-        with suppress(OSError):
-            os.unlink(unfinished)
-        raise
+    with replacing(Path(path), durable=False) as new:
+        new.write_bytes(content)
+        new.chmod(mode)
+        os.utime(new, ns=(changed_ns, changed_ns))
 
 
 def _is_visible(roots: Iterable[str], name: str, content: bytes) -> bool:

@@ -98,6 +98,16 @@ def dumps(value: Any, pickler: Callable[..., Pickler] = Pickler) -> tuple[bytes,
         return stream.getvalue(), collector.buffers
 
 
+class Call:
+    """A call that is made when it is unpickled."""
+
+    def __init__(self, function: Callable[..., Any], *arguments: Any) -> None:
+        self._reduced = function, arguments
+
+    def __reduce__(self) -> Any:
+        return self._reduced
+
+
 def reduce_generator(value: Any) -> Any:
     """Pickle a global generator of `random` or numpy as a reference to the receiver's, which is seeded for each call.
 
@@ -198,7 +208,7 @@ def skeleton_of(value: type) -> tuple[Callable[..., type], tuple[Any, ...]]:
     # A metaclass that cannot be imported is obtained from the base class instead. A ctypes structure needs this, for
     # example.
     if not is_importable(meta) and meta is type(value.__base__):
-        meta = _TypeOf(value.__base__)
+        meta = Call(type, value.__base__)
     namespace["__qualname__"] = value.__qualname__
     # Use the resolved base classes for a named tuple. Given the bases as written in the source, typing.NamedTuple would
     # generate the whole class again.
@@ -214,16 +224,6 @@ def is_generated(kind: type) -> bool:
     makers = [type(kind), *(each for each in kind.__mro__[1:] if "__init_subclass__" in vars(each))]
     homes = {each.__module__.partition(".")[0] for each in makers}
     return bool(homes - sys.stdlib_module_names - {"__main__", "__mp_main__"})
-
-
-class _TypeOf:
-    """A placeholder that is unpickled as `type(value)`, for a metaclass that cannot be imported."""
-
-    def __init__(self, value: object) -> None:
-        self._value = value
-
-    def __reduce__(self) -> Any:
-        return type, (self._value,)
 
 
 def _nothing(*_: Any) -> tuple[()]:

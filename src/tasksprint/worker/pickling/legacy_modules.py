@@ -1,7 +1,7 @@
-"""The import hook for user modules that were sent with calls in the format of release 0.2.
+"""The user modules that were sent with calls in the formats of releases 0.2 and 0.3.
 
-They take precedence over installed modules, because a call must use the same code as its caller. A module keeps its
-original file name, so that tracebacks work and, on the caller's machine, neighbouring files are found.
+Those of 0.2 take precedence over installed modules, because a call must use the same code as its caller. A module
+keeps its original file name, so that tracebacks work and, on the caller's machine, neighbouring files are found.
 """
 
 from __future__ import annotations
@@ -61,3 +61,15 @@ class SentModules(MetaPathFinder, InspectLoader):
 
 
 sent_modules = SentModules()
+
+
+def assign(module: ModuleType, constants: Mapping[str, bytes]) -> None:
+    """Set the changed constants that a script of release 0.3 has sent with a module."""
+    for name, data in constants.items():
+        value, present = marshal.loads(data), vars(module).get(name)
+        # Update a dict in place, because other modules may have imported this very object.
+        if isinstance(present, dict) and isinstance(value, dict):
+            present.clear()
+            present.update(value)
+        else:
+            vars(module)[name] = value
