@@ -18,6 +18,7 @@ from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import CallFailed, Executor
 from tasksprint.submitter.caller_job import CallerJob
+from tasksprint.submitter.caller_results import CallerResults
 
 NUMBERS = numpy.arange(40_000.0).reshape(200, 200)
 LARGE_BYTES = 20 << 20
@@ -38,9 +39,9 @@ def executor(cluster):
 @pytest.fixture
 def fetched(monkeypatch):
     """Return the list of the tasks whose results this process has fetched from a client."""
-    tasks, fetch = [], CallerJob.read_only_piece
+    tasks, fetch = [], CallerResults.read_only_piece
     monkeypatch.setattr(
-        CallerJob, "read_only_piece", lambda job, end, *args: tasks.append(end.task) or fetch(job, end, *args)
+        CallerResults, "read_only_piece", lambda job, end, *args: tasks.append(end.task) or fetch(job, end, *args)
     )
     return tasks
 

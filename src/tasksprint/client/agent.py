@@ -540,6 +540,10 @@ class Agent:
         if progress.call_report is not None:
             self.logs.reported(self._attempt(node, run), *progress.call_report)
 
+    def node_posted(self, node: NodeProcess) -> None:
+        if (job := self.core.jobs.get(self._node_jobs.get(node.number, 0))) is not None:
+            self.fetch_server.letters.posted(job.info.job_id)
+
     def node_checkpoint(self, node: NodeProcess, run: Run, checkpoint: node_protocol.Checkpoint) -> None:
         self.result_builder.checkpoint(self._attempt(node, run), run, checkpoint.content)
 

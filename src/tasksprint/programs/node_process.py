@@ -95,6 +95,9 @@ class NodeOwner(Protocol):
 
     def node_checkpoint(self, node: NodeProcess, run: Run, checkpoint: Checkpoint) -> None: ...
 
+    def node_posted(self, node: NodeProcess) -> None:
+        """Handle the news that a call has written a letter to its script."""
+
     def node_log(self, node: NodeProcess, run: Run | None, text: str) -> None:
         """Handle text from the node's `log` messages or its stderr."""
 
@@ -276,6 +279,8 @@ class NodeProcess(UserProcess):
             except Exception as error:  # The run has already left the queue, so its failure must be reported here.
                 self._owner.node_failed(self, run, "client", describe_defect(error))
                 raise
+        elif isinstance(message, Log) and message.has_letter:
+            self._owner.node_posted(self)
         elif isinstance(message, Log):
             about = self.runs[0] if self.runs and self.runs[0].task == message.task else None
             self._owner.node_log(self, about, message.text)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import time
+from _thread import RLock
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
@@ -53,7 +54,7 @@ class TaskContext:
         self.carried: Any = None  # The data that this process passed to `restart` before it restarted.
         self._run: dict[str, Any] = {}
         self._checkpoints = 0
-        self._send_lock: Any = None  # Set by `share_with_thread`.
+        self._send_lock, self._keeps_seed = RLock(), False
         self._seeders = seeding.watch(lambda: self.seed)
 
     def begin(self, run: dict[str, Any]) -> None:
@@ -66,7 +67,7 @@ class TaskContext:
         self.tries, self.is_rerun, self.read = run.get("tries", 0), "rerun" in run, 0
         last = run.get("checkpoint")
         self.restored = None if last is None else last["value"] if "value" in last else File(last["$file"])
-        if self._send_lock is None:
+        if not self._keeps_seed:
             self._seed(int(run["seed"], 16))
 
     @property
@@ -99,15 +100,10 @@ class TaskContext:
             source(seed)
 
     def share_with_thread(self) -> None:
-        """Prepare for a thread that outlives this task: it may print at any time, and later tasks keep its seed."""
-        from threading import RLock
-
-        self._send_lock = self._send_lock or RLock()
+        """Prepare for a thread that outlives this task, by letting later tasks keep its seed."""
+        self._keeps_seed = True
 
     def send(self, text: str) -> None:
-        if self._send_lock is None:
-            streams.write(self._writer, text.encode())
-            return
         with self._send_lock:
             streams.write(self._writer, text.encode())
 

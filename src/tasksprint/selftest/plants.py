@@ -5,6 +5,7 @@ from tasksprint.selftest.planted_bugs import (  # noqa: F401  # Importing these 
     actors,
     agreement,
     calls,
+    channels,
     clients,
     cluster,
     disks,

@@ -84,12 +84,14 @@ class GetLog(WireMessage, tag="get_log", frozen=True, gc=False):
     - "reports": the values that a running job's calls have reported (`wire.call_reports`).
     - "recent": the activity of the nodes of all jobs since `offset`, which is then a Unix time in milliseconds
       (`client.logs.recent_activity`).
+    - "letters" and "answers": the client writes `files`. For the first, it then waits for letters (`wire.letters`).
     """
 
     request: int
     job_id: Text
     offset: Count
     what: Text = ""
+    files: tuple[tuple[Text, bytes | None], ...] = ()  # A name with its content, or with None to remove that file.
 
 
 class Offer(WireMessage, tag="offer", frozen=True, gc=False):

@@ -172,6 +172,7 @@ class Checkpoint(Struct):
 class Log(Struct, tag_field="type", tag="log"):
     text: str
     task: int | None = None
+    has_letter: bool = False  # Whether an Executor's call has just written a letter (see `wire.letters`).
 
 
 class _Done(Struct, tag_field="type", tag="done"):

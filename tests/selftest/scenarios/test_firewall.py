@@ -1,41 +1,25 @@
-"""Runs whole clusters with their usual faults and checkers, while no client accepts connections."""
-
-import asyncio
+"""Runs whole clusters with their usual faults and checkers, while most clients accept no connections."""
 
 import pytest
+from tests.selftest.seeds import run_until
 
-from tasksprint.selftest.scenarios.checked_cluster import CheckedCluster
-from tasksprint.sim.runtime.world import Violation, World
-from tasksprint.transport import dialer
-
-
-class RelayingCluster(CheckedCluster):
-    uses_relays = True
+from tasksprint.selftest.campaign import run_seed
+from tasksprint.selftest.faults.firewall import FIREWALL
+from tasksprint.selftest.scenarios.busy_cluster import BusyCluster
+from tasksprint.transport.routes import Routes
 
 
-@pytest.fixture
-def firewall(monkeypatch):
-    """Drop connections to clients. Return the list of their hosts."""
-    connect, dropped = dialer._connect, []
+def behind_a_firewall(world):
+    world.about = (FIREWALL,)
+    return BusyCluster(world)
 
-    async def filtered(link, host, port):
-        if not host.startswith("coordinator"):
-            dropped.append(host)
-            await asyncio.Event().wait()
-        await connect(link, host, port)
 
-    monkeypatch.setattr(dialer, "_connect", filtered)
-    return dropped
+@pytest.mark.integration
+def test_jobs_end_although_their_relays_break():
+    assert run_until(behind_a_firewall, "relay broken")["connection relayed"]
 
 
 @pytest.mark.slow
-def test_jobs_end_although_all_data_must_be_relayed(firewall):
-    for seed in range(1, 5):
-        RelayingCluster(World(seed)).run()
-    assert firewall
-
-
-@pytest.mark.slow
-def test_the_jobs_need_the_relay(firewall):
-    with pytest.raises(Violation):
-        CheckedCluster(World(1)).run()
+def test_the_jobs_need_the_relay(monkeypatch):
+    monkeypatch.setattr(Routes, "entry_to", lambda *_: "")
+    assert not all(run_seed(seed, build=behind_a_firewall).ok for seed in range(5))

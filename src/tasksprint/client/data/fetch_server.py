@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 from msgspec.structs import replace
@@ -13,6 +14,7 @@ from tasksprint.client.core.records import AttemptRecord
 from tasksprint.client.data.caller_uploads import CallerUploads
 from tasksprint.client.data.followers import Follower
 from tasksprint.client.data.integrity import IntegrityChecker
+from tasksprint.client.data.letter_server import LetterServer
 from tasksprint.client.data.output_store import KEPT, OutputStore
 from tasksprint.client.data.permits import PresentedPermits
 from tasksprint.client.logs import recent_activity
@@ -21,6 +23,7 @@ from tasksprint.codec import digest
 from tasksprint.names import is_id
 from tasksprint.transfer.serve import Outgoing
 from tasksprint.transport import Handlers, Identity, Link
+from tasksprint.wire import letters
 from tasksprint.wire import messages as wire
 from tasksprint.wire.credentials import CLIENT, COORDINATOR, SUBMITTER, VIEWER
 from tasksprint.wire.results import Piece, Result, piece_digest
@@ -43,6 +46,7 @@ class FetchServerOwner(Protocol):
 
     def now_ms(self) -> int: ...
     def soon(self) -> None: ...
+    def job_folder(self, job_id: str) -> Path: ...
 
 
 class FetchServer:
@@ -54,6 +58,7 @@ class FetchServer:
         # The permits (proofs that a client may read a job's results) that each peer presented, by connection number.
         self._permits: dict[int, PresentedPermits] = {}
         self._followers: dict[Link, Follower] = {}
+        self.letters = LetterServer(owner.job_folder, self._send_log)
         self._next_link = 0
         self.handlers = Handlers(
             on_up=self._up, on_messages=self._messages, on_closed=self._closed, on_drain=self._drained,
@@ -70,6 +75,7 @@ class FetchServer:
         self._outgoing.pop(link.data).close()
         del self._permits[link.data]
         self._followers.pop(link, None)
+        self.letters.forget(link.data)
         self._owner.uploads.closed(link, reason)
         self._owner.core.fetch_stopped(link.data, None)
 
@@ -97,6 +103,8 @@ class FetchServer:
                     self._outgoing[link.data].shares_files = message.wanted and link.near
                 case wire.Ping():
                     link.send(wire.encode(wire.Pong()))
+                case wire.GetLog(what=letters.COLLECT | letters.DELIVER) if is_id(message.job_id):
+                    self.letters.requested(link.data, message)
                 case wire.GetLog():
                     self._log(link, message)
                 case wire.Offer():
@@ -242,8 +250,10 @@ class FetchServer:
             data = recent_activity.encode(answer)
         elif is_id(message.job_id):
             data = logs.read(message.job_id, message.what, message.offset)
-        piece = Piece(len(data), piece_digest(data), False, data)
-        self._outgoing[link.data].send(message.request, digest(b"log"), piece)
+        self._send_log(link.data, message.request, data)
+
+    def _send_log(self, link: int, request: int, data: bytes) -> None:
+        self._outgoing[link].send(request, digest(b"log"), Piece(len(data), piece_digest(data), False, data))
 
     def serve(self, effect: effects.Serve) -> None:
         outgoing, integrity = self._outgoing.get(effect.link), self._owner.integrity

@@ -63,6 +63,7 @@ class Letters:
         self._records: dict[tuple[int, int], _Record] = {}
         self._answered: deque[_Record] = deque()
         self._answered_bytes = 0
+        self.kills = 0  # The number of calls that were killed to break a cycle.
         self._waits: dict[_Record, tuple[ActorChain, SentStep]] = {}  # The calls that a step of an actor waits for.
 
     def receive(self, letter: Letter, reply: Reply) -> Exception | None:
@@ -176,6 +177,7 @@ class Letters:
         path = " waits for ".join([step.calls[0].name if step.calls else str(chain), *names])
         text = f"{path}, but an actor runs one call at a time: do not wait for one of these futures"
         self._answer(record, True, CallFailed(f"actors wait for each other in a cycle: {text}"))
+        self.kills += 1
         self._residents.kill(call)  # This reaches the log before the answer is sent, so the call has no effect.
         return True
 

@@ -1,13 +1,17 @@
 """Collects the letters that running calls leave on their clients, and delivers the answers.
 
 `worker.actors.mailbox` is the other side. The script does not know where a call runs, so once a handle has been
-pickled, every client has one task that waits for letters, and at most one that delivers answers.
+pickled, it keeps one request for letters open at every client, and sends at most one with answers.
+
+A task on that client takes the place of a request if the client runs release 0.4 or cannot be reached, if the files are
+large, or if the exchange must come after everything that is in the log.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import pickle
 import secrets
 from collections import defaultdict
@@ -19,18 +23,23 @@ import msgspec
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.held_outcome import decoded, encoded_piece
 from tasksprint.executor.actors.letters import Address, Letters
-from tasksprint.executor.actors.remote import GRACE, Letter
+from tasksprint.executor.actors.remote import GRACE, WAITING, Letter
 from tasksprint.executor.actors.resident import Services
 from tasksprint.executor.runtime.task_builder import INPUT
 from tasksprint.submitter.caller_job import End
 from tasksprint.submitter.errors import ClusterError
+from tasksprint.transfer.fetch import Fetcher, FetchFailed
 from tasksprint.view.operations import StartTask
 from tasksprint.view.vocabulary import MAIL
+from tasksprint.wire import letters as wire
+from tasksprint.wire.messages import GetLog
 from tasksprint.worker.actors import mailbox, steps
 from tasksprint.worker.pickling import blobs
 from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 RETRY_S = 0.5  # The pause after a task has failed.
+PATIENCE_S = 1.0  # A request counts as failed if its reply is this late.
+INDIRECT_S = 10.0  # How long tasks take the place of requests after one has failed.
 Files = dict[str, bytes | None]
 
 
@@ -38,10 +47,12 @@ def _may_have_calls(row: dict[str, Any]) -> bool:
     return not row.get("draining") or bool(row["draining"]["tasks"])
 
 
-class _Outbox:
-    """The answers that one client has yet to get, by file name."""
+class _Route:
+    """The way to one client, and the answers that it has yet to get."""
 
     def __init__(self) -> None:
+        self.address = ""
+        self.direct_from_s = 0.0  # Until then, tasks take the place of requests.
         self.files: Files = {}
         self.is_filled = asyncio.Event()
 
@@ -57,7 +68,8 @@ class PostOffice:
         self._residents, self._job = residents, residents.job
         self._letters = Letters(residents)
         self._keys: dict[object, str] = {}  # Under the lock: the key of each registered actor or pool.
-        self._outboxes: defaultdict[str, _Outbox] = defaultdict(_Outbox)
+        self._routes: defaultdict[str, _Route] = defaultdict(_Route)
+        self._fetcher: Fetcher
 
     def register(self, address: Address) -> str:
         """Accept calls of an actor from now on, and return the key by which its pickled handles refer to it."""
@@ -88,43 +100,68 @@ class PostOffice:
 
     async def _follow_clients(self) -> None:
         job, serving = self._job, dict[str, list[asyncio.Task[None]]]()
-        while True:
-            with contextlib.suppress(ClusterError):  # Connection errors are reported through the futures.
-                rows = await job.clients.get(fresh=not serving)
-                able = [client for client, row in rows.items() if _may_have_calls(row)]
-                for client in [each for each in serving if each not in able]:
-                    for task in serving.pop(client):
-                        task.cancel()
-                for client in [each for each in able if each not in serving]:
-                    serving[client] = [
-                        job.thread.in_background(work(client)) for work in (self._collect, self._deliver)
-                    ]
-            await asyncio.sleep(job.clients.interval_s if serving else RETRY_S / 10)
+        with contextlib.closing(Fetcher(job.cluster.result().connection.identity)) as self._fetcher:
+            while True:
+                with contextlib.suppress(ClusterError):  # Connection errors are reported through the futures.
+                    rows = await job.clients.get(fresh=not serving)
+                    able = [client for client, row in rows.items() if _may_have_calls(row)]
+                    for client in [each for each in serving if each not in able]:
+                        for task in serving.pop(client):
+                            task.cancel()
+                    for client in able:
+                        self._routes[client].address = rows[client]["address"]
+                        if client not in serving:
+                            works = (self._collect(client), self._deliver(client))
+                            serving[client] = list(map(job.thread.in_background, works))
+                await asyncio.sleep(job.clients.interval_s if serving else RETRY_S / 10)
 
     async def _collect(self, client: str) -> None:
-        receipts: Files = {GRACE: str(self._job.settings.grace_s).encode()}
+        route, receipts, shown_s = self._routes[client], Files(), -math.inf
         while True:
-            if (letters := await self._run(client, receipts, collects=True)) is None:
+            if (now_s := asyncio.get_running_loop().time()) >= shown_s + mailbox.COLLECT_S:
+                shown_s = now_s
+                receipts |= {GRACE: str(self._job.settings.grace_s).encode(), mailbox.PRESENCE: secrets.token_bytes(8)}
+            found = await self._ask(route, receipts, wire.COLLECT)
+            # The search for a cycle must know of every step that has ended before its sender began to wait.
+            if found is None or any(letter.kind == WAITING for letter in found.values()):
+                found = await self._run(client, receipts, collects=True)
+            if found is None:
                 continue
             receipts = {}
-            for name, data in letters.items():
-                reply = partial(self._outboxes[client].add, name + mailbox.ANSWER)
-                if (refusal := self._letters.receive(Letter(*pickle.loads(data)), reply)) is not None:
+            for name, letter in found.items():
+                if (refusal := self._letters.receive(letter, partial(route.add, name + mailbox.ANSWER))) is not None:
                     receipts[name + mailbox.REFUSAL] = pickle.dumps(refusal)
                 receipts[name + mailbox.LETTER] = None
 
     async def _deliver(self, client: str) -> None:
-        outbox = self._outboxes[client]
+        route, logged_kills = self._routes[client], 0
         while True:
-            while not outbox.files:
-                outbox.is_filled.clear()
-                await outbox.is_filled.wait()
-            files = dict(outbox.files)
-            if await self._run(client, files, collects=False) is not None:
+            while not route.files:
+                route.is_filled.clear()
+                await route.is_filled.wait()
+            files, kills = dict(route.files), self._letters.kills
+            is_done = kills == logged_kills and await self._ask(route, files, wire.DELIVER) is not None
+            if is_done or await self._run(client, files, collects=False) is not None:
+                logged_kills = kills
                 for name in files:
-                    del outbox.files[name]
+                    del route.files[name]
 
-    async def _run(self, client: str, files: Files, *, collects: bool) -> dict[str, bytes] | None:
+    async def _ask(self, route: _Route, files: Files, what: str) -> dict[str, Letter] | None:
+        """Send one request to the client, and return the letters that it has found, or None if a task must do that."""
+        clock, size = asyncio.get_running_loop().time, sum(len(name) + len(it or b"") for name, it in files.items())
+        if not route.address or clock() < route.direct_from_s or size > wire.DIRECT_BYTES:
+            return None
+        make = partial(GetLog, job_id=self._job.calls.job_id, offset=wire.NO_OUTPUT, what=what, files=(*files.items(),))
+        try:
+            async with asyncio.timeout(PATIENCE_S + (wire.HOLD_S if what == wire.COLLECT else 0)):
+                piece = await self._fetcher.get(route.address, make)
+            found = wire.decode(piece.value or b"")
+        except (FetchFailed, TimeoutError, msgspec.DecodeError):
+            route.direct_from_s = clock() + INDIRECT_S
+            return None
+        return None if found.has_larger else _opened(found.letters)
+
+    async def _run(self, client: str, files: Files, *, collects: bool) -> dict[str, Letter] | None:
         """Run one task on the client, and return the letters that it has found, or None if it has failed."""
         calls, ends, tasks = self._job.calls, asyncio.Queue[End](), list[int]()
         try:
@@ -161,10 +198,13 @@ class PostOffice:
         finally:
             path.unlink()
 
-    async def _letters_of(self, end: End) -> dict[str, bytes]:
+    async def _letters_of(self, end: End) -> dict[str, Letter]:
         if "value" in end.values:
             encoded: Any = end.values["value"][1:-1].decode()
         else:
             encoded = encoded_piece(await self._job.calls.results.read_only_piece(end, "value", MAP_BYTES))
-        letters: dict[str, bytes] = decoded(encoded)[1]
-        return letters
+        return _opened(decoded(encoded)[1])
+
+
+def _opened(files: dict[str, bytes]) -> dict[str, Letter]:
+    return {name: Letter(*pickle.loads(data)) for name, data in files.items()}

@@ -30,7 +30,7 @@ from tasksprint.worker.pickling import by_value, given, unpickling
 SILENCE_S = 60.0
 GRACE = "grace_s"  # The file in which the script leaves that option among the letters. Release 0.4 left none.
 WAITING_S = 0.5  # A call that has waited this long for an answer tells the script, which looks for a cycle.
-NO_SCRIPT = "the script that passed this actor's handle has exited, or cannot start tasks on this machine"
+NO_SCRIPT = "the script that passed this actor's handle has exited, or cannot reach this machine"
 CALL, END, WAITING = "call", "end", "waiting"
 
 # In a script: the handles that have been pickled, and for each a stand-in that lives as long as its Executor.
@@ -169,6 +169,7 @@ def _next_place() -> tuple[int, int]:
 def _post(letter: Letter) -> Path:
     path = mailbox.folder_of(given.work) / f"{os.urandom(12).hex()}{mailbox.LETTER}"
     mailbox.write(path, pickle.dumps(tuple(letter)))
+    given.work.send('{"type":"log","text":"","has_letter":true}\n')
     return path
 
 

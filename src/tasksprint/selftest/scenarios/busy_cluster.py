@@ -19,7 +19,7 @@ from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
 FAULTS_US = 6 * SECOND_US  # The maximum duration of the fault phase.
 FEATURES = {  # For each fault or feature, the probability in thousandths that a run is forced to include it.
     "programs": 300, "keeping": 200, "roles": 100, "callers": 150, "nodes crash": 100, "client pause": 100,
-    "result damaged": 200, "crash within an answer": 100, "cut off when early": 100,
+    "result damaged": 200, "crash within an answer": 100, "cut off when early": 100, "firewall": 100,
 }  # fmt: skip
 # The test schedulers that this scenario can run. `heavy` and `extreme` are left out because they transfer megabytes,
 # and `listener` because it needs a process that sends it messages.

@@ -20,10 +20,12 @@ from tasksprint.selftest import plant_registry
 from tasksprint.selftest.checkers.all_of_clusters import cluster_checkers
 from tasksprint.selftest.checkers.digests import DigestChecker
 from tasksprint.selftest.checkers.leftovers import leftovers
+from tasksprint.selftest.checkers.relays import RelayChecker
 from tasksprint.selftest.faults.client_disk_full import FullDisks
 from tasksprint.selftest.faults.coordinator_changes import CoordinatorChanges
 from tasksprint.selftest.faults.coordinator_disk_errors import DiskErrors
 from tasksprint.selftest.faults.drains import Drains
+from tasksprint.selftest.faults.firewall import FIREWALL, Firewall
 from tasksprint.selftest.faults.poison_operations import PoisonOperations, applied
 from tasksprint.selftest.faults.small_limits import shrink_cluster
 from tasksprint.selftest.observers.failure_report import describe
@@ -74,6 +76,7 @@ class CheckedCluster(SimulatedCluster):
     def __init__(self, world: World):
         self.digests = DigestChecker()
         super().__init__(world)
+        self.uses_relays = FIREWALL in world.about
         self.is_equipped = False  # Whether the clients have GPUs, labels and a memory limit.
         self.programs = ScriptedPrograms()
         self.submitters: list[SimulatedSubmitter] = []
@@ -187,6 +190,9 @@ class CheckedCluster(SimulatedCluster):
         self.poison_operations.enter(patch)
         self.full_disks.enter(folder, patch)
         inject_into_client_core(self.behaviour, patch)
+        if self.uses_relays:
+            Firewall(self).enter(patch)
+            RelayChecker(self.world).enter(patch)
 
     def _hosts(self) -> list[Host]:
         return [*self.visitors, *self.callers, *self.senders, *self.submitters, *super()._hosts()]

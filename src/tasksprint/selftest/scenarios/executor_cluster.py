@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
+from tasksprint.client.data.letter_server import LetterServer
 from tasksprint.limits import RETURN_MS
 from tasksprint.selftest.checkers.saved_actors import SavedActorChecker
 from tasksprint.selftest.executor_programs import generator
+from tasksprint.selftest.faults.firewall import FIREWALL, running_host
 from tasksprint.selftest.scenarios.checked_cluster import CheckedCluster
 from tasksprint.sim.executors.script_host import ScriptHost
 from tasksprint.sim.observers.checker import Checker
@@ -27,14 +32,37 @@ class ExecutorCluster(ScriptCluster, CheckedCluster):
         self.preloaded = generator.modules_for(self._kinds)
         self._may_kill_script = generator.NAMED in self._kinds
         self._has_rebooted = False
+        if not world.about and world.seed % 8 == 3:
+            world.about = (FIREWALL,)
         super().__init__(world)
         self.disk_errors.per_mille = 30
 
     def _prepare(self, patch: Patch) -> None:
         super()._prepare(patch)
-        if not {"actors", generator.NAMED}.isdisjoint(self._kinds):
+        if not {"actors", "handles", generator.NAMED}.isdisjoint(self._kinds):
             # The arguments of a step that saves an actor change later, which is allowed only below this limit.
             patch.set(task_pages, "LARGE_BYTES", vars(saved_states)["LARGE_BYTES"])
+        if self.world.has("letters cut", self.world.seed % 2 == 1):
+            patch.wrap(LetterServer, "requested", self._cutting)
+
+    def _cutting(self, requested: Callable[..., None]) -> Callable[..., None]:
+        """Wrap a client's handler of a request for letters, so that the script sometimes loses that client."""
+        world = self.world
+
+        def cut(client: str) -> None:
+            world.counters.hit("letters cut")
+            if world.chance(500):
+                self.network.break_connections_of(client, MS_US)
+            else:
+                pairs = [(client, self.script.name), (self.script.name, client)]
+                self.faults.cut_for(pairs, world.between(10, 20_000) * MS_US)
+
+        def handle(*arguments: Any) -> None:
+            requested(*arguments)
+            if world.chance(50):
+                world.after(world.between(0, 2 * MS_US), world.injector.inject, "letters cut", cut, running_host())
+
+        return handle
 
     def _checkers(self) -> list[Checker]:
         return [*super()._checkers(), SavedActorChecker(self._holders)]

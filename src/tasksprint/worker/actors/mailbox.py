@@ -1,9 +1,10 @@
 """Carries *letters* from running calls to their script, and the script's answers back, for calls of actors.
 
-A node has no connection to the script. So a call leaves its letter in the job's directory on its client, where a task
-that needs no slot waits for letters and returns them as its result. The script's next such task removes the letters
-that it has accepted, and another writes the answers. `executor.actors.post_office` starts these tasks. Each of them can
-be repeated or lost without harm.
+A call leaves its letter in the job's directory, and tells its client. The script keeps a request open at each client,
+which the client answers with the letters (`client.data.letter_server`). The script's next request removes those that it
+has accepted, and another writes the answers. Each request can be repeated or lost without harm.
+
+A task without a slot can do the same, with `serve`. `executor.actors.post_office` says when the script uses one.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ COLLECTED_BYTES = 64 << 20  # A task takes no further letter once it has this mu
 PAUSE_MIN_S, PAUSE_MAX_S = 0.0005, 0.02
 PAUSE_SHARE = 0.1  # A pause is this share of the time waited so far, so that it delays nobody by much.
 LETTER, ANSWER, REFUSAL, PRESENCE = ".letter", ".answer", ".refusal", "collected"
+FOLDERS = ("tasks", "mail")  # The path of the letters within the job's directory.
 _T = TypeVar("_T")
 
 # The seed of the running call and its number of letters, if several calls run in this process at the same time.
@@ -31,7 +33,7 @@ overlapping_sender: ContextVar[list[int] | None] = ContextVar("overlapping_sende
 
 
 def folder_of(work: TaskContext) -> Path:
-    folder = Path(work.job_folder, "tasks", "mail")
+    folder = Path(work.job_folder, *FOLDERS)
     folder.mkdir(parents=True, exist_ok=True)
     return folder
 

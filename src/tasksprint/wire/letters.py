@@ -1,0 +1,26 @@
+"""The format in which a client sends the letters of running calls to their script.
+
+`worker.actors.mailbox` describes the exchange. The reply answers a `GetLog` whose field `what` is COLLECT or DELIVER.
+"""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec import Struct
+
+from tasksprint.limits import CHUNK_BYTES
+
+COLLECT, DELIVER = "letters", "answers"
+HOLD_S = 1.0  # How long a client waits for letters before it replies without any.
+DIRECT_BYTES = CHUNK_BYTES  # The most that one request or reply carries. Larger files travel in a task.
+# A client of release 0.4 takes the request for one about the nodes' output, and finds nothing at this offset.
+NO_OUTPUT = 1 << 40
+
+
+class FoundLetters(Struct, array_like=True, gc=False):
+    letters: dict[str, bytes]  # By file name, without its suffix.
+    has_larger: bool = False  # Whether the client holds a letter that exceeds DIRECT_BYTES.
+
+
+encode = msgspec.msgpack.Encoder().encode
+decode = msgspec.msgpack.Decoder(FoundLetters).decode
