@@ -7,6 +7,7 @@ examines its records with `caplog`, or belongs to the tier `faults` or to the si
 import logging
 import re
 import subprocess
+import threading
 
 import pytest
 from tests.tiers import TESTS, tier_of
@@ -30,10 +31,14 @@ class Listener(logging.Handler):
         super().__init__(logging.WARNING)
         self.heard = []
         self.disturbed = None  # The latest module in which a test was allowed to cause warnings.
+        self.disturbed_threads = set()  # Those that outlived such a test. A shared Executor may report its fault late.
 
     def emit(self, record):
-        if record.name.startswith(("tasksprint", "concurrent.futures")):
+        if record.name.startswith(("tasksprint", "concurrent.futures")) and not self.is_excused():
             self.heard.append(f"{record.name}: {record.getMessage()}")
+
+    def is_excused(self):
+        return threading.current_thread() in self.disturbed_threads
 
     def read(self, output):
         self.heard += PRINTED.findall(output.decode(errors="replace") if isinstance(output, bytes) else output or "")
@@ -63,7 +68,11 @@ def pytest_configure(config):
 def pytest_runtest_call(item):
     listener.heard = []
     if listener.may_warn(item):
-        return (yield)
+        try:
+            return (yield)
+        finally:
+            if item.path == listener.disturbed:
+                listener.disturbed_threads = set(threading.enumerate()) - {threading.current_thread()}
     communicate = subprocess.Popen.communicate
 
     def listening(process, *args, **kwargs):

@@ -83,6 +83,7 @@ def test_the_scripts_value_does_not_depend_on_the_clients_file(cluster):
         assert value.sum() == 5 * SIZE
 
 
+@pytest.mark.warns
 def test_an_actor_does_not_depend_on_the_file_of_its_argument(cluster):
     numpy = pytest.importorskip("numpy")
 

@@ -1,5 +1,6 @@
 """What the commands and a notebook show of a local Executor: its progress, and the numbers of its calls."""
 
+import contextlib
 import itertools
 import json
 import os
@@ -7,6 +8,7 @@ import stat
 import subprocess
 import sys
 import time
+import urllib.request
 
 import pytest
 from tests.cli.by_hand import TASKSPRINT
@@ -165,3 +167,22 @@ with announced("mine", ["127.0.0.1:1"], "secret"):
         script.kill()
         script.wait()
         assert own_clusters() == [] and not list(tmp_path.glob("running/*/*"))
+
+
+def test_the_dashboard_says_that_the_script_has_ended_and_stops_quietly(tmp_path, monkeypatch):
+    pytest.importorskip("uvicorn")
+    monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path))
+    with Cluster.local(slots=1):
+        words = [*TASKSPRINT, "dashboard", "--listen", "127.0.0.1:0"]
+        dashboard = subprocess.Popen(words, stderr=subprocess.PIPE, text=True)
+        address = dashboard.stderr.readline().strip()
+
+    def state():
+        with contextlib.suppress(OSError), urllib.request.urlopen(f"{address}state") as response:
+            return json.load(response)
+
+    try:
+        assert f"(process {os.getpid()}) has ended" in wait_until(state)["trouble"]
+    finally:
+        dashboard.terminate()
+        assert dashboard.communicate()[1] == ""

@@ -26,11 +26,11 @@ def script():
 @pytest.mark.parametrize(
     ("cause", "state", "because"),
     [
-        (LEFT, None, "the client on a was stopped"),
+        (LEFT, None, "the client a on a was stopped"),
         (LEFT, "PREEMPTED", "Slurm job 7_0 was preempted"),
         (LEFT, "", "Slurm job 7_0 has ended"),
         (DIED, "OUT_OF_MEMORY", "Slurm job 7_0 ran out of memory. A call fails if it loses 2 more machines"),
-        (DIED, None, "the client on a died or lost its connection. A call fails"),
+        (DIED, None, "the client a on a died or lost its connection. A call fails"),
         (EXPIRED, "COMPLETED", "an allocation reached its time limit. A call fails if 2 more whole allocations are"),
     ],
 )
@@ -47,9 +47,9 @@ def test_machines_that_end_for_one_cause_share_a_warning(script, caplog):
     script.restart(LEFT, "a", "a", "b", "c")
     script.restart(LEFT, "c")  # The client has come back in another job.
     assert caplog.messages == [
-        "call 1 and 2 other calls restart, because Slurm job 7_0 was preempted, like 1 other",
+        "call 1 and up to 2 other calls restart, because Slurm job 7_0 was preempted, like 1 other",
         "call 4 restarts, because Slurm job 7_2 was cancelled",
-        "call 1 restarts, because the client on c was stopped",
+        "call 1 restarts, because the client c on c was stopped",
     ]
 
 

@@ -28,7 +28,7 @@ with Cluster.slurm(max=1, slots=2, {options}) as cluster, Executor(cluster) as e
     print(list(ex.map(train, [1, 2])))
 """
 WAITING = r"(tasksprint: waiting for Slurm job \d+_0, which is (pending|running)[^\n]*\n)?"
-WARNING = r"\S*scan.py:11: warning: call \d \(train\) and 1 other call restart, because "
+WARNING = r"\S*scan.py:11: warning: call \d \(train\) and up to 1 other call restart, because "
 
 
 @pytest.fixture(scope="module")

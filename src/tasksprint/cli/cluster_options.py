@@ -21,7 +21,7 @@ from tasksprint.cli.shared_options import (
     timeout_option,
 )
 from tasksprint.submitter.login import read_login
-from tasksprint.submitter.own_clusters import own_clusters
+from tasksprint.submitter.own_clusters import OwnCluster, own_clusters
 
 if TYPE_CHECKING:
     from tasksprint.submitter.connection import ClusterConnection
@@ -38,6 +38,14 @@ class ClusterOptions:
     name: str
     secret_file: Path
     timeout_s: float
+    own: OwnCluster | None = None
+
+    def why_ended(self) -> str:
+        """Return a message if the cluster belonged to a program that has ended, and "" otherwise."""
+        if self.own is None or self.own in own_clusters():
+            return ""
+        whose = f"{self.own.program} (process {self.own.pid})"
+        return f"the cluster of {whose} has ended; run this command again to see another one"
 
     def run(self, work: Callable[[ClusterConnection], Awaitable[_Result]]) -> _Result:
         """Connect to the cluster, run a coroutine function with the connection, and return its result."""
@@ -58,7 +66,7 @@ class ClusterOptions:
         except ClusterUnavailable as error:
             from tasksprint.deploy.deployment import restart_hint
 
-            raise Failure(f"{error}{restart_hint(self.name)}") from None
+            raise Failure(self.why_ended() or f"{error}{restart_hint(self.name)}") from None
 
 
 async def job_id_of(connection: ClusterConnection, argument: str) -> str:
@@ -85,7 +93,7 @@ def selected(
     matching = [each for each in running if each.cluster == name] if is_named or read_login() else running
     if len(matching) == 1:
         (own,) = matching
-        return ClusterOptions(",".join(own.coordinators), own.cluster, Path(own.secret_file), timeout_s)
+        return ClusterOptions(",".join(own.coordinators), own.cluster, Path(own.secret_file), timeout_s, own)
     if matching or (running and read_login() is None):
         lines = "".join(f"\n  --cluster {each.cluster}   {each.program}, process {each.pid}" for each in running)
         problem = "several of your programs are running" if matching else f"no program of yours has the cluster {name}"

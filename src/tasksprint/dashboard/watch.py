@@ -6,6 +6,7 @@ import asyncio
 import json
 import time
 from collections import deque
+from collections.abc import Callable
 from typing import Any
 
 from tasksprint.api.jobs.lookup import is_internal
@@ -41,6 +42,7 @@ class ClusterWatcher:
 
     def __init__(self, connection: ClusterConnection, machines: ActivityMonitor | None = None) -> None:
         self._connection = connection
+        self.why_ended: Callable[[], str] = lambda: ""  # Returns a reason to stop waiting for the cluster, if any.
         self._lock = asyncio.Lock()
         self._query_lock = asyncio.Lock()  # The connection handles one query at a time.
         # The cached answers. Each query maps to (the time of its answer, the answer).
@@ -64,12 +66,22 @@ class ClusterWatcher:
         async with self._lock:
             if time.monotonic() - self._refreshed_s >= FRESH_S:
                 try:
-                    self._state = {**await self._refresh(), "trouble": ""}
+                    self._state = {**await self._refresh_unless_ended(), "trouble": ""}
                 except ClusterError as error:
                     self._state = {**self._state, "coordinators": await self._coordinators(), "trouble": str(error)}
                 self._encoded = json.dumps(self._state).encode()
                 self._refreshed_s = time.monotonic()
             return self._state
+
+    async def _refresh_unless_ended(self) -> State:
+        refresh = asyncio.create_task(self._refresh())
+        try:
+            while not (await asyncio.wait([refresh], timeout=FRESH_S))[0]:
+                if reason := self.why_ended():
+                    raise ClusterError(reason)
+            return refresh.result()
+        finally:
+            refresh.cancel()
 
     async def state_within(self, seconds: float) -> State:
         """Return the state as `state` does, but report trouble if the leader has not answered within `seconds`."""

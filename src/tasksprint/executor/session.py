@@ -186,7 +186,7 @@ class Session:
                 self.open_calls.numbers, self.data.numbers = itertools.count(first), itertools.count(first)
                 self.residents.find_earlier()
             self.named.adopt_running()
-            job.calls.on_restart = runner.on_restart
+            job.calls.restart_listeners += runner.on_restart, self.residents.on_restart
             kind = {"is_local": job.is_local, "is_own": job.settings.on_own_cluster}
             stalls = report_stalls(job, StallWarnings(runner.by_task, runner.fail_same_options, self._break, **kind))
             self._shutdown_task = asyncio.create_task(self._shut_down())

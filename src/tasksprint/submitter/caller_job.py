@@ -76,7 +76,7 @@ class CallerJob:
         self._session = secrets.randbits(52)
         self._batches = Batches()
         self._ends: list[End] = []
-        self.on_restart: Callable[[Restart], None] = lambda restart: None  # Called before `ends` has the task's end.
+        self.restart_listeners: list[Callable[[Restart], None]] = []  # Called before `ends` has the task's end.
         self._restarts_index = 0  # The log entry of the latest restart.
         self._changed = asyncio.Event()  # Set when the leader reports progress or the job ends.
         self._over = ""  # The reason why the job ended or was closed. Empty while it is running.
@@ -362,7 +362,8 @@ class CallerJob:
             self._settled = (self._batches.applied, message.latest)
         for restart in [each for each in message.restarts if each.index > self._restarts_index]:
             self._restarts_index = restart.index
-            self.on_restart(restart)
+            for listener in self.restart_listeners:
+                listener(restart)
         self.has_history |= 0 < message.latest <= message.last_event
         if message.last_event > self._last_received:
             self._last_received = message.last_event

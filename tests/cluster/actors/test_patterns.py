@@ -4,6 +4,7 @@ The pages are those under https://docs.ray.io/en/latest/ray-core/: `actors`, `ac
 """
 
 import gc
+import linecache
 import os
 import threading
 from concurrent.futures import wait
@@ -177,6 +178,8 @@ def test_only_the_exceptions_that_nobody_reads_are_logged(ex, counter, caplog):
     counter.get().result()
     gc.collect()
     logged = sorted(str(record.exc_info[1]) for record in caplog.records if record.exc_info)
+    (record,) = (record for record in caplog.records if record.exc_info and record.exc_info[1].args == ("unread",))
+    assert linecache.getline(record.pathname, record.lineno).strip() == 'counter.run(fail, "unread")'
     assert logged[:2] == ["'unread by a call'", "'unread'"] and len(logged) == 3 and "cannot be pickled" in logged[2]
 
 

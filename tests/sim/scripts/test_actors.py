@@ -1,6 +1,7 @@
 """What happens to actors, pools and handles when their node or machine dies, or is drained."""
 
 import asyncio
+import logging.handlers
 import os
 import time
 
@@ -27,6 +28,19 @@ def test_only_the_interrupted_call_runs_again_after_a_save(simulate, padding):
         assert (interrupted.result(), last.result()) == (13, 113)
 
     assert simulate(script, {"10": crash("10")}, padding=padding) == ["created", "1", "2", "10", "10", "100"]
+
+
+@pytest.mark.parametrize("fault", [crash, kill_nodes])
+def test_the_script_is_told_that_a_call_restarts(simulate, fault):
+    def script(ex):
+        logging.getLogger("tasksprint").addHandler(handler := logging.handlers.BufferingHandler(9))
+        counter = ex.actor(Counter)
+        assert (counter.get().result(), (call := counter.add(10)).result()) == (0, 10)
+        ex.shutdown()
+        (record,) = handler.buffer
+        assert f"{call} restarts, because" in record.getMessage(), record.getMessage()
+
+    simulate(script, {"10": fault("10")})
 
 
 def test_an_unpicklable_object_replays_its_changes_with_their_seeds(simulate):

@@ -33,7 +33,7 @@ def test_a_call_runs_again_when_its_machine_dies(simulate):
         assert ex.submit(lambda: event("started") or 1).result() == 1
         ex.shutdown()
         (record,) = handler.buffer
-        assert "restarts, because the client on" in record.getMessage() and "2 more machines" in record.getMessage()
+        assert "restarts, because the client client" in record.getMessage() and "2 more machines" in record.getMessage()
 
     assert simulate(script, {"started": crash("started")}) == ["started", "started"]
 

@@ -34,8 +34,13 @@ def dashboard(cluster: ClusterOptions, listen: str | None) -> None:
 
     async def work(connection: object) -> None:
         watch = ClusterWatcher(connection)  # type: ignore[arg-type]
+        watch.why_ended = cluster.why_ended
+
+        def stop() -> None:
+            watch.why_ended = lambda: "the dashboard has been stopped"
+
         try:
-            await server.serve(lambda hosts: site(watch, hosts), limit_concurrency=CONNECTIONS_MAX)
+            await server.serve(lambda hosts: site(watch, hosts), stop, limit_concurrency=CONNECTIONS_MAX)
         finally:
             watch.close()
 

@@ -31,6 +31,7 @@ def top(cluster: ClusterOptions, once: bool) -> None:
         from tasksprint.dashboard.watch import FRESH_S, ClusterWatcher
 
         watch = ClusterWatcher(connection)
+        watch.why_ended = cluster.why_ended
         state = await watch.state()
         if state["trouble"]:
             raise Failure(state["trouble"])

@@ -10,6 +10,7 @@ from typing import Any, Protocol
 from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.futures import CallOwner, CallRequest
+from tasksprint.user_warnings import user_line
 from tasksprint.view.vocabulary import calls_label
 from tasksprint.worker.actors import steps
 
@@ -51,7 +52,7 @@ class MethodCall(HeldOutcome):
         request: CallRequest | None,
     ) -> None:
         super().__init__(owner, number, f"{target.definition.kind}.{method}", request)
-        self.target, self.op, self.method = target, op, method
+        self.target, self.op, self.method, self._line = target, op, method, user_line()
         self.lineage, self.weight = (), int(request is not None and op != RESTART)
         self.modules, self.names = self.modules | target.definition.modules, self.names | target.definition.names
 
@@ -63,7 +64,7 @@ class MethodCall(HeldOutcome):
     def log_unless_read(self, error: BaseException) -> None:
         """Log the exception that the future is about to get, if it is dropped or the script exits before it is read."""
         if self.number < 2 * FIRST_NUMBER:  # Otherwise the future that counts is the sender's (see `letters`).
-            self._unread = weakref.finalize(self, log_unread, str(self), error)
+            self._unread = weakref.finalize(self, log_unread, str(self), error, self._line)
 
     def mark_read(self) -> None:
         if self._unread is not None:
@@ -97,8 +98,9 @@ def label_of(calls: Sequence[MethodCall]) -> str:
     return calls_label("actor call", numbers) if numbers else ""
 
 
-def log_unread(call: str, error: BaseException) -> None:
-    _logger.error("%s raised an exception, and its future was never read", call, exc_info=error)
+def log_unread(call: str, error: BaseException, line: tuple[str, int] | None = None) -> None:
+    text = "%s raised an exception, and its future was never read"
+    _logger.error(text, call, exc_info=error, extra={"user_line": line})
 
 
 class Restart(MethodCall):

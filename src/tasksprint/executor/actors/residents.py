@@ -31,6 +31,7 @@ from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.executor.runtime.stored_data import StoredData
 from tasksprint.submitter.caller_job import GRACE_S
 from tasksprint.submitter.errors import ClusterError
+from tasksprint.view import vocabulary
 from tasksprint.view.operations import StartTask
 
 # A new cluster switches to the current rules as soon as all its coordinators are up. An actor waits this long for that.
@@ -167,6 +168,10 @@ class Residents:
         self.job.start(task, partial(resident.on_end, step), resident.tasks.options["prints"], name)
         self._watcher.watch()
         self._flush_releases()
+
+    def on_restart(self, restart: vocabulary.Restart) -> None:
+        for resident, step in ((it, step) for it in self.live for step in it.flight if step.task == restart.task):
+            self.job.restarts.add(step.calls[0] if step.calls else resident, restart, len(step.calls) or 1)
 
     def task_without_slot(self, task: int) -> int:
         return self._data.task_without_slot(task)

@@ -9,7 +9,7 @@ import math
 from collections.abc import Mapping, Sequence
 
 from tasksprint.executor.runtime.thread import SessionThread
-from tasksprint.names import host_of, plain
+from tasksprint.names import host_of, is_loopback, plain
 from tasksprint.submitter.client_list import ClientList
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.units import counted
@@ -18,6 +18,7 @@ from tasksprint.view.vocabulary import DEATH_CAUSES, DIED, EXPIRED, LEFT, TIME_R
 GATHER_S = 1.0  # How long a warning waits for further restarts.
 EVIDENCE_S = 25.0  # How long it waits for an autoscaler to learn from Slurm what has ended a machine.
 REPEAT_S = 300.0  # A cause is reported again only after it has restarted no call for this long.
+ID_CHARS = 6  # The dashboard shows this much of a client's id.
 # What has happened to a job, by Slurm's state for it (https://slurm.schedmd.com/job_state_codes.html).
 SLURM_STATES = {
     "PREEMPTED": "was preempted", "TIMEOUT": "reached its time limit", "OUT_OF_MEMORY": "ran out of memory",
@@ -74,7 +75,8 @@ class RestartWarnings:
             self._used.update(row[3] for row in group)
             if now_s - self._seen_s.get(key, -math.inf) >= REPEAT_S:
                 others, machines = sum(row[1] for row in group) - 1, len({row[2].client for row in group})
-                who = f"{call} and {counted(others, 'other call')} restart" if others else f"{call} restarts"
+                # The leader does not know which of a client's calls have started.
+                who = f"{call} and up to {counted(others, 'other call')} restart" if others else f"{call} restarts"
                 _logger.warning("%s", plain(f"{who}, because {_because(restart, machines, job, key[-1])}"))
             self._seen_s[key] = now_s
 
@@ -96,8 +98,9 @@ def _because(restart: Restart, machines: int, job: str, state: str) -> str:
         text = f"Slurm job {job} {SLURM_STATES.get(state, 'has ended')}{more}"
     else:
         what = "was stopped" if restart.cause == LEFT else "died or lost its connection"
-        text = f"the client on {host_of(restart.address)} {what}{more}"
+        text = f"the client {restart.client[:ID_CHARS]} on {host_of(restart.address)} {what}{more}"
     if restart.cause == LEFT:
         return text
-    guess = "" if state in SLURM_STATES else f": {DEATH_CAUSES}"
+    causes = "the likely cause is a lack of memory" if is_loopback(restart.address) and not job else DEATH_CAUSES
+    guess = "" if state in SLURM_STATES else f": {causes}"
     return f"{text}. A call fails if it loses {counted(restart.left, 'more machine')} in this way{guess}"
