@@ -54,7 +54,9 @@ def test_nested_calls_are_distributed_over_the_cluster(simulate):
             with tasksprint.Executor() as inner:
                 return list(inner.map(lambda seconds: time.sleep(seconds) or machine(), [2] * 4))
 
-        ex.submit(time.sleep, 5).result()  # The first call of an Executor may keep its nested calls to itself.
+        # The first call may keep its nested calls, and so may a client that has seen only short calls of this job.
+        for future in [ex.options(labels=[name]).submit(time.sleep, 5) for name in ("client-1", "client-2")]:
+            future.result()
         first = ex.submit(outer)
         assert ex.submit(set, first).result() == set(first.result()) == {"client-1", "client-2"}, first.result()
 
