@@ -19,9 +19,8 @@ class Dice:
         vars(self).update(state)
         self.roll()
 
-    def seed(self, seed, functions=(random.seed, numpy.random.seed)):
-        for function in functions:
-            function(seed)
+    def seed(self, seed):
+        seed_all(seed)
 
     def roll(self):
         return random.gauss(), numpy.random.normal()

@@ -43,6 +43,25 @@ def test_the_script_is_told_that_a_call_restarts(simulate, fault):
     simulate(script, {"10": fault("10")})
 
 
+def test_a_seed_counts_although_the_script_holds_the_function_that_sets_it(simulate):
+    def script(ex):
+        import random
+
+        import numpy
+
+        class Dice:
+            def __init__(self, functions=(random.seed, numpy.random.seed)):
+                for function in functions:
+                    function(1)
+
+            def roll(self):
+                return random.gauss(), numpy.random.normal()
+
+        assert ex.actor(Dice).roll().result() == Dice().roll()
+
+    simulate(script, {})
+
+
 def test_an_unpicklable_object_replays_its_changes_with_their_seeds(simulate):
     def script(ex):
         counter = ex.actor(Locked)
