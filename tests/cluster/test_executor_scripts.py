@@ -344,12 +344,63 @@ def test_a_guarded_script_is_imported_only_for_what_cannot_be_copied(cluster, tm
     assert (done.stdout, done.stderr) == ("(3, 'RED', False) ((5,), 3) first\nsecond [True, 2, 4] True\n", "")
 
 
-def test_without_a_guard_the_error_names_the_global_and_the_remedy(tmp_path):
+@pytest.mark.parametrize("is_notebook", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_without_a_guard_and_in_a_notebook_the_error_names_the_global_and_the_remedy(tmp_path, is_notebook):
     (library := tmp_path / "site-packages").mkdir()
     (library / "mapper.py").write_text(MAPPER)
     text = "with tasksprint.Executor(1) as ex:\n    for each in (query, render): print(ex.submit(each).exception())"
-    lines = script(tmp_path, DEFINITIONS + text, PYTHONPATH=str(library)).stdout.splitlines()
+    if is_notebook:  # A guard in a cell does not help, because there is no script to import.
+        pytest.importorskip("IPython")
+        cells = [DEFINITIONS, 'if __name__ == "__main__":\n' + textwrap.indent(text, "    ")]
+        text = f"import IPython\nlist(map(IPython.InteractiveShell.instance().run_cell, {cells!r}))"
+    variables = {"PYTHONPATH": str(library), "IPYTHONDIR": str(tmp_path)}
+    lines = script(tmp_path, text if is_notebook else DEFINITIONS + text, **variables).stdout.splitlines()
     assert [re.findall("global '(.*?)'.*in a module", line) for line in lines] == [["TOOLS"], ["page"]]
+
+
+@pytest.mark.warns
+def test_what_methods_change_in_an_imported_global_arrives_or_is_reported(tmp_path):
+    (library := tmp_path / "site-packages").mkdir()
+    (library / "mapper.py").write_text(MAPPER + "    def edit(self, text):\n        self.text = text\n")
+    text = """
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                for value in ("first", "second"):
+                    page.values.update(a=value)
+                    print(ex.submit(render).result())
+                print("no warning so far", file=sys.stderr)
+                page.edit("{a}!")
+                ex.submit(render).result()
+    """
+    done = script(tmp_path, DEFINITIONS + textwrap.dedent(text), PYTHONPATH=str(library))
+    before, after = done.stderr.split("no warning so far")
+    assert (done.stdout, before, after.count("page.edit(), and the change does not reach them")) == (
+        "first\nsecond\n",
+        "",
+        1,
+    )
+
+
+def test_a_remote_cluster_repeats_no_effect_of_an_import_on_the_scripts_machine(cluster, tmp_path):
+    module = f"""
+        import os
+        if os.getenv("IS_SCRIPT"):
+            os.system("printf x >> {tmp_path}/imports")
+        RATE = 1
+        def look(): return RATE
+    """
+    (tmp_path / "counted.py").write_text(textwrap.dedent(module))
+    (tmp_path / "tuning.py").write_text(
+        "import counted\ndef tune(module): module.__dict__.update(RATE=2)\ntune(counted)"
+    )
+    text = """
+        import sys, counted, tasksprint
+        __import__("tuning")
+        with tasksprint.Executor(sys.argv[1]) as ex:
+            print(ex.submit(counted.look).result())
+    """
+    done = script(tmp_path, text, cluster.address, IS_SCRIPT="1", **cluster.variables)
+    assert (done.stdout, done.stderr, (tmp_path / "imports").read_text()) == ("2\n", "", "x")
 
 
 def test_a_mapreduce_job_sees_the_changes_to_a_module(cluster, tmp_path):

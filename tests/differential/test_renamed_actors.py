@@ -47,4 +47,4 @@ def test_names_change_nothing(kind, tmp_path, monkeypatch, caplog):
             os.kill(actor.pid().result(), signal.SIGKILL)
             results.append(getattr(actor, method)(3).result())
         outcomes.append((results, len(caplog.records)))
-    assert outcomes == [([2, 4, 6], 0) if kind == "refilled" else ([1, 2, 3], outcomes[0][1])] * len(NAMES)
+    assert outcomes == [([2, 4, 6], 0) if kind == "refilled" else ([1, 2, 3], int(kind == "dropped"))] * len(NAMES)

@@ -20,6 +20,7 @@ import types
 import uuid
 import zlib
 
+import packaging.version
 import pytest
 
 from tasksprint.worker.pickling import by_value
@@ -109,6 +110,14 @@ def test_a_dropped_cache_lock_or_connection_is_not_lost():
     connection.execute("CREATE TABLE only_in_memory (x)")
     assert lost(Drops(dropped=connection)) == [".dropped"]
     connection.close()
+
+
+@pytest.mark.parametrize("name", ["table", "cache", "_memo"])
+def test_an_attribute_that_the_user_gives_a_librarys_object_is_state_whatever_its_name(name):
+    original = type("Table", (packaging.version.Version,), {})("1")
+    bare = type(original)("1")
+    setattr(original, name, {1: 2})
+    assert lost_state(original, bare) == [f".{name}"]
 
 
 @pytest.mark.parametrize("name", ["table", "cache", "_memo", "lazy", "_hash"])

@@ -16,6 +16,7 @@ HISTORY, SETTINGS, MODEL, TABLE = [], {"rates": [1]}, None, {"rows": []}
 NOTHING, TICKETS = object(), itertools.repeat(1, 100)
 LOCAL, DEPTH = threading.local(), contextvars.ContextVar("depth")
 NEXT_NUMBER = (lambda numbers: lambda: next(numbers))(iter(range(9)))
+GENERATOR_CACHE, GENERATORS = {}, {}
 
 
 class Kind:
@@ -28,8 +29,6 @@ class Kind:
 
 
 class ModuleGlobal(Kind):
-    cause, requested = "real_kinds.HISTORY", "exact"
-
     def __init__(self):
         HISTORY.clear()
 
@@ -38,9 +37,27 @@ class ModuleGlobal(Kind):
         return len(HISTORY)
 
 
-class HeldChangedGlobal(Kind):
-    cause, requested = "real_kinds.TABLE", "exact"
+class GlobalCache(Kind):
+    """Keeps something that cannot be pickled in a global that release 0.4 did not count as state."""
 
+    count = 0
+
+    def change(self):
+        self.count += 1
+        return self.count, next(GENERATOR_CACHE.setdefault("ones", (1 for _ in range(99))))
+
+
+class GlobalGenerator(Kind):
+    cause, requested = "real_kinds.GENERATORS", "warns"
+
+    def __init__(self):
+        GENERATORS.clear()
+
+    def change(self):
+        return next(GENERATORS.setdefault("numbers", (each for each in range(99))))
+
+
+class HeldChangedGlobal(Kind):
     def __init__(self):
         self.table, self.rows = TABLE, TABLE["rows"]
         self.rows.clear()
@@ -51,8 +68,6 @@ class HeldChangedGlobal(Kind):
 
 
 class ClassAttribute(Kind):
-    cause, requested = "the class attribute ClassAttribute.count", "exact"
-
     def __init__(self):
         type(self).count = 0
 
@@ -353,7 +368,7 @@ class Swimmer(Pole):
 ALL = [
     *(ModuleGlobal, ClassAttribute, DefaultArgument, LateThread, HeldGlobal, SetUpAgain, Forgetful),
     *(ThreadLocal, LocalLock, ContextVariable, Sentinels, HeldClosure, ByAddress, LockedArrays),
-    *(HeldChangedGlobal, Truncating),
+    *(HeldChangedGlobal, GlobalCache, GlobalGenerator, Truncating),
     *(Trainer, Recurrent, TensorAndArray, Classifiers, Distributions, Table, Pole, Swimmer),
 ]
 

@@ -284,11 +284,13 @@ def check_output(folder, script, expected):
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_an_actor_is_saved_only_if_its_copy_behaves_like_it(tmp_path):
     check_output(tmp_path, SCRIPT, EXPECTED)
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_restored_data_frames_share_what_they_shared_before(tmp_path):
     pytest.importorskip("pandas")
     check_output(tmp_path, FRAMES, "True\n")

@@ -144,6 +144,7 @@ def check_a_worker_is_not_the_main_process(ex):
         lambda: (multiprocessing.current_process().name, bool(multiprocessing.parent_process()))
     ).result()
     assert name.startswith("TaskSprintProcess-") and has_parent
+    assert (ex.submit(lambda: multiprocessing.get_start_method()).result() == "spawn") == checks.IS_LOCAL
 
 
 def check_a_result_changes_no_class_of_the_caller(ex):
@@ -231,5 +232,6 @@ def check_a_handle_from_put_can_be_a_global(ex):
 if __name__ == "__main__":
     UNSENDABLE = (number for number in range(3))
     decimal.getcontext().prec = 3
+    multiprocessing.set_start_method("spawn")
     numpy.seterr(divide="raise")
     checks.run(checks.executor(initializer=prepare, initargs=(7, numpy.ones(200_000))))

@@ -136,6 +136,9 @@ class Contexts:
             calls.append(("tasksprint.worker.actors.torch_seeding", "seed_each_call", (), {}))
         if preparation.is_on_own_cluster and not self._files:
             calls.append((working_directory.__name__, "enter_shared", (os.getcwd(), os.stat(".").st_ino), {}))
+        method = sys.modules["multiprocessing"].get_start_method(True) if "multiprocessing" in sys.modules else None
+        if is_local and inherits and method not in (None, "fork"):  # Elsewhere, a child could not import the script.
+            calls.append(("multiprocessing", "set_start_method", (method, True), {}))
         if is_local and (measured := coverage_measurement.settings()):
             calls.append((coverage_measurement.__name__, "start", (measured,), {}))
         changes = {

@@ -126,10 +126,12 @@ class ScriptGlobals:
     def _source(self, needed: Checked) -> _Global | None:
         """Return the definition with which a worker can import the script, or None if it must not."""
         doubtful = {name.partition(".")[0] for name, each in needed.items() if each.is_doubtful or each.is_partial}
-        if not doubtful or (described := script_source.describe(doubtful)) is None:
+        if not doubtful or (source := script_source.source()) is None:
             return None
         classes = {name: each.needs_import for name, each in needed.items() if _is_generated(_value_of(name))}
-        return self._entry(SOURCE, replace(plain((*described, classes)), modules=script_source.modules()))
+        return self._entry(
+            SOURCE, replace(plain((source.code, source.changes(doubtful), classes)), modules=source.modules)
+        )
 
     def _entry(self, name: str, made: Pickled) -> _Global:
         """Return the definition of an entry of the table that is not a global."""
@@ -216,12 +218,17 @@ class ScriptGlobals:
         value, known = _value_of(name), self._globals.get(name)
         if known is not None and known.generation not in (0, self._snapshots.generation):
             known = None
-        if known is not None and known.identity == id(value) and not known.lenders:
-            # Assume that an optional global is unchanged, because pickling all of the script's data for each call would
-            # be too slow.
-            if (is_optional and not issubclass(type(value), by_value.NAMED)) or (known.seal and known.seal()):
-                checked[name] = known
-                return known
+        # Assume that an optional global is unchanged, because pickling all of the script's data for each call would be
+        # too slow.
+        is_assumed = is_optional and not issubclass(type(value), by_value.NAMED)
+        if (
+            known
+            and known.identity == id(value)
+            and not known.lenders
+            and (is_assumed or (known.seal and known.seal()))
+        ):
+            checked[name] = known
+            return known
         seal = watches.seal(value, has_changed=bool(known and known.seal))
         self._in_progress.add(name)
         try:

@@ -6,7 +6,6 @@ import marshal
 import sys
 from collections import defaultdict
 from collections.abc import Collection
-from contextlib import suppress
 from functools import lru_cache, reduce
 from inspect import CO_OPTIMIZED
 from itertools import takewhile
@@ -16,50 +15,51 @@ from typing import Any, NamedTuple
 from tasksprint.executor.caller_code.imported_code import code_on_disk, imported_code, read_source
 from tasksprint.executor.caller_code.script_code import module_of, running_frames
 from tasksprint.limits import MIB
-from tasksprint.worker.caller_code.script_import import follow
-from tasksprint.worker.pickling import by_value, bytecode, effects
-from tasksprint.worker.pickling.layout import Step
+from tasksprint.worker.caller_code.script_import import CONTAINERS, follow
+from tasksprint.worker.pickling import by_value, bytecode, effects, layout
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
 
-class _Script(NamedTuple):
+class Source(NamedTuple):
     code: bytes
-    imports: frozenset[str]
+    modules: set[str]  # The user modules that an import of the script needs.
     guarded_lines: set[int]
-    assigned: dict[
-        str, list[list[Step]]
-    ]  # For each global, the routes to which the guarded code or a function assigns.
+    later: dict[str, list[effects.Effect]]  # How the guarded code and the functions may change each global.
+
+    def changes(self, names: Collection[str]) -> dict[str, Any]:
+        """Return the later changes to these globals. Any other that may have been changed gets None."""
+        return {name: _changes(name, found) if name in names else None for name, found in self.later.items()}
 
 
-def describe(names: Collection[str]) -> tuple[bytes, dict[str, Any]] | None:
-    """Return the script's code and the later assignments to the globals that an import would create, or None.
-
-    Assignments are listed only for `names`. A worker never takes a global that has None instead of a list, because it
-    would get an outdated object.
-    """
-    main = sys.modules["__main__"]
-    script = _read(main)
-    if script is None or ((frame := _top_level(main)) and frame.f_lineno not in script.guarded_lines):
-        return None
-    found: dict[str, Any] = dict.fromkeys(script.assigned)
-    for name in sorted(name for name in names if [] not in script.assigned.get(name, [[]])):
-        found[name] = []
-        for route in script.assigned[name]:
-            with suppress(Exception):  # The assignment has not been executed.
-                found[name].append((route, by_value.small_pickle(reduce(follow, route, vars(main)[name]), MIB)))
-        found[name] = found[name] if all(data for _, data in found[name]) else None
-    return script.code, found
+def source() -> Source | None:
+    """Return the script if a worker may import it, which is so while it runs under its guard."""
+    found, frame = _read(main := sys.modules["__main__"]), _top_level(main)
+    return found if found and (frame is None or frame.f_lineno in found.guarded_lines) else None
 
 
 def can_import(name: str) -> bool:
     """Return whether a worker may take this global from an import of the script."""
-    return (described := describe([name])) is not None and described[1].get(name, []) is not None
+    return (found := source()) is not None and found.changes([name]).get(name, ()) is not None
 
 
-def modules() -> set[str]:
-    """Return the user modules that the script imports."""
-    script = _read(sys.modules["__main__"])
-    return {name for name in script.imports if name in sys.modules and may_be_user_module(name)} if script else set()
+def _changes(name: str, found: list[effects.Effect]) -> tuple[list[Any], list[str]] | None:
+    """Return the parts of a global to set, and the methods whose calls cannot be repeated. None prevents the import."""
+    value, parts, methods = vars(sys.modules["__main__"]).get(name), {}, []
+    for action, (_, *steps), *_ in found:
+        is_call = action == effects.DROPS
+        # A method or a computed key stands for the whole container.
+        route = tuple(takewhile(lambda it: it not in (effects.COMPUTED_KEY, effects.RESULT), steps[: -is_call or None]))
+        try:
+            part = reduce(follow, route, value)
+        except Exception:  # The statement has not been executed.
+            continue
+        if data := route and (not is_call or type(part) in CONTAINERS) and by_value.small_pickle(part, MIB):
+            parts[route, is_call] = data
+        elif not is_call:
+            return None
+        elif not (route and issubclass(type(value), type)):  # A library keeps its own records in a generated class.
+            methods.append(name + "".join(map(layout.step_text, steps)))
+    return list(parts.items()), methods
 
 
 def needs_its_body(kind: type) -> bool:
@@ -78,21 +78,18 @@ def _top_level(main: ModuleType) -> FrameType | None:
 
 
 @lru_cache(1)
-def _read(main: ModuleType) -> _Script | None:
+def _read(main: ModuleType) -> Source | None:
     if not (file := vars(main).get("__file__")) or "get_ipython" in vars(main):
         return None
     code = frame.f_code if (frame := _top_level(main)) else imported_code(main, file, read_source(file), None)
-    guarded, assigned, imports = effects.guarded_lines(code), defaultdict(list), set()
-    for each in bytecode.nested(code) if guarded else ():
-        is_function = each.co_flags & CO_OPTIMIZED
-        for action, (name, *route), lines, *_ in effects.of(each, vars(main).get("__package__") or ""):
-            is_later = (is_function and name not in effects.local_variables(each)) or (
-                each is code and lines.start in guarded
-            )
-            if action == effects.ASSIGNS and is_later:  # A computed key stands for its container.
-                assigned[name].append(
-                    list(takewhile(lambda step: step not in (effects.COMPUTED_KEY, effects.RESULT), route))
-                )
-            elif action == effects.IMPORTS and lines.start not in guarded:
-                imports.add(module_of(name))
-    return _Script(marshal.dumps(code), frozenset(imports), guarded, dict(assigned)) if guarded else None
+    guarded, later, modules = effects.guarded_lines(code), defaultdict(list), set()
+    for inner in bytecode.nested(code) if guarded else ():
+        local = effects.local_variables(inner)
+        for each in effects.of(inner, vars(main).get("__package__") or ""):
+            name, is_guarded = each.path[0], each.lines.start in guarded
+            is_later = name not in local if inner.co_flags & CO_OPTIMIZED else is_guarded and inner is code
+            if is_later and (each.action == effects.ASSIGNS or (each.action == effects.DROPS and each.path[1:])):
+                later[name].append(each)
+            elif each.action == effects.IMPORTS and not is_guarded and module_of(name) in sys.modules:
+                modules.add(module_of(name))
+    return Source(marshal.dumps(code), set(filter(may_be_user_module, modules)), guarded, later) if guarded else None

@@ -14,6 +14,7 @@ from typing import Any
 
 from tasksprint.worker.actors import actor_state
 from tasksprint.worker.actors.outside_state import OutsideState, Place
+from tasksprint.worker.pickling import transient
 from tasksprint.worker.pickling.by_value import Call
 from tasksprint.worker.pickling.layout import MISSING
 
@@ -34,7 +35,14 @@ def repeating(place: Place, outside: OutsideState) -> list[Call]:
     return [Call(method, Call(getattr, *place)) for method in methods] if _is_plain(items) else []
 
 
-def dumps(value: Any, changes: Mapping[Place, list[Call]], outside: OutsideState) -> actor_state.State:
+def may_start_empty(place: Place) -> bool:
+    """Return whether a global that cannot be saved is left out, as release 0.4 has promised for these names."""
+    return transient.is_named_like_cache(place.name)
+
+
+def dumps(
+    value: Any, changes: Mapping[Place, list[Call]], outside: OutsideState, limit_bytes: int
+) -> actor_state.State:
     """Pickle the calls and then the object. A new process lacks the parts of a changed global, so they are copied."""
     refilled = {place.route for place, calls in changes.items() if calls and place.get() is outside.original(place)}
     starts = [place.route for place in changes]
@@ -43,7 +51,7 @@ def dumps(value: Any, changes: Mapping[Place, list[Call]], outside: OutsideState
         for key, route in outside.mutable_globals().items()
         if route in refilled or not any(route[: len(start)] == start for start in starts)
     }
-    return actor_state.dumps(Call(getitem, [*changes.values(), value], -1), references, sys.maxsize)
+    return actor_state.dumps(Call(getitem, [*changes.values(), value], -1), references, limit_bytes)
 
 
 def _is_plain(value: Any) -> bool:

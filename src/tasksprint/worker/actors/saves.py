@@ -86,14 +86,13 @@ class Saver:
         places = [place for place in changed if str(place) not in verdict.assigned]
         threads = outside.threads()[verdict.thread_count :]
         loss = verdict.loss or state.loss or (running and f"it has started {running}")
-        if (gaps := _gaps(places, threads, loss)) and not is_requested:
-            raise NotSaveable(self._missing_setup(value, places, threads) or f"{gaps[0]} ({REQUEST_ADVICE})")
-        if places or threads:
-            changes = {place: changed_globals.repeating(place, outside) for place in places}
-            places = [place for place in places if not changes[place]]
-            if missing := self._missing_setup(value, places, threads):
-                raise NotSaveable(missing)
-            state, gaps = changed_globals.dumps(value, changes, outside), _gaps(places, threads, loss)
+        changes = {place: changed_globals.repeating(place, outside) for place in places}
+        places = [place for place in places if not changes[place] and not changed_globals.may_start_empty(place)]
+        gaps, missing = _gaps(places, threads, loss), self._missing_setup(value, places, threads)
+        if missing or (gaps and not is_requested):
+            raise NotSaveable(missing or f"{gaps[0]} ({REQUEST_ADVICE})")
+        if changes:
+            state = changed_globals.dumps(value, changes, outside, limit_bytes)
         doubt, of_torch = "; ".join(gaps) or verdict.doubt, tensors.global_state()
         if _uses_gpus():
             doubt = doubt or "the random generators of the GPUs are not saved"

@@ -22,6 +22,12 @@ from tasksprint.worker.pickling import given, layout, trial_copies
 from tasksprint.worker.pickling.layout import Route
 
 TIMEOUT_S = 60  # The import may wait for something that the first import holds, such as a lock on a file.
+_WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT
+# The starts of the audit events that act outside the process. See "Audit events table" in Python's documentation.
+_CHANGING = (
+    *("os.chmod", "os.exec", "os.fork", "os.kill", "os.link", "os.mkdir", "os.posix_spawn", "os.remove", "os.rename"),
+    *("os.rmdir", "os.symlink", "os.system", "os.truncate", "os.utime", "socket.connect", "socket.send", "subprocess."),
+)
 _PROGRAM = f"import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); import {__name__} as it; it.answer()"
 
 
@@ -54,6 +60,14 @@ def read(
     return {}
 
 
+def _refuse_changes(event: str, arguments: tuple[Any, ...]) -> None:
+    """Keep an import on the script's machine, where no worker would run it, from changing files or using services."""
+    is_written = event == "open" and isinstance(arguments[0], str | bytes | os.PathLike) and arguments[2] & _WRITING
+    is_database = event == "sqlite3.connect" and arguments[0] != ":memory:"
+    if event.startswith(_CHANGING) or is_database or (is_written and arguments[0] != os.devnull):
+        raise PermissionError(f"{event} is not allowed while TaskSprint looks at a fresh import")
+
+
 def answer() -> None:
     """Do the work of `read` in the new process."""
     routes, code, sys.argv[:], is_worker = pickle.load(sys.stdin.buffer)
@@ -63,7 +77,10 @@ def answer() -> None:
     given.is_node = True  # A module must not start a cluster of its own.
     if is_worker:
         lifecycle.become_child(0, is_local=True)
-    sys.meta_path[:0] = filter(None, [code])
+    if code is None:
+        sys.addaudithook(_refuse_changes)
+    else:
+        sys.meta_path.insert(0, code)
     modules = {}
     for name in (route[0] for route in routes if len(route) == 1):
         with suppress(Exception, SystemExit):

@@ -9,7 +9,7 @@ evidence is two fresh imports (`fresh_import`), one under the script's condition
 3. Otherwise it differs in each process, as `time.time()` does. It is the worker's own unless some code may assign it.
 
 A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
-remote cluster, unless it is of release 0.4.
+remote cluster, unless it is of release 0.4, or the import would change something on its machine.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class OwnValues:
         is_constant = not steps and not layout.has_identity(type(own))
         may_be_changed = module in intent.passed or self._may_assign(top, name)
         if here == present:
-            if there is None and is_constant and not may_be_changed:
+            if there is None and is_constant and not may_be_changed and not self.code.has_literal(module, top):
                 records.report(holder, step, "it may depend on the machine, so each worker keeps its own value")
                 return True
             return there == fingerprint(other)

@@ -19,8 +19,8 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import script_import
-from tasksprint.worker.caller_code.script_import import SOURCE
-from tasksprint.worker.pickling import blobs, by_value, exceptions, given, notices, unpickling, unsendable
+from tasksprint.worker.caller_code.script_import import SOURCE, TakenGlobal
+from tasksprint.worker.pickling import blobs, by_value, exceptions, given, layout, notices, unpickling, unsendable
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The maximum size of the copy of a function or class that is attached to a result, in case the script that reads the
@@ -66,7 +66,7 @@ class Script:
         self._fallbacks: dict[str, bytes] = {}
         self.is_frozen = False  # Whether a global that has been loaded is never replaced, as in an actor's process.
         self._imported: dict[str, Any] | None = None  # The globals that an import of the script has created.
-        self._taken: set[str] = set()  # Those of them that are used instead of copies.
+        self._taken: dict[str, TakenGlobal] = {}  # Those of them that have been used instead of copies.
         self._originals: dict[int, tuple[Unsendable, Any]] = {}  # What each placeholder stands for, by its `id`.
         self._depth = 0  # The number of definitions that are being loaded.
 
@@ -92,8 +92,8 @@ class Script:
             if name == CHANGES or self._is_loaded(name):
                 continue
             if name == SOURCE:
-                for each in self._taken:
-                    script_import.repeat(self.value(SOURCE)[1].get(each) or [], vars(self.module).get(each))
+                for each in self._taken.keys() & self._table.keys():
+                    self._update_taken(each)
                 continue
             if definition.blob is None:
                 self._loaded[name] = (definition.digest, None)
@@ -153,7 +153,6 @@ class Script:
             self._depth -= 1
         if not self._is_loaded(name):
             self._parts[name] = parts
-        self._taken.discard(name)
         return self.define(name, value)
 
     def _from_import(self, name: str) -> Any:
@@ -161,8 +160,8 @@ class Script:
         top, *rest = name.split(".")
         if SOURCE not in self._table:
             raise _NotImported
-        code, assignments, generated = self.value(SOURCE)
-        if assignments.get(top, []) is None:
+        code, changes, generated = self.value(SOURCE)
+        if changes.get(top, ()) is None:
             raise _NotImported
         if self._imported is None:
             copied = {key: each[1] for key, each in self._classes.items() if not by_value.is_generated(each[1])}
@@ -184,16 +183,20 @@ class Script:
     def _take(self, name: str) -> Any:
         value = self._from_import(name)
         if "." not in name:
-            script_import.repeat(self.value(SOURCE)[1].get(name, []), value)
-            self._taken.add(name)
+            self._taken.setdefault(name, TakenGlobal(value))
+            self._update_taken(name)
         self._loaded.pop(name, None)
         return self.define(name, value)
+
+    def _update_taken(self, name: str) -> None:
+        self._taken[name].update(self._table[name].digest, *self.value(SOURCE)[1].get(name) or ())
 
     def original(self, placeholder: Unsendable) -> Any:
         """Return the object for which a placeholder stands, from an import of the script, or None."""
         is_wanted = id(placeholder) not in self._originals and not self._depth
         for name in [name for name, each in self._table.items() if each.is_partial and is_wanted]:
-            if name in self._loaded and script_import.holds(copy := self._loaded[name][1], placeholder):
+            copy = self._loaded[name][1] if name in self._loaded else None
+            if any(part is placeholder for *_, part in layout.walk(copy)):
                 with suppress(_NotImported):
                     imported = self._take(name) if copy is placeholder else self._from_import(name)
                     self._originals |= {id(pair[0]): pair for pair in script_import.graft(copy, imported)}

@@ -8,18 +8,20 @@ from __future__ import annotations
 
 import marshal
 import pickle
-from collections.abc import Iterator, Mapping
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import reduce
-from types import FunctionType, ModuleType
+from types import FunctionType
 from typing import Any
 
-from tasksprint.worker.pickling import layout
+from tasksprint.worker.pickling import layout, notices, trial_copies
 from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The entry of a table that holds the script. Its dot keeps it out of cache keys, and out of a worker of release 0.4.
 SOURCE = "$script.source"
+CONTAINERS = (dict, list, set, deque, defaultdict, OrderedDict)  # What their methods do can be repeated.
 
 
 class _Namespace(dict[str, Any]):
@@ -53,45 +55,41 @@ def run(code: bytes, namespace: dict[str, Any], kept: Mapping[str, type]) -> dic
     return imported
 
 
-def repeat(assignments: list[tuple[list[Step], bytes]], value: Any) -> None:
-    """Repeat the script's later assignments to the attributes and items of an imported object."""
-    for (*route, last), data in assignments:
-        with suppress(AttributeError, LookupError):  # The script has replaced an object on the route.
-            holder, new = reduce(follow, route, value), pickle.loads(data)
-            if isinstance(last, tuple):
-                holder[last[0]] = new
-            elif not layout.is_atom(new) or not layout.is_same_atom(new, getattr(holder, str(last), layout.MISSING)):
-                setattr(holder, str(last), new)
+class TakenGlobal:
+    """A global that this process has taken from the import, and the script's changes that it has received."""
+
+    def __init__(self, value: Any) -> None:
+        self.value = value
+        self._version, self._parts = b"", dict[Any, bytes]()
+
+    def update(self, version: bytes, parts: Sequence[tuple[Any, bytes]] = (), methods: Sequence[str] = ()) -> None:
+        """Set the parts that the script has changed since the last time. Warn if they do not explain a new version."""
+        changed = {key: data for key, data in parts if self._parts.get(key) != data}
+        if methods and not changed and self._version not in (b"", version):
+            notices.warn(
+                f"the script has changed a global that the workers take from an import of the script, perhaps with "
+                f"{methods[0]}(), and the change does not reach them: make it outside the guard, or in an initializer"
+            )
+        self._version, self._parts = version, self._parts | changed
+        for ((*route, last), is_in_place), data in changed.items():
+            with suppress(AttributeError, LookupError):  # The script has replaced an object on the route.
+                holder, new = reduce(follow, route, self.value), pickle.loads(data)
+                if is_in_place and trial_copies.overwrite(follow(holder, last), new):
+                    continue
+                if isinstance(last, tuple):
+                    holder[last[0]] = new
+                elif not layout.is_atom(new) or not layout.is_same_atom(new, getattr(holder, last, layout.MISSING)):
+                    setattr(holder, last, new)
 
 
 def follow(value: Any, step: Step) -> Any:
     return value[step[0]] if isinstance(step, tuple) else getattr(value, str(step))
 
 
-def holds(copy: Any, placeholder: Unsendable) -> bool:
-    """Return whether a placeholder is the copy itself, or is reached through its fields."""
-    waiting, seen = [copy], {id(copy)}
-    for holder in waiting:
-        parts = {id(it): it for it in layout.fields_of(holder).values() if not issubclass(type(it), ModuleType)}
-        waiting += (each for key, each in parts.items() if key not in seen and not layout.is_atom(each))
-        seen.update(parts)
-    return id(placeholder) in seen
-
-
 def graft(copy: Any, original: Any) -> Iterator[tuple[Unsendable, Any]]:
     """Replace the placeholders in a copy by the same parts of the imported object, and yield each pair."""
-    waiting, seen = [(copy, original)], {id(copy)}
-    for holder, other in waiting:
-        if type(holder) is Unsendable:
-            yield holder, other
-            continue
-        others = layout.fields_of(other)
-        for step, part in layout.fields_of(holder).items():
-            real = others.get(step)
-            if layout.is_atom(real) or part is real or issubclass(type(real), ModuleType):
-                continue
-            if type(part) is Unsendable and not isinstance(step, int):
-                layout.set_field(holder, step, real)
-            if id(part) not in seen and (type(part) is Unsendable or type(part).__name__ == type(real).__name__):
-                seen.add(id(part))
-                waiting.append((part, real))
+    for route, holder, part in [each for each in layout.walk(copy) if type(each[2]) is Unsendable]:
+        if (real := layout.follow(original, route)) is not layout.MISSING and not layout.is_atom(real):
+            if route and not isinstance(route[-1], int):
+                layout.set_field(holder, route[-1], real)
+            yield part, real

@@ -248,13 +248,13 @@ def _dict_base(kind: type) -> Any:
 
 
 def walk(root: Any) -> Iterator[tuple[Route, Any, Any]]:
-    """Yield the shortest route to each part of an object, the part's holder and the part. Modules are not entered."""
+    """Yield the shortest route to each part of an object, its holder and the part. Other classes are not entered."""
     waiting: list[tuple[Route, Any, Any]] = [((), None, root)]
     seen = {id(root)}
     for route, holder, value in waiting:
         yield route, holder, value
-        is_entered = value is root or not issubclass(type(value), ModuleType | type)
-        for step, each in fields_of(value).items() if is_entered else ():
+        is_closed = issubclass(type(value), ModuleType) or (issubclass(type(value), type) and value is not root)
+        for step, each in () if is_closed else fields_of(value).items():
             if id(each) not in seen and type(each) not in blobs.SIMPLE:
                 seen.add(id(each))
                 waiting.append(((*route, step), value, each))

@@ -114,8 +114,8 @@ def _is_cached_property(kind: type) -> bool:
 def is_cache(kind: type, name: object) -> bool:
     """Return whether an attribute of this class's instances is filled again when it is missing.
 
-    A library says so by the attribute's name. For the user's code, the evidence is a method that tests for a missing
-    value, stores it and returns it, while the other methods at most empty the attribute.
+    A library says so by the name, if its own class uses that. For the user's code, the evidence is a method that tests
+    for a missing value, stores it and returns it, while the other methods at most empty the attribute.
     """
     return _is_refilled(kind, name)
 
@@ -131,13 +131,23 @@ def _is_refilled(kind: type, name: object) -> bool:
         if name in function.__code__.co_names
     ]
     if not methods:
-        has_library = any(
-            _is_of_library(base) and base.__module__ not in sys.stdlib_module_names for base in kind.__mro__
-        )
-        return isinstance(name, str) and (has_library or _is_of_library(kind)) and _is_cache(name) is not None
+        return is_named_like_cache(name) and any(_has_name(base, name) for base in kind.__mro__ if _is_of_library(base))
     users = [each for each in methods if each.__name__ not in ("__init__", "__getstate__", "__setstate__")]
     uses = {_use_of(each, name) for each in users}
     return "fills" in uses and uses <= {"fills", "resets"}
+
+
+def is_named_like_cache(name: object) -> bool:
+    return isinstance(name, str) and _is_cache(name) is not None
+
+
+def _has_name(kind: type, name: object) -> bool:
+    """Return whether a class declares an attribute, or its methods use it, or its cached properties may fill it."""
+    members = [getattr(each, "fget", each) if isinstance(each, property) else each for each in vars(kind).values()]
+    codes = (each.__code__ for each in members if type(each) is FunctionType)
+    if name in vars(kind) or any(name in (*each.co_names, *each.co_consts) for each in codes):
+        return True
+    return name == "_cache" and any(_is_cached_property(type(each)) for each in members)
 
 
 def is_internal(kind: type, name: str) -> bool:
