@@ -89,11 +89,7 @@ class Script:
         """Load those of the offered globals that are new to this process, or that the caller has changed."""
         for name in names:
             definition = self._table[name]
-            if name == CHANGES or self._is_loaded(name):
-                continue
-            if name == SOURCE:
-                for each in self._taken.keys() & self._table.keys():
-                    self._update_taken(each)
+            if name in (CHANGES, SOURCE) or self._is_loaded(name):
                 continue
             if definition.blob is None:
                 self._loaded[name] = (definition.digest, None)
@@ -107,6 +103,8 @@ class Script:
                     del self._loaded[each]  # The value may be only partly built.
                 if not (definition.is_optional and isinstance(error, Exception)):
                     raise
+        for name in self._taken.keys() & self._table.keys() if SOURCE in self._table else ():
+            self._update_taken(name)
 
     def open(self, definition: Definition) -> unpickling.Unpickler:
         blob = definition.blob
