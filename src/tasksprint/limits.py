@@ -275,6 +275,9 @@ GPUS_MAX: Final = 64  # The maximum number of GPUs of a task or a client.
 LABELS_MAX: Final = 100  # The maximum number of labels of a task or a client.
 RETRIES_MAX: Final = 1_000
 ACTORS_MAX: Final = 1_000  # The maximum number of actors and streams that one Executor has at a time.
+# A small state replaces the arguments and inputs of the step that has saved it, which must stay within these limits.
+SAVING_ARGS_BYTES: Final = 4 * KIB
+SAVING_INPUTS: Final = 8
 CACHE_CHARS: Final = 1_000  # The maximum length of a task's `cache` version string.
 MEMORY_MAX: Final = 1 << 53  # The largest memory limit of a task, in bytes.
 CORES_MAX: Final = 4_096  # The maximum number of cores that a task can request.

@@ -62,6 +62,55 @@ def test_a_seed_counts_although_the_script_holds_the_function_that_sets_it(simul
     simulate(script, {})
 
 
+def test_an_awaited_call_takes_one_task_if_it_and_the_state_are_small(simulate):
+    def script(ex):
+        def count_tasks(method, *arguments):
+            calls = ex._actors._residents.job.calls
+            method(*arguments).result()  # This one shows what the method costs.
+            first = calls.next_task
+            method(*arguments).result()
+            return calls.next_task - first
+
+        counter = ex.actor(Counter)
+        assert count_tasks(counter.add, 1) == 1
+        assert count_tasks(counter.run, len, bytes(5_000)) > 1
+        assert count_tasks(counter.run, bytes, 20_000) > 1
+        assert count_tasks(counter.clock) == 1
+        event("answered")
+        assert counter.add(10).result() == 12
+        assert count_tasks(ex.actor(Counter, padding=LARGE).clock) == 2
+
+    assert simulate(script, {"answered": crash("created")}) == ["created", "1", "1", "answered", "10", "created"]
+
+
+def test_a_call_that_makes_the_state_large_is_saved_before_its_answer(simulate):
+    def script(ex):
+        class Growing(Counter):
+            def grow(self):
+                self.padding, self.total = bytes(LARGE), time.time_ns()
+                return self.total
+
+        counter = ex.options(saves="always").actor(Growing)
+        counter.add(1).result(), counter.add(2).result()
+        total = counter.grow().result()
+        event("answered")
+        assert counter.add(0).result() == total
+
+    assert simulate(script, {"answered": crash("created")}) == ["created", "1", "2", "answered", "0"]
+
+
+def test_a_call_succeeds_although_saving_its_changes_ends_the_process(simulate):
+    def script(ex):
+        class Fragile(Counter):
+            def __getstate__(self):
+                return vars(self) if self.total < 10 else os._exit(1)
+
+        counter = ex.actor(Fragile)
+        assert [counter.add(amount).result() for amount in (1, 2, 10, -10)] == [1, 3, 13, 3]
+
+    simulate(script, {})
+
+
 def test_an_unpicklable_object_replays_its_changes_with_their_seeds(simulate):
     def script(ex):
         counter = ex.actor(Locked)

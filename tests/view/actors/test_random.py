@@ -45,6 +45,7 @@ class ActorPlay(Play):
         self.job, self.saves = self.caller.job, False
         self.chains: dict[int, list[int]] = {}  # For each actor, the steps that change or save it.
         self.options: dict[int, dict[str, Any]] = {}
+        self.code: dict[int, list[int]] = {}  # For some actors, the task that has their code.
         self.copies_seen: dict[str, int] = {}
 
     def running(self) -> list[int]:
@@ -61,6 +62,9 @@ class ActorPlay(Play):
         self.chains[number], self.options[number] = [number], {"actor": number, "retries": 3, **needs}
         definition = DefineActor(number, "", "Shop", is_stream=self.chance(15), description=b"", **needs)
         self.caller.say(definition, task(number, name="change", **self.options[number]))
+        if self.chance(50):
+            self.code[number] = [number + 1]
+            self.caller.say(task(number + 1, name="read", **self.options[number]))
 
     def send(self) -> None:
         """Send some steps after the last one that has not failed, or an ordinary task that needs a GPU."""
@@ -75,7 +79,9 @@ class ActorPlay(Play):
         for name in self.random.choices(
             ["change", "read", "small", "large"], [5, 2, 1, 2], k=self.random.randint(1, 5)
         ):
-            actions.append(task(number + len(actions), chain[-1], name=name, **self.options[actor]))
+            # A step with calls has the actor's code among its inputs, and may save a small state too.
+            inputs = [chain[-1], *self.code.get(actor, ())] if name != "large" else chain[-1:]
+            actions.append(task(number + len(actions), *inputs, name=name, **self.options[actor]))
             chain += [actions[-1].task] * (name != "read")
         self.caller.say(*actions, heard=self.job.last_event)
 

@@ -41,6 +41,9 @@ class Batcher:
     def seconds(self, calls: Iterable[MethodCall]) -> float:
         return sum(self._seconds.get(call.method, UNKNOWN_S) for call in calls)
 
+    def result_bytes(self, calls: Iterable[MethodCall]) -> float:
+        return sum(self._bytes.get(call.method, 0.0) for call in calls)
+
     def size(self, calls: Iterable[MethodCall]) -> tuple[int, bool]:
         """Return how many of the calls, from the first, can share a step, and whether no further call could join."""
         count = inputs = argument_bytes = check_bytes = 0

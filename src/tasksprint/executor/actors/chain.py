@@ -32,6 +32,7 @@ from tasksprint.executor.actors.step_tasks import Inputs, Setups
 from tasksprint.executor.actors.suspended import BLOCKED_S, SuspendedCalls
 from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import HAS_CORES
+from tasksprint.limits import SAVING_ARGS_BYTES, SAVING_INPUTS
 from tasksprint.submitter.caller_job import End
 from tasksprint.view.operations import ACTOR_FAILED
 from tasksprint.view.vocabulary import ActorState, split_failure
@@ -204,7 +205,9 @@ class ActorChain(Resident):
 
     def _must_wait(self, call: MethodCall) -> bool:
         """Return whether the steps on the cluster must end, or their state be safe, before the call is sent."""
-        if (self.flight and self.flight[-1].overlaps) or (call.overlaps and (self.flight or self._states.held)):
+        if self.flight and (self.flight[-1].overlaps or self.flight[-1].saves):
+            return True
+        if call.overlaps and (self.flight or self._states.held):
             return True
         # A large state that is not safe yet may be replaced by a different one, so no answer may depend on it.
         return self._awaits_copies and bool(self.flight or not self._states.is_safe)
@@ -322,12 +325,25 @@ class ActorChain(Resident):
             step["may_differ"] = True
         if op == steps.CHANGE and self._may_suspend:
             step["may_suspend"] = True
+        if op == steps.CHANGE and self._may_save_with(calls):
+            step["saves"] = sent.saves = True
         if overlaps:
             step["overlap_s"] = min(POLL_S * 2 ** min(10, *(call.polls for call in calls)), POLL_MAX_S)
         self._start(sent, calls[0].method if calls else "", step, inputs, after, is_oldest)
         if op == steps.CHANGE:
             self._tail, sent.is_held = Link(sent.task, False), self._schedule.holds_answers
             self._schedule.changed(self.now_s, self.batcher.seconds(calls))
+
+    def _may_save_with(self, calls: list[MethodCall]) -> bool:
+        """Return whether the step of these calls should save the object too, which spares an awaited call a task.
+
+        The inputs of the next step depend on whether it has, so nothing can be sent until it ends. That rules out a
+        named Executor, whose calls must reach the cluster at once. A time limit is only for calls.
+        """
+        schedule, is_alone = self._schedule, not (self.flight or self.queue or self.pool or self._suspended.calls)
+        if self.residents.job.settings.name or self.definition.options["timeout_s"] or not is_alone:
+            return False
+        return schedule.holds_answers and schedule.may_join and self.batcher.result_bytes(calls) <= steps.JOINED_CHARS
 
     @property
     def _may_suspend(self) -> bool:
@@ -348,7 +364,7 @@ class ActorChain(Resident):
 
     def _send_save(self, calls: list[MethodCall], *, is_automatic: bool = False) -> None:
         if self._tail.may_have_state:
-            # The step after a save has the actor's code among its inputs, but a step that saves must have only one.
+            # The step after a save has the actor's code, which may be too much for a step that the log replaces.
             self._send_empty(steps.Step(op=steps.CHANGE, calls=[]))
         if_cheap = is_automatic and self._schedule.holds_answers and self._schedule.mode == "auto"
         sent = SentStep(self.calls.next_task, steps.SAVE, calls, if_cheap=if_cheap)
@@ -364,10 +380,16 @@ class ActorChain(Resident):
     ) -> None:
         chain = [(after.task, "token"), *([(after.task, "state")] if after.may_have_state else [])]
         numbers, label = (sent.task, self.number), label_of(sent.calls) if "calls" in step else ""
-        task = self.tasks.task(numbers, method, step, inputs, chain, with_setups=after.may_have_state, label=label)
+        build = partial(self.tasks.task, numbers, method, step, inputs, chain, with_setups=after.may_have_state)
+        task = build(label=label)
+        if sent.saves and (len(task.args) >= SAVING_ARGS_BYTES or len(task.prerequisites) > SAVING_INPUTS):
+            step["saves"] = sent.saves = False
+            task = build(label=label)
         self.start(sent, task, is_oldest=is_oldest)
 
     def _save_if_due(self) -> None:
+        if self.flight and self.flight[-1].saves:
+            return
         due_s, now_s = self._schedule.due_s(), self.now_s
         if due_s <= now_s:
             self._send_save([], is_automatic=True)
@@ -453,7 +475,7 @@ class ActorChain(Resident):
         kind, description = split_failure(end.error)
         if self._is_restarting:
             self._restarted(step, end)
-        elif kind == ACTOR_FAILED and self._states.held and self._states.answered < self._states.safe:
+        elif kind == ACTOR_FAILED and self._states.held and max(self._states.answered, 1) <= self._states.safe:
             self.flight.appendleft(step)
             self.put_back(self._go_back())
         elif kind == ACTOR_FAILED or "broken" in end.values or (step.op == steps.CREATE and end.state != "done"):
@@ -488,7 +510,7 @@ class ActorChain(Resident):
             return
         if self._confirmed.task and self._confirmed.task not in self._states.tasks:
             self.residents.release(self._confirmed.task)
-        self._confirmed = Link(step.task, step.op == steps.SAVE)
+        self._confirmed = Link(step.task, step.op == steps.SAVE or step.has_saved)
         self._states.history.append((step.task, step.requests))
 
     def _created(self, step: SentStep, end: End) -> None:
@@ -498,14 +520,20 @@ class ActorChain(Resident):
             self.fail(f"its constructor raised {type(value).__name__}: {value}", value)
 
     def _returned(self, step: SentStep, end: End) -> None:
+        times = json.loads(end.values["took_s"])
+        save_times = times.pop("", None)
         if step.calls:
-            self.batcher.measure(json.loads(end.values["took_s"]), end.size / len(step.calls))
+            self.batcher.measure(times, (len(end.values["value"]) if step.has_saved else end.size) / len(step.calls))
         if step.overlaps and (positions := json.loads(end.values.get("unfinished", b"[]"))):
             self._continue([step.calls[position] for position in positions], is_stuck="woken" in end.values)
         if step.is_held or self._states.held:
             self._states.held.append(step)
         else:
             self._answer(step)
+        if step.has_saved:
+            self._tail = self._confirmed
+            self._schedule.sent()
+            self._saved(replace(step, calls=[]), end, save_times)
 
     def _continue(self, calls: list[MethodCall], *, is_stuck: bool) -> None:
         """Send overlapping calls again. If they wait for a call that they hold up, they start over to be suspended."""
@@ -541,14 +569,16 @@ class ActorChain(Resident):
         elif schedule.mode == "auto" and not (self._states.is_safe or self.residents.job.backend.is_temporary):
             self.warn("replays", REPLAYS.format("copying its state to a second client takes too long", SAVES_ADVICE))
 
-    def _saved(self, step: SentStep, end: End) -> None:
+    def _saved(self, step: SentStep, end: End, times: dict[str, float] | None = None) -> None:
         schedule, states = self._schedule, self._states
-        times, held_answers = json.loads(end.values["took_s"]), schedule.holds_answers
+        times, held_answers = times or json.loads(end.values["took_s"]), schedule.holds_answers
+        is_logged = end.values.get("saved") == b'"logged"'
+        # A node of release 0.4 does not report the time of its calls, and saves only in a step of its own.
+        schedule.may_join = is_logged and "calls" in times and "doubt" not in end.values
         took_s, problem = times[""], json.loads(end.values.get("unsaved", b'""'))
         is_suspended = "unfinished" in end.values
         states.problem = "" if is_suspended else problem
         if "saved" in end.values:
-            is_logged = json.loads(end.values["saved"]) == "logged"
             cpu_s, calls_s = times.get("cpu", 0.0), times.get("calls", 0.0)
             schedule.saved(took_s, end.size, is_logged=is_logged, cpu_s=cpu_s, calls_s=calls_s)
             schedule.limit_backlog(end.size * (len(states.tasks) - 1))

@@ -42,8 +42,13 @@ class SentStep:
     value: Encoded | None = None
     fetch_error: str = ""
     is_held: bool = False  # Whether its answers wait until the state after it is saved.
+    saves: bool = False  # Whether it tries to save the object after its calls. Its end says whether it has.
     if_cheap: bool = False  # Whether it saves the object only if that is cheap.
     overlaps: bool = False  # Whether its calls overlap, and may outlast it.
+
+    @property
+    def has_saved(self) -> bool:
+        return self.end is not None and "saved" in self.end.values
 
 
 class Services(Protocol):

@@ -3,7 +3,7 @@
 While saving is cheap, in itself or beside the time of its calls, an actor is saved after each step that changes it, and
 the step's answers are held back until then. Nothing that was answered is replayed, so its methods need not be
 deterministic. A state that is too large for the log survives its machine only once it has been copied, and the answers
-wait for that too if it is cheap.
+wait for that too if it is cheap. If the state fits into the log and no other call is waiting, the step saves it itself.
 
 Otherwise it is saved INTERVAL_S after a change, or less often if saving would take more than a tenth of its time. That
 bounds both the time of a replay and the number of steps that the cluster must remember.
@@ -35,6 +35,7 @@ class SaveSchedule:
         self.holds_answers = mode != "periodic"
         self.awaits_copies = mode == "always"  # Whether answers also wait until a large state is safe.
         self.copy_s = COPY_S
+        self.may_join = False  # Whether the latest save was one that a step with calls could have made.
         self._slow_saves = 0
         self.interval_s = INTERVAL_S
         self.in_flight = 0  # The number of saves that were sent and have not ended.
@@ -111,9 +112,9 @@ class SavedStates:
         return not self.tasks or self.tasks[-1] <= self.safe
 
     def take_held(self, before: float) -> list[SentStep]:
-        """Remove the steps that need not wait any longer, now that those before the task `before` need no save."""
+        """Remove the steps that need not wait any longer, now that those up to the task `before` need no save."""
         taken = []
-        while self.held and (self.held[0].task < before or not self.held[0].is_held):
+        while self.held and (self.held[0].task <= before or not self.held[0].is_held):
             taken.append(self.held.popleft())
         return taken
 

@@ -31,6 +31,7 @@ import msgspec
 from msgspec.structs import replace
 
 from tasksprint import codec
+from tasksprint.limits import SAVING_ARGS_BYTES
 from tasksprint.snapshot_chunks import SnapshotChunk
 from tasksprint.view.placement.task_queues import NO_SLOT, ONE_SLOT, attempt_kind, need_of
 from tasksprint.view.state.cluster_state import Corrupt
@@ -39,7 +40,7 @@ from tasksprint.view.tasks import dependencies
 
 PAGE_TASKS = 256
 # A task's arguments are stored in a snapshot chunk of their own if they have at least this many bytes.
-LARGE_BYTES = 4_096
+LARGE_BYTES = SAVING_ARGS_BYTES
 
 # The codes that say which placement queue a task belongs in. A page stores one code per task, so that the queues can be
 # rebuilt without unpacking the tasks.

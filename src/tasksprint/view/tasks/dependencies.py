@@ -30,7 +30,7 @@ from bisect import bisect_right, insort
 from collections.abc import Iterator, Sequence
 from operator import lt
 
-from tasksprint.limits import NAME_CHARS, PREREQUISITES_MAX
+from tasksprint.limits import NAME_CHARS, PREREQUISITES_MAX, SAVING_INPUTS
 from tasksprint.view.operations import cut_prerequisites, unpack_prerequisites
 from tasksprint.view.placement import backoff, permits
 from tasksprint.view.placement.task_queues import attempt_kind, enqueue, place_again, withdraw
@@ -113,13 +113,17 @@ def read_no_more(state: ClusterState, job: JobState, task: Task) -> None:
     del state.backlog.linking[job.number, task.number]
 
 
+def has_many_inputs(task: Task) -> bool:
+    """A step that saves an actor never has, whatever SHARED_INPUTS is, because it loses its inputs later."""
+    return len(task.inputs) >= SHARED_INPUTS and not (task.spec.actor and len(task.inputs) <= SAVING_INPUTS)
+
+
 def begin(state: ClusterState, job: JobState, task: Task) -> None:
     """Set up shared input counts for a new task that has many inputs.
 
     If the previous task has the same inputs, the new task joins its group. Otherwise it starts a new group.
     """
-    # A step that saves an actor has one input, and loses it later.
-    if len(task.inputs) < SHARED_INPUTS or (task.spec.actor and len(task.inputs) == 1):
+    if not has_many_inputs(task):
         return
     before = job.tasks.get(task.number - 1)
     first = job.counting(before) if before is not None else None

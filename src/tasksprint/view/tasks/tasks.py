@@ -68,7 +68,7 @@ def start(state: ClusterState, job: JobState, action: StartTask, cause: tuple[in
     task.identity = known_as
     job.tasks[number] = task
     job.started += 1
-    if isinstance(action, LongStart) or len(inputs) >= dependencies.SHARED_INPUTS:
+    if isinstance(action, LongStart) or dependencies.has_many_inputs(task):
         tombstones.keep(state, job, task, inputs)
     elif inputs:
         tombstones.count_reader(state, job, task)

@@ -130,6 +130,8 @@ class ActorNode:
         if op == steps.SAVE:
             return self._save(step)
         result = self._read(step, durable) if op == steps.READ else self._call_all(step, durable)
+        if step.get("saves"):
+            result = self._with_state(result)
         # Every step reports this, because the script does not see the results of those that are replayed.
         return {"doubt": _brief(doubt)} | result if (doubt := saves.restore_doubt()) else result
 
@@ -372,6 +374,21 @@ class ActorNode:
 
     def _next_token(self, token: str, check: Check) -> str:
         return xxh3_128(f"{token} {self._node.work.task} {check.text()}".encode()).hexdigest()
+
+    def _with_state(self, result: dict[str, Any]) -> dict[str, Any]:
+        """Add the saved object to the result of calls, if the log can have both. The calls then never run again.
+
+        Otherwise the caller sends a step that saves. So it does after a failed try, for which saving may be to blame.
+        A replay does not save, because it must report the same fingerprints as the first run.
+        """
+        work, value = self._node.work, result["value"]
+        is_short = type(value) is str and len(value) <= steps.JOINED_CHARS
+        if work.tries or work.is_rerun or "woken" in result or not is_short:
+            return result
+        saved = self._save(Step(if_small=True))
+        if type(saved.get("saved")) is not dict or "doubt" in saved:
+            return result
+        return result | saved | {"took_s": result["took_s"] | {"": saved["took_s"]}}
 
     def _save(self, step: Step) -> dict[str, Any]:
         """Pickle the object. If that is impossible, the step changes nothing, and the earlier steps stay needed."""

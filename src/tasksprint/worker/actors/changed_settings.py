@@ -29,6 +29,13 @@ def _read(module: str) -> dict[Any, Any]:
     return dict(os.environ)
 
 
+def _raw_environment() -> object:
+    """Return something that changes whenever the settings of `os` do. Decoding them takes longer than a small save."""
+    with suppress(OSError, AttributeError):
+        return vars(os.environ).get("_data", os.environ).copy(), os.getcwd()
+    return object()
+
+
 def _texts(values: dict[Any, Any]) -> dict[Any, str]:
     return {key: repr(value) for key, value in values.items()}
 
@@ -38,6 +45,7 @@ class ChangedSettings:
 
     def __init__(self) -> None:
         self._first: dict[str, dict[Any, str]] = {}  # Values may be changed in place, so this has their `repr`.
+        self._of_os: tuple[object, dict[Any, Any]] = (None, {})  # The latest `_raw_environment`, and its changes.
 
     def begin(self) -> None:
         self.changes()  # This records the settings of the modules that are imported already.
@@ -49,14 +57,19 @@ class ChangedSettings:
         self._first[module] = _texts(_read(module))
 
     def changes(self) -> Changes:
-        found = {}
-        for module in filter(sys.modules.__contains__, _MODULES):
-            now = _read(module)
-            texts = _texts(now)
-            if texts != (first := self._first.setdefault(module, texts)):
-                removed = dict.fromkeys(first.keys() - now.keys()) if module == "os" else {}
-                found[module] = removed | {key: now[key] for key, text in texts.items() if first.get(key) != text}
-        return found
+        if (raw := _raw_environment()) != self._of_os[0]:
+            self._of_os = raw, self._changes_of("os")
+        modules = filter(sys.modules.__contains__, _MODULES)
+        found = {module: self._of_os[1] if module == "os" else self._changes_of(module) for module in modules}
+        return {module: changed for module, changed in found.items() if changed}
+
+    def _changes_of(self, module: str) -> dict[Any, Any]:
+        now = _read(module)
+        texts = _texts(now)
+        if texts == (first := self._first.setdefault(module, texts)):
+            return {}
+        removed = dict.fromkeys(first.keys() - now.keys()) if module == "os" else {}
+        return removed | {key: now[key] for key, text in texts.items() if first.get(key) != text}
 
 
 @contextmanager

@@ -122,8 +122,9 @@ class Saver:
         outside, thread_count = self._outside, len(self._outside.threads())
         assigned = {place: each for place, each in changed.items() if each.value is not outside.original(place)}
         features = state.outline.features | {*assigned, ("threads", thread_count)}
-        contents = [state.outline.digest(), [each.digest or each.value for each in assigned.values()]]
-        if self._schedule.is_due(features, None if state.is_plain else ExactTraversal().digest(contents, 0)):
+        contents = [each.digest or each.value for each in assigned.values()]
+        digest = None if state.is_plain else ExactTraversal().digest([state.outline.digest(), contents], 0)
+        if self._schedule.is_due(features, digest):
             verdict = self._verdict = self._try_copy(value, state, assigned)
             if not (verdict.refusal or verdict.loss):
                 self._dropped.update(verdict.differing or ())

@@ -25,6 +25,7 @@ MAIL = "mail"  # This task belongs to no actor. It carries the calls that other 
 VERSION = 1
 # A save is cheap if the state has at most CHEAP_BYTES, or takes COST_FACTOR times less time than the actor's calls.
 CHEAP_BYTES, COST_FACTOR = 1 << 20, 10
+JOINED_CHARS = 12 << 10  # A step saves the object itself only if its value is this short, so that its report has both.
 STORED_BYTES_PER_S = 200e6  # The assumed rate at which a saved state is hashed and copied.
 
 # The outcome of one of several calls or items: a value of a type in `blobs.SIMPLE`, or else (kind, pickle, buffers).
@@ -50,6 +51,7 @@ class Step(TypedDict, total=False):
     overlap_s: float  # For READ, if its calls are `async` and overlap: how long to wait for one of them.
     may_suspend: bool  # For CHANGE, whether an `async` call that waits for a later call may outlast the step.
     cancels: list[int]  # For CHANGE, the seeds of the suspended calls to cancel.
+    saves: bool  # For CHANGE, whether to save the object too if it fits into the log. Release 0.4 ignores this.
     if_small: bool  # For SAVE, whether to give up unless the state fits into the log,
     if_cheap: bool  # or else is within `cheap_bytes`.
     requested: bool  # For SAVE, whether the user has called `Executor.save`.
