@@ -66,6 +66,7 @@ class PlannedFaults(UserScriptCluster):
         name = f"client-{len(self.clients) + 1}"
         client = SimulatedClient(self, name, self.folder / name)
         client.slots, client.labels, client.mean_us = self._user_script.slots, [name], 100
+        client.wiped_per_mille = 0
         self.clients.append(client)
 
     def _count_coordinators(self):

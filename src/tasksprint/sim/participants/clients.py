@@ -120,6 +120,8 @@ class WatchedAgent(Agent):
 class SimulatedClient(Host):
     """The machine that runs a simulated client."""
 
+    wiped_per_mille = 300  # The chance that its stored results are gone after a restart.
+
     def __init__(self, cluster: ClientContext, name: str, folder: Path, proof: bytes = SECRET) -> None:
         super().__init__(cluster.world, cluster.network, name, folder)
         self.cluster = cluster
@@ -139,7 +141,7 @@ class SimulatedClient(Host):
         world = self.world
         results = self.folder / "results"
         if any(results.glob("*")):
-            if world.chance(300):
+            if world.chance(self.wiped_per_mille):
                 world.counters.hit("results lost in a restart")
                 shutil.rmtree(results)
             else:
