@@ -4,8 +4,8 @@
     python bench/figures.py calls faults     only these
     python bench/figures.py --quick          check with tiny sizes that everything runs, and write nothing
 
-It needs bench/requirements.txt, the commands `unshare` and `ip`, and root or user namespaces. A figure that could not
-be measured is marked as failed in its table, the other tables are still measured, and the exit code is 1.
+It needs bench/requirements.txt, the commands `unshare`, `nsenter` and `ip`, and root or user namespaces. A figure that
+could not be measured is marked as failed in its table, the other tables are still measured, and the exit code is 1.
 """
 
 from __future__ import annotations
@@ -40,6 +40,7 @@ TABLES = {
     "calls": Table(comparisons.calls, 300, ("Ray", "distributed"), {"headlines": comparisons.headlines}),
     "graphs": Table(comparisons.graphs, 240, ("Dask", "distributed", "NumPy", "pandas")),
     "actors": Table(comparisons.actors, 120, ("Ray",)),
+    "hosts": Table(comparisons.hosts, 300, ("Ray", "distributed")),
     "faults": Table(commands.faults, 180),
     "tasks": Table(commands.tasks, 90),
     "graph-sizes": Table(comparisons.graph_sizes, 120, ("Dask",)),

@@ -12,6 +12,8 @@ from tables.pages import Rows, duration, installed, megabytes, number
 SYSTEMS = {
     "executor": ("`Executor()`", "tasksprint"),
     "durable": ("Durable cluster", "tasksprint"),
+    "one-coordinator": ("One coordinator", "tasksprint"),
+    "three-coordinators": ("Three coordinators", "tasksprint"),
     "ray": ("Ray", "ray"),
     "dask": ("Dask distributed", "distributed"),
     "dask-limited": ("Dask distributed", "distributed"),
@@ -19,6 +21,7 @@ SYSTEMS = {
     "threads": ("Dask's threads", "dask"),
 }
 START = "start"  # Every run of `workloads` reports this figure first.
+SOCKETS = "sockets"  # `workloads.hosts` reports these figures before it starts the system.
 
 
 @dataclass(frozen=True)
@@ -51,6 +54,13 @@ ACTORS = [
     Row("From killing the actor's process to its next result", "actor_recovery"),
     Row("Calls whose effect is then lost, of 300", "actor_recovery", figure=1, format=lambda count: f"{count:.0f}"),
 ]
+HOSTS = [
+    Row("Plain sockets: round trip", SOCKETS),
+    Row("Plain sockets: sending 64 MB", SOCKETS, figure=1),
+    *(row for row in CALLS if row.workload in ("round_trip", "empty_map", "short_map")),
+    Row("Round trip of an actor's call", "actor_round_trip"),
+    Row("Shuffle of 128 MB in 8 × 8 pieces", "shuffle"),
+]
 GRAPHS = [
     Row("Anomaly mean of 460 MB", "anomaly_mean"),
     Row("Rechunk of 330 MB from rows to columns", "rechunk"),
@@ -74,18 +84,20 @@ LARGE_DATA = [
 ]
 
 
-def compare(run: Run, module: str, rows: Sequence[Row], systems: Sequence[str], *options: str) -> Rows:
-    columns = [[row.label for row in rows], *(_column(run, module, rows, each, options) for each in systems)]
+def compare(run: Run, words: Sequence[str], rows: Sequence[Row], systems: Sequence[str]) -> Rows:
+    """`words` are the program that runs the workloads, their modules, and further options."""
+    columns = [[row.label for row in rows], *(_column(run, words, rows, each) for each in systems)]
     return [["Workload", *(SYSTEMS[each][0] for each in systems)], *map(list, zip(*columns, strict=True))]
 
 
-def _column(run: Run, module: str, rows: Sequence[Row], system: str, options: Sequence[str]) -> list[str]:
+def _column(run: Run, words: Sequence[str], rows: Sequence[Row], system: str) -> list[str]:
     if not installed(package := SYSTEMS[system][1]):
         run.problems.append(f"{package} is not installed: run `pip install -r bench/requirements.txt`")
         return ["not installed"] * len(rows)
-    names = list(dict.fromkeys(row.workload for row in rows if system not in row.unable and row.workload != START))
-    known_problems = len(run.problems)
-    found = run.python("-m", "workloads", system, module, *names, *options, *(["--quick"] if run.is_quick else []))
+    wanted = dict.fromkeys(row.workload for row in rows if system not in row.unable)
+    names = [name for name in wanted if name not in (START, SOCKETS)]
+    known_problems, (program, modules, *options) = len(run.problems), words
+    found = run.python("-m", program, system, modules, *names, *options, *(["--quick"] if run.is_quick else []))
     if (missing := [name for name in names if name not in found]) and len(run.problems) == known_problems:
         run.problems.append(f"{', '.join(missing)} failed on {system}\n{run.last_errors}")
     return [_cell(row, system, found) for row in rows]
@@ -98,7 +110,7 @@ def _cell(row: Row, system: str, found: dict[str, list[float]]) -> str:
 
 
 def calls(run: Run) -> Rows:
-    return compare(run, "calls", CALLS, ["executor", "durable", "pool", "ray", "dask"])
+    return compare(run, ["workloads", "calls"], CALLS, ["executor", "durable", "pool", "ray", "dask"])
 
 
 def headlines(rows: Rows) -> Rows:
@@ -109,16 +121,21 @@ def headlines(rows: Rows) -> Rows:
 
 
 def actors(run: Run) -> Rows:
-    return compare(run, "actors", ACTORS, ["executor", "durable", "ray"])
+    return compare(run, ["workloads", "actors"], ACTORS, ["executor", "durable", "ray"])
+
+
+def hosts(run: Run) -> Rows:
+    systems = ["one-coordinator", "three-coordinators", "ray", "dask"]
+    return compare(run, ["workloads.hosts", "calls,actors"], HOSTS, systems)
 
 
 def graphs(run: Run) -> Rows:
-    return compare(run, "graphs", GRAPHS, ["executor", "threads", "dask"])
+    return compare(run, ["workloads", "graphs"], GRAPHS, ["executor", "threads", "dask"])
 
 
 def graph_sizes(run: Run) -> Rows:
-    return compare(run, "graphs", GRAPH_SIZES, ["executor", "threads"])
+    return compare(run, ["workloads", "graphs"], GRAPH_SIZES, ["executor", "threads"])
 
 
 def large_data(run: Run) -> Rows:
-    return compare(run, "graphs", LARGE_DATA, ["executor", "dask-limited"], "--memory")
+    return compare(run, ["workloads", "graphs", "--memory"], LARGE_DATA, ["executor", "dask-limited"])

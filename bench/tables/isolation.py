@@ -1,7 +1,7 @@
 """Runs the commands of one table, each in namespaces of its own.
 
-A command has only a loopback interface, so no system can listen on or contact another address. When it ends or runs out
-of time, all its processes end with it.
+A command has only a loopback interface and no name server, so no system can listen on or contact another address. When
+it ends or runs out of time, all its processes end with it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any
 BENCH = Path(__file__).resolve().parents[1]
 UNSHARE = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 # The shell stays the first process of the namespace, because that process ignores signals and must reap orphans.
-WITH_LOOPBACK = ["sh", "-c", 'ip link set lo up && "$@"; exit $?', "sh"]
+WITH_LOOPBACK = ["sh", "-c", 'ip link set lo up && mount --bind /dev/null /etc/resolv.conf && "$@"; exit $?', "sh"]
 ENVIRONMENT = {
     **dict.fromkeys(["OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"], "1"),
     "RAY_USAGE_STATS_ENABLED": "0",
@@ -60,7 +60,7 @@ class Run:
         """Return how the command failed, or "" if it succeeded."""
         left_s = self.deadline_s - time.monotonic()
         folders = dict.fromkeys(["TMPDIR", "RAY_TMPDIR", "TASKSPRINT_HOME"], str(folder))
-        path = os.pathsep.join(filter(None, [str(BENCH), os.getenv("PYTHONPATH")]))
+        path = os.pathsep.join(filter(None, [str(BENCH), str(BENCH.parent), os.getenv("PYTHONPATH")]))
         environment = os.environ | ENVIRONMENT | folders | {"PYTHONPATH": path}
         isolated = [*UNSHARE, *(["--map-root-user"] if os.getuid() else []), *WITH_LOOPBACK, *command]
         with open(folder / "stdout", "wb") as stdout, open(folder / "stderr", "wb") as stderr:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import gc
-import importlib
 import json
 import os
 import statistics
@@ -28,15 +27,16 @@ from workloads.systems import SYSTEMS, WORKERS, System, process_id
 RUNS_MAX = 5
 RUNS_S = 2.0  # No further run of a workload starts once its runs have taken this long.
 WARM_UP_ROUNDS = 30
+WARM_UP_S = 0.1  # This gives the other worker time to take the next call.
 SAMPLE_S = 0.25
 
 
-def warm_up(system: System, module: str) -> None:
+def warm_up(system: System, modules: list[str]) -> None:
     """Make every worker import the workloads and their libraries."""
-    workers: set[int] = set()
+    workers: set[tuple[str, int]] = set()
     for _ in range(WARM_UP_ROUNDS):
-        workers.update(system.get([system.submit(load, module) for _ in range(2 * WORKERS)]))
-        if len(workers) >= WORKERS or os.getpid() in workers:
+        workers.update(system.get([system.submit(load, modules, WARM_UP_S) for _ in range(2 * WORKERS)]))
+        if len(workers) >= WORKERS or load([]) in workers:
             return
     raise RuntimeError(f"only {len(workers)} of {WORKERS} workers have taken calls")
 
@@ -78,23 +78,23 @@ def measure(name: str, system: System, options: argparse.Namespace) -> list[floa
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("system", choices=SYSTEMS)
-    parser.add_argument("module", choices=["calls", "actors", "graphs"])
-    parser.add_argument("names", nargs="*", metavar="WORKLOAD", help="by default, all of the module")
+    parser.add_argument("modules", type=lambda text: text.split(","), help="calls, actors or graphs, with commas")
+    parser.add_argument("names", nargs="*", metavar="WORKLOAD", help="by default, all of the modules")
+    parser.add_argument("--address", help="the first host of a cluster that workloads.hosts has started")
     parser.add_argument("--quick", action="store_true", help="use tiny sizes")
     parser.add_argument("--memory", action="store_true", help="add the peak memory of all processes to the figures")
     options = parser.parse_args()
-    module = f"workloads.{options.module}"
-    importlib.import_module(module)
+    load(options.modules)
     if unknown := set(options.names) - WORKLOADS.keys():
         parser.error(f"unknown workloads: {', '.join(sorted(unknown))}; choose from {', '.join(WORKLOADS)}")
     output = os.fdopen(os.dup(1), "w", buffering=1)
     os.dup2(2, 1)  # What the systems print must not mix with the figures.
     began_s = time.perf_counter()
-    system = SYSTEMS[options.system]()
+    system = SYSTEMS[options.system](*filter(None, [options.address]))
     system.call(process_id)
     print(json.dumps({"start": [time.perf_counter() - began_s]}), file=output)
-    warm_up(system, module)
-    if options.module == "graphs":
+    warm_up(system, options.modules)
+    if "graphs" in options.modules:
         system.run_graphs()
     for name in options.names or WORKLOADS:
         try:

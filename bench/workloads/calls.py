@@ -91,6 +91,24 @@ def broadcast(system: System, scale: Scale) -> None:
     check(system.get([system.submit(sum_slice, array, part * length, length) for part in range(count)]), length)
 
 
+def part_of(array: Any, part: int, count: int) -> Any:
+    return array[part::count].copy()
+
+
+def sum_all(*arrays: Any) -> float:
+    return float(sum(array.sum() for array in arrays))
+
+
+@timed
+def shuffle(system: System, scale: Scale) -> None:
+    """Cut each partition into pieces, and give each of as many calls one piece of every partition."""
+    count, length = scale(8, 2), scale(2_000_000, 200_000)
+    partitions = [system.keep(vector, number, length) for number in range(count)]
+    pieces = [[system.keep(part_of, each, part, count) for part in range(count)] for each in partitions]
+    sums = system.get([system.submit(sum_all, *column) for column in zip(*pieces, strict=True)])
+    check(sums, sum(range(count)) * length / count)
+
+
 def count_leaves(kind: type[System], depth: int) -> int:
     if depth:
         return sum(kind.nested(count_leaves, (kind, depth - 1), (kind, depth - 1)))

@@ -46,11 +46,12 @@ def timed(function: Callable[[System, Scale], None]) -> Workload:
     return workload(run)
 
 
-def load(module: str) -> int:
-    """Import a module in a worker, and return the worker's process id."""
-    importlib.import_module(module)
-    time.sleep(0.1)  # This gives the other worker time to take the next call.
-    return os.getpid()
+def load(modules: list[str], pause_s: float = 0.0) -> tuple[str, int]:
+    """Import modules of workloads, and return the host and the id of this process."""
+    for module in modules:
+        importlib.import_module(f"workloads.{module}")
+    time.sleep(pause_s)
+    return os.uname().nodename, os.getpid()
 
 
 def check(found: Any, expected: Any) -> None:

@@ -1,4 +1,7 @@
-"""The systems that are compared, behind one interface. Each has two workers, and listens only on loopback."""
+"""The systems that are compared, behind one interface. Each has two workers.
+
+A system starts on loopback, unless it is given the address of a cluster that `hosts` has started.
+"""
 
 from __future__ import annotations
 
@@ -7,12 +10,15 @@ import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 from functools import cache
+from pathlib import Path
 from typing import Any
 
 import psutil
 
 WORKERS = 2
 DASK_WORKER_BYTES = 400_000_000  # The memory limit of Dask's workers for data that is larger than memory.
+DASK_PORT, RAY_PORT = 8786, 6379
+RAY_WORKER = "worker"  # A resource of the workers' hosts. It keeps actors off the host of the script.
 
 Function = Callable[..., Any]
 
@@ -27,6 +33,10 @@ class System:
 
     def submit(self, function: Function, *arguments: Any) -> Any:
         raise NotImplementedError
+
+    def keep(self, function: Function, *arguments: Any) -> Any:
+        """Submit a call whose result only other calls need."""
+        return self.submit(function, *arguments)
 
     def get(self, handles: list[Any]) -> list[Any]:
         return [handle.result() for handle in handles]
@@ -58,13 +68,17 @@ class System:
 
 
 class TaskSprint(System):
-    def __init__(self, **options: Any) -> None:
+    def __init__(self, address: str = "", **options: Any) -> None:
         from tasksprint import Executor
 
-        self._executor = Executor(WORKERS, **options)
+        self._executor = Executor("login" if address else WORKERS, **options)
+        self._keeping = self._executor.options(fetch=False)
 
     def submit(self, function: Function, *arguments: Any) -> Any:
         return self._executor.submit(function, *arguments)
+
+    def keep(self, function: Function, *arguments: Any) -> Any:
+        return self._keeping.submit(function, *arguments)
 
     def map(self, function: Function, items: Iterable[Any]) -> list[Any]:
         return list(self._executor.map(function, items))
@@ -92,17 +106,27 @@ class TaskSprint(System):
         dask.config.set(scheduler=self._executor)
 
 
+def ray_environment(home: Path) -> dict[str, str]:
+    """Prepare a home directory for Ray, and return the variables with which it contacts nothing but its cluster."""
+    # Without this file, Ray asks the metadata services of clouds where it runs, even if it reports no usage.
+    (home / "ray_bootstrap_config.yaml").write_text("{}")
+    return {"HOME": str(home), "RAY_USAGE_STATS_ENABLED": "0"}
+
+
 class Ray(System):
-    def __init__(self) -> None:
-        if [name for name, interface in psutil.net_if_stats().items() if interface.isup] != ["lo"]:
+    def __init__(self, address: str = "") -> None:
+        if not address and [name for name, interface in psutil.net_if_stats().items() if interface.isup] != ["lo"]:
             raise SystemExit("Ray may listen on any interface, so run it through bench/figures.py, which isolates it")
-        # The second variable keeps Ray from looking for this machine's external address.
-        os.environ.update(RAY_USAGE_STATS_ENABLED="0", RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER="0")
+        # The variable keeps Ray from looking for this machine's external address.
+        os.environ.update(ray_environment(Path(tempfile.mkdtemp())), RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER="0")
         import ray
 
         quiet = {"include_dashboard": False, "log_to_driver": False, "logging_level": "ERROR"}
-        ray.init("local", num_cpus=WORKERS, object_store_memory=2 << 30, _node_ip_address="127.0.0.1", **quiet)
-        self._ray = ray
+        if address:
+            ray.init(f"{address}:{RAY_PORT}", _node_ip_address=address, **quiet)
+        else:
+            ray.init("local", num_cpus=WORKERS, object_store_memory=2 << 30, _node_ip_address="127.0.0.1", **quiet)
+        self._ray, self._needs = ray, {"num_cpus": 0, "resources": {RAY_WORKER: 0.01} if address else {}}
 
     def submit(self, function: Function, *arguments: Any) -> Any:
         return _on_ray(function).remote(*arguments)
@@ -114,7 +138,7 @@ class Ray(System):
         return self._ray.put(value)
 
     def actor(self, cls: type, *arguments: Any) -> Function:
-        actor = self._ray.remote(num_cpus=0, max_restarts=-1, max_task_retries=-1)(cls).remote(*arguments)
+        actor = self._ray.remote(**self._needs, max_restarts=-1, max_task_retries=-1)(cls).remote(*arguments)
         return lambda method, *inputs: getattr(actor, method).remote(*inputs)
 
     def stream(self, generate: Function, *arguments: Any) -> Iterator[Any]:
@@ -135,9 +159,13 @@ def _on_ray(function: Function) -> Any:
 
 
 class Dask(System):
-    def __init__(self, memory_limit: int | None = None) -> None:
+    def __init__(self, address: str = "", memory_limit: int | None = None) -> None:
         from distributed import Client
 
+        if address:
+            self._client = Client(f"{address}:{DASK_PORT}")
+            self._client.wait_for_workers(WORKERS)
+            return
         local = {"host": "127.0.0.1", "dashboard_address": None, "silence_logs": 50}
         self._client = Client(n_workers=WORKERS, threads_per_worker=1, memory_limit=memory_limit, **local)
 
@@ -145,13 +173,19 @@ class Dask(System):
         return self._client.submit(function, *arguments, pure=False)
 
     def get(self, handles: list[Any]) -> list[Any]:
-        return self._client.gather(handles)
+        from distributed import BaseActorFuture
+
+        return super().get(handles) if isinstance(handles[0], BaseActorFuture) else self._client.gather(handles)
 
     def map(self, function: Function, items: Iterable[Any]) -> list[Any]:
         return self.get(self._client.map(function, list(items), pure=False))
 
     def put(self, value: Any) -> Any:
         return self._client.scatter(value, broadcast=True, hash=False)
+
+    def actor(self, cls: type, *arguments: Any) -> Function:
+        actor = self._client.submit(cls, *arguments, actor=True, pure=False).result()
+        return lambda method, *inputs: getattr(actor, method)(*inputs)
 
     @staticmethod
     def nested(function: Function, *calls: tuple[Any, ...]) -> list[Any]:
@@ -188,12 +222,14 @@ class Threads(System):
         dask.config.set(scheduler="threads", num_workers=WORKERS)
 
 
-SYSTEMS: dict[str, Callable[[], System]] = {
+SYSTEMS: dict[str, Callable[..., System]] = {
     "executor": TaskSprint,
     "durable": lambda: TaskSprint(coordinators=3, folder=tempfile.mkdtemp()),
+    "one-coordinator": TaskSprint,
+    "three-coordinators": TaskSprint,
     "ray": Ray,
     "dask": Dask,
-    "dask-limited": lambda: Dask(DASK_WORKER_BYTES),
+    "dask-limited": lambda: Dask(memory_limit=DASK_WORKER_BYTES),
     "pool": Pool,
     "threads": Threads,
 }

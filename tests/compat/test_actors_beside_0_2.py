@@ -39,6 +39,7 @@ def start(releases, coordinator, *clients):
     return address
 
 
+@pytest.mark.warns
 def test_an_old_coordinator_refuses_actors_but_runs_calls(releases):
     *refusals, last = releases["new"].python("-c", SCRIPT, start(releases, "old", "new")).stdout.splitlines()
     assert ["coordinators all have TaskSprint 0.3 or later" in line for line in refusals] == [True] * 3

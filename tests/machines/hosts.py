@@ -24,6 +24,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import psutil
+from tests.machines import delay
 
 PREFIX, HIDDEN = "10.77.0", "10.88.0"
 UNUSED_MAC = "02:00:00:00:00:01"  # An unused MAC address. Packets sent to it are dropped.
@@ -184,6 +185,7 @@ class Network:
         """Create the switch. Each host gets a subdirectory of `folder`."""
         self.folder = folder
         self.hosts: dict[str, Host] = {}
+        self._delayer: subprocess.Popen[bytes] | None = None
         self.switch = Namespaces("--mount")
         self.switch.ip("link", "add", "bridge", "type", "bridge")
         self.switch.ip("link", "set", "bridge", "up")
@@ -195,6 +197,8 @@ class Network:
         for host in self.hosts.values():
             host._space.end()
         self.switch.end()
+        if self._delayer is not None:
+            self._delayer.communicate()
         for host in self.hosts.values():
             for process in host.processes:
                 process.send_signal(signal.SIGCONT)
@@ -204,6 +208,30 @@ class Network:
         """Create a host. A `disk` size such as "20m" gives it a small disk that only its own processes see."""
         host = self.hosts[name] = Host(self, name, len(self.hosts) + 1, disk)
         return host
+
+    def separate_files(self) -> None:
+        """Give each host its own temporary directory and shared memory, and hide the others' directories from it."""
+        names = self.folder / "names"
+        lines = (f"{host.address} {host.name}\n" for host in self.hosts.values())
+        names.write_text("127.0.0.1 localhost\n" + "".join(lines))
+        for host in self.hosts.values():
+            host.environment["TMPDIR"] = str(host.folder)
+            host.run("mount", "--bind", str(names), "/etc/hosts")
+            host.run("mount", "--bind", "/dev/null", "/etc/resolv.conf")  # There is no name server.
+            for folder in (Path("/dev/shm"), *(other.folder for other in self.hosts.values() if other is not host)):
+                host._space.mount("25%", folder)
+
+    def delay(self, seconds: float) -> None:
+        """Move the hosts to a switch that delays each packet. They can then no longer be cut off or powered off."""
+        enter = ["nsenter", "--target", str(self.switch.pid), "--net", "--pid"]
+        words = [delay.__file__, str(seconds), *(host.address for host in self.hosts.values())]
+        self._delayer = subprocess.Popen([*enter, sys.executable, *words], stdout=subprocess.PIPE)
+        assert self._delayer.stdout is not None and self._delayer.stdout.readline() == b"ready\n"
+        for at, host in enumerate(self.hosts.values()):
+            host.ip("link", "delete", "eth0")
+            self.switch.ip("link", "set", f"delayed{at}", "netns", str(host._space.pid))
+            host.ip("link", "set", f"delayed{at}", "name", "eth0", "mtu", str(delay.MTU_BYTES), "up")
+            host.ip("address", "add", f"{host.address}/24", "dev", "eth0")
 
     def cut(self, source: Host, target: Host) -> None:
         """Drop all packets from `source` to `target`. The opposite direction is not affected."""

@@ -51,6 +51,18 @@ def test_hosts_reach_each_other_unless_cut_off_or_powered_off(network: Network) 
     b.run("test", "-s", "file")  # The disk keeps its contents across a power cycle.
 
 
+def test_delayed_hosts_reach_each_other_but_share_no_files(network: Network) -> None:
+    a, b = network.host("a"), network.host("b")
+    network.separate_files()
+    network.delay(0.4)
+    assert connect_error(a, b) == "TimeoutError", "a round trip takes longer than the connection waits"
+    patient = DIAL.replace("0.5", "30")
+    assert a.run(sys.executable, "-c", patient, "b").stdout == "ConnectionRefusedError\n"
+    for folder in (str(a.folder), "/dev/shm"):
+        a.run("touch", f"{folder}/file")
+        b.run("test", "-e", f"{folder}/file", code=1)
+
+
 def test_hosts_are_cleaned_up_when_their_test_is_killed(can_have_hosts: None, tmp_path: Path) -> None:
     process = subprocess.Popen([sys.executable, "-c", ENDLESS, str(tmp_path)], stdout=subprocess.PIPE, text=True)
     assert process.stdout is not None
