@@ -26,11 +26,11 @@ import msgspec
 from simulated.many_clients import StartAll, TimedLoop
 
 from tasksprint import limits
+from tasksprint.basics.members import founders
 from tasksprint.client.agent import Agent
 from tasksprint.client.agent import Config as ClientConfig
 from tasksprint.client.data_dir import make_private
 from tasksprint.coordinator.shell.server import Config, CoordinatorServer
-from tasksprint.members import founders
 from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter
 from tasksprint.sim.faults.program_faults import Behaviour
 from tasksprint.sim.participants.coordinators import NAME, PORT, SECRET

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tasksprint.members import Member, first_table, founders
+from tasksprint.basics.members import Member, first_table, founders
 
 
 @pytest.mark.parametrize("is_original", [False, True])

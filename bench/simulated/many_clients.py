@@ -20,8 +20,8 @@ from random import Random
 import msgspec
 
 from tasksprint import limits
+from tasksprint.basics.members import founders
 from tasksprint.coordinator.shell.server import Config, CoordinatorServer
-from tasksprint.members import founders
 from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter
 from tasksprint.sim.faults.program_faults import Behaviour
 from tasksprint.sim.participants.coordinators import NAME, SECRET

@@ -10,7 +10,7 @@ from tests.cli.by_hand import SECRET, done_here, failure
 from tests.cluster.token_cluster import TokenCluster
 from tests.waiting import TIMEOUT_S, wait_until
 
-from tasksprint import exit_codes
+from tasksprint.basics import exit_codes
 from tasksprint.deploy.tokens import token_from_secret
 from tasksprint.wire.token import read
 

@@ -6,7 +6,7 @@ import pytest
 from tests.compat import logs
 from tests.compat.releases import GOLDEN, RELEASES
 
-from tasksprint.snapshot_chunks import as_chunks
+from tasksprint.basics.snapshot_chunks import as_chunks
 from tasksprint.view import Corrupt, Machine
 from tasksprint.view.operations import Begin, pack_entry
 

@@ -8,12 +8,12 @@ from typing import Any
 
 import msgspec
 
+from tasksprint.basics.members import NOBODY, founders
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.core.coordinator import Coordinator
-from tasksprint.members import NOBODY, founders
 from tasksprint.paxos import AnyRecord
 from tasksprint.paxos.messages import AnyMessage
-from tasksprint.snapshot_chunks import SnapshotChunks
 from tasksprint.view import RULES, Event, Rulebook
 from tasksprint.view.client_changes import AnyChange
 from tasksprint.view.operations import AnyAction, AnyReport, JobSpec

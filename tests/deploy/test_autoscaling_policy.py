@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tasksprint.autoscaling_policy import (
+from tasksprint.deploy.autoscaling_policy import (
     PROMPT_S,
     Allocation,
     Memory,

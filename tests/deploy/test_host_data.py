@@ -7,12 +7,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tasksprint.basics.members import Members
 from tasksprint.deploy.deployment import Deployment
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.host import host_folder, stop_host, try_lock
 from tasksprint.deploy.host_data import delete_here, report_deletion
 from tasksprint.local.member_file import MemberFile
-from tasksprint.members import Members
 from tasksprint.submitter.login import read_login, write_login, write_private
 
 

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from tasksprint import exit_codes
+from tasksprint.basics import exit_codes
 from tasksprint.local.supervisor import DaemonSupervisor, SupervisedDaemon
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tasksprint.autoscaling_policy import Allocation, Memory, Phase, Rules
 from tasksprint.cli.jobs.autoscaler_status import show_autoscaler
+from tasksprint.deploy.autoscaling_policy import Allocation, Memory, Phase, Rules
 from tasksprint.deploy.slurm.commands import Element
 from tasksprint.deploy.slurm.scaling_status import Queue, describe
 from tasksprint.view.placement import gpu_labels

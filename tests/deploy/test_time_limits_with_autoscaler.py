@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 from tests.view.stage import FakeClient, ViewHarness, task
 
-from tasksprint.autoscaling_policy import Allocation, Memory, Phase, Rules, decide, replaceable
+from tasksprint.deploy.autoscaling_policy import Allocation, Memory, Phase, Rules, decide, replaceable
 from tasksprint.limits import TIME_LIMIT_CHANCES
 from tasksprint.view.operations import Drain, Leave, Register, Replaceable, Returned
 from tasksprint.view.state.records import DONE, FAILED

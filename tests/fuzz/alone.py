@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
+from tasksprint.basics.members import founders
 from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.core.coordinator import Coordinator
-from tasksprint.members import founders
 from tasksprint.view import Event, Machine
 from tasksprint.view.operations import AnyAction, SetTimer, StartTask
 from tasksprint.wire import messages as wire

@@ -15,7 +15,7 @@ from tests.fuzz import samples
 from tests.fuzz.alone import ask
 from tests.fuzz.mutations import BINARY, TEXT, Spans, binary_spans, bytes_spans, mutated, text_spans
 
-from tasksprint import names, snapshot_chunks
+from tasksprint.basics import names, snapshot_chunks
 from tasksprint.paxos import messages as paxos
 from tasksprint.sdk import plain
 from tasksprint.storage import blocks, programs, result_log

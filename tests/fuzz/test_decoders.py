@@ -13,7 +13,7 @@ from tests.fuzz.__main__ import run
 from tests.fuzz.lines import LineCoverage
 from tests.fuzz.targets import TARGETS, Target
 
-from tasksprint import snapshot_chunks
+from tasksprint.basics import snapshot_chunks
 from tasksprint.view import ClientState, Machine
 from tasksprint.view.state import snapshot
 from tasksprint.wire import frames

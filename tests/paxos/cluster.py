@@ -6,7 +6,7 @@ from collections import defaultdict, deque
 
 import pytest
 
-from tasksprint.members import NOBODY, Members, founders
+from tasksprint.basics.members import NOBODY, Members, founders
 from tasksprint.paxos import Replica, Timing
 from tasksprint.paxos.messages import AnyMessage, AnyRecord
 

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from tasksprint.members import NOBODY
+from tasksprint.basics.members import NOBODY
 from tasksprint.paxos import acceptor as acceptor_module
 from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.messages import AnyRecord, Appended, Decided, Promised, Snapshotted

@@ -6,7 +6,7 @@ from heapq import heappop, heappush
 
 import pytest
 
-from tasksprint.members import founders
+from tasksprint.basics.members import founders
 from tasksprint.paxos import NOTHING, Replica, Timing
 from tasksprint.paxos.messages import AnyMessage
 

@@ -8,9 +8,9 @@ import msgspec
 import pytest
 from tests.storage.harness import SYNCERS, JournalHarness, Power, use_syncer
 
-from tasksprint.members import founders
+from tasksprint.basics.members import founders
+from tasksprint.basics.snapshot_chunks import as_chunks
 from tasksprint.paxos import AnyRecord, Replica, Timing
-from tasksprint.snapshot_chunks import as_chunks
 from tasksprint.storage import Disk, Journal
 from tasksprint.storage import snapshots as snapshot_files
 

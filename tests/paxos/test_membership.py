@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from tasksprint.basics.members import Member, Members, founders, make_entry, read_entry
 from tasksprint.limits import CAUGHT_UP_ENTRIES
-from tasksprint.members import Member, Members, founders, make_entry, read_entry
 from tasksprint.paxos import Replica, Timing
 from tasksprint.paxos import messages as messages
 from tasksprint.paxos.configuration import Configuration, differ_by_one

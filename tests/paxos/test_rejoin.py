@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 from tests.paxos.cluster import REJOIN_TIMEOUT_MS, TIMING, Cluster
 
-from tasksprint.members import Member, founders
+from tasksprint.basics.members import Member, founders
 from tasksprint.paxos import Replica
 from tasksprint.paxos import messages as messages
 from tasksprint.paxos.membership import removal_step

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from tasksprint.basics.members import NOBODY, founders
+from tasksprint.basics.snapshot_chunks import as_chunks
 from tasksprint.limits import SLOTS_IN_FLIGHT
-from tasksprint.members import NOBODY, founders
 from tasksprint.paxos import Output, Replica, Timing
 from tasksprint.paxos import messages as messages
 from tasksprint.paxos.messages import HOLE, AnyMessage, Appended, Promised
-from tasksprint.snapshot_chunks import as_chunks
 
 TIMING = Timing(heartbeat_ms=10, election_ms=100)
 BALLOT = (5, 2)

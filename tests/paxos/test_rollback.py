@@ -3,7 +3,7 @@
 import pytest
 from tests.paxos.cluster import REJOIN_TIMEOUT_MS, TIMING, Cluster
 
-from tasksprint.members import Member, founders
+from tasksprint.basics.members import Member, founders
 
 ALL = [b"first", b"acknowledged", b"more"]
 

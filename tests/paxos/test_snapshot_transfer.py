@@ -3,11 +3,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from tasksprint.members import NOBODY
+from tasksprint.basics.members import NOBODY
+from tasksprint.basics.snapshot_chunks import as_chunks
 from tasksprint.paxos import snapshot_transfer
 from tasksprint.paxos.messages import SnapshotChunk, SnapshotReply
 from tasksprint.paxos.snapshot_transfer import Receiver, Sender, Snapshot
-from tasksprint.snapshot_chunks import as_chunks
 
 BALLOT = (4, 1)
 

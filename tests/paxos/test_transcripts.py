@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from tasksprint.members import Member, Members, founders, read_entry
+from tasksprint.basics.members import Member, Members, founders, read_entry
 from tasksprint.paxos import AnyMessage, acceptor, snapshot_transfer
 from tasksprint.selftest.paxos_only.agreement import paxos_checkers
 from tasksprint.selftest.paxos_only.replica_host import ReplicaHost

@@ -12,8 +12,8 @@ from typing import Any, cast
 
 import pytest
 
+from tasksprint.basics.snapshot_chunks import as_chunks
 from tasksprint.native import _syncer, syncer_plain
-from tasksprint.snapshot_chunks import as_chunks
 from tasksprint.storage import Disk, Journal
 
 WAIT_MS = 10_000

@@ -10,7 +10,7 @@ import pytest
 from tests.waiting import TIMEOUT_S
 
 from tasksprint import limits
-from tasksprint.codec import DIGEST_BYTES
+from tasksprint.basics.codec import DIGEST_BYTES
 from tasksprint.limits import LEAF_BYTES
 from tasksprint.sdk.machine_faults import is_disk_error
 from tasksprint.storage import disk, result_log

@@ -10,7 +10,7 @@ import pytest
 from tests.storage.harness import JournalHarness, Power, recovered
 from tests.waiting import TIMEOUT_S
 
-from tasksprint.snapshot_chunks import SnapshotChunks, as_chunks
+from tasksprint.basics.snapshot_chunks import SnapshotChunks, as_chunks
 from tasksprint.storage import Corrupt, Journal, snapshots
 from tasksprint.storage.segments import Segments
 

@@ -12,7 +12,7 @@ from time import process_time
 
 from tests.view.stage import ViewHarness
 
-from tasksprint.snapshot_chunks import SnapshotChunks
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.view import RULES, Machine
 from tasksprint.view.operations import AnyOperation, Done, NewRules, Register, Release, Reports, Save, StartTask
 

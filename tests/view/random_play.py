@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 from tests.view.stage import FakeClient, ViewHarness, digest_of, spec
 
-from tasksprint.snapshot_chunks import SnapshotChunks
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.view import RULES, Machine, operations
 from tasksprint.view.clients import clients
 from tasksprint.view.jobs import jobs

@@ -15,12 +15,12 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, TypeVar
 
+from tasksprint.basics.user_warnings import for_this_line
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.local.errors import LocalError
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.transport.background_loop import new_background_loop
-from tasksprint.user_warnings import for_this_line
 
 CLOSED = "the Cluster is closed"
 _T = TypeVar("_T")

@@ -29,12 +29,12 @@ from tasksprint.api.slurm_options import checked
 from tasksprint.api.slurm_process import SlurmProcess
 from tasksprint.api.status import LIVE, add_client_activity, list_clients, printable_query
 from tasksprint.apps import APPS
+from tasksprint.basics.units import counted
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.programs import site_variables
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import LOGIN
-from tasksprint.units import counted
 from tasksprint.wire import queries
 from tasksprint.wire.job_progress import JobProgress
 

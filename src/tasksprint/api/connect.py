@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from tasksprint import limits
-from tasksprint.names import login_name
+from tasksprint.basics.names import login_name
 from tasksprint.submitter.connection import ClusterConnection, session
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import LOGIN, default_cluster_name, default_secret_file, read_login

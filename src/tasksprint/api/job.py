@@ -22,6 +22,7 @@ from tasksprint.api.jobs.outages import through_outages
 from tasksprint.api.jobs.output_state import add_output_states
 from tasksprint.api.jobs.why import explain
 from tasksprint.api.records import JobSummary, LogOutput
+from tasksprint.basics.user_warnings import warn_user
 from tasksprint.sdk.plain import unsafe_number
 from tasksprint.storage import StorageError
 from tasksprint.storage.publish import check_target
@@ -29,7 +30,6 @@ from tasksprint.submitter import messages
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_follower import wait_for_end
-from tasksprint.user_warnings import warn_user
 from tasksprint.wire.messages import JobUpdate
 
 _T = TypeVar("_T")

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Literal
 
-from tasksprint.names import host_of
+from tasksprint.basics.names import host_of
 
 JobStateName = Literal["running", "finishing", "done", "failed", "cancelled"]
 OutputState = Literal["none", "pending", "available", "offline", "damaged", "gone"]

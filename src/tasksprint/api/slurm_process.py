@@ -23,10 +23,10 @@ from msgspec import Struct
 
 from tasksprint.api.connect import ClusterAddress
 from tasksprint.api.slurm_options import SlurmOptions
+from tasksprint.basics.user_warnings import for_this_line
 from tasksprint.programs.child import describe_exit
 from tasksprint.programs.detached import OwnedService
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.user_warnings import for_this_line
 
 MODULE = "tasksprint.deploy.slurm.for_script"
 PAUSE_S, PAUSE_MAX_S = 1.0, 30.0  # The pause before a restart. It doubles while the process fails to become ready.

@@ -12,8 +12,8 @@ from typing import Any
 
 from msgspec.structs import asdict
 
+from tasksprint.basics.names import TASK_TITLES, host_of, plain
 from tasksprint.client.logs import recent_activity
-from tasksprint.names import TASK_TITLES, host_of, plain
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import ClientLogReader

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 import click
 
 from tasksprint.api.errors import InvalidJob, MissingDependency
+from tasksprint.basics.names import plain
 from tasksprint.local.errors import LocalError
-from tasksprint.names import plain
 from tasksprint.native import installation
 from tasksprint.submitter.errors import ClusterError
 

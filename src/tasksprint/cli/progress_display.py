@@ -8,8 +8,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from tasksprint.basics.names import plain
 from tasksprint.limits import MIB
-from tasksprint.names import plain
 from tasksprint.submitter.outputs import FetchFailure
 from tasksprint.wire.messages import JobUpdate
 

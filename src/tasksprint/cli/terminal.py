@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from tasksprint.names import plain
+from tasksprint.basics.names import plain
 
 
 def for_stdout(text: str) -> str:

@@ -18,7 +18,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tasksprint import exit_codes, limits
+from tasksprint import limits
+from tasksprint.basics import exit_codes
+from tasksprint.basics.names import folder_name
 from tasksprint.client.connection.coordinator_dialer import CoordinatorDialer
 from tasksprint.client.connection.heartbeat_thread import HeartbeatThread
 from tasksprint.client.connection.members_seen import why_outdated
@@ -41,7 +43,6 @@ from tasksprint.client.logs.job_logs import JobLogs, RunDetails
 from tasksprint.client.logs.log_retention import LogRetention
 from tasksprint.client.program_cache import PROGRAM, ProgramCache
 from tasksprint.client.task_inputs import STEP_INPUTS, encode_in_steps, node_inputs, restored
-from tasksprint.names import folder_name
 from tasksprint.programs import gpus
 from tasksprint.programs.node_process import NodeProcess, Run, threads
 from tasksprint.programs.processes import Processes, SystemProcesses

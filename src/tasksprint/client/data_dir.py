@@ -9,7 +9,7 @@ import shutil
 from collections.abc import Collection
 from pathlib import Path
 
-from tasksprint.atomic_files import replacing
+from tasksprint.basics.atomic_files import replacing
 from tasksprint.storage import ForeignData
 from tasksprint.storage.disk import holder
 from tasksprint.storage.unreadable import later_version

@@ -10,9 +10,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
+from tasksprint.basics.defects import describe_defect
 from tasksprint.client.core import effects
 from tasksprint.client.core.client import ClientCore
-from tasksprint.defects import describe_defect
 from tasksprint.sdk import machine_faults
 
 _logger = logging.getLogger(__name__)

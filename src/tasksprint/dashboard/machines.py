@@ -16,9 +16,9 @@ from itertools import chain
 from typing import Any
 
 from tasksprint.api.status import CLIENT_ANSWER_S, activity_fields, poll_client_activity
+from tasksprint.basics.names import TASK_TITLES, host_of, plain
 from tasksprint.client.logs import recent_activity
 from tasksprint.dashboard.losses import KEPT_S, Losses, RunningTask
-from tasksprint.names import TASK_TITLES, host_of, plain
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import ClientLogReader
 from tasksprint.transport import Identity

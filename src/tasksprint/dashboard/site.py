@@ -15,9 +15,9 @@ from starlette.requests import Request
 from starlette.responses import FileResponse, JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
+from tasksprint.basics.names import is_id
 from tasksprint.dashboard.scaling_metrics import scaling_metrics
 from tasksprint.dashboard.watch import ClusterWatcher, State
-from tasksprint.names import is_id
 from tasksprint.submitter.errors import ClusterError
 
 MACHINES_MAX = 100  # The maximum number of machines whose activity one request to /timeline can ask for.

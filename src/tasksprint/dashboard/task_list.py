@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from tasksprint.names import TASK_TITLES
+from tasksprint.basics.names import TASK_TITLES
 from tasksprint.view.vocabulary import call_label
 from tasksprint.wire import task_log
 

@@ -15,13 +15,13 @@ from typing import Any, TypeVar
 
 from tasksprint.api.jobs.logs import departed_since
 from tasksprint.api.status import FAR_FUTURE_MS
+from tasksprint.basics.names import TASK_TITLES
+from tasksprint.basics.units import counted
 from tasksprint.client.logs import recent_activity
 from tasksprint.client.logs.job_logs import TIMES
-from tasksprint.names import TASK_TITLES
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import kept
-from tasksprint.units import counted
 from tasksprint.wire import queries
 from tasksprint.wire.task_times import FETCHED, Span, decode
 

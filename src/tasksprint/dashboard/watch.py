@@ -12,9 +12,9 @@ from typing import Any
 from tasksprint.api.jobs.lookup import is_internal
 from tasksprint.api.jobs.why import complete, query_explanation
 from tasksprint.api.status import LIVE, add_task_counts, client_names, coordinator_statuses
+from tasksprint.basics.job_variables import hidden_in_status
 from tasksprint.dashboard import task_list
 from tasksprint.dashboard.machines import ActivityMonitor
-from tasksprint.job_variables import hidden_in_status
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import scheduler_log

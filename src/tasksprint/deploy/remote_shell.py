@@ -10,7 +10,7 @@ import json
 import re
 from typing import Any, NamedTuple
 
-from tasksprint.names import plain
+from tasksprint.basics.names import plain
 
 SSH_FAILED = 255  # The exit code with which ssh reports an error of its own.
 OWN_PREFIX = "tasksprint: "

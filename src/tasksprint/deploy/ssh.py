@@ -15,11 +15,11 @@ import shlex
 from collections.abc import Sequence
 from typing import Any
 
+from tasksprint.basics.names import plain
 from tasksprint.deploy import remote_shell
 from tasksprint.deploy.deployment import Deployment, Report, stop_deployment
 from tasksprint.deploy.errors import DeployError, HostFailed
 from tasksprint.deploy.start_order import PartlyStarted, StartOrder, plan_start
-from tasksprint.names import plain
 from tasksprint.programs.child import StartError
 from tasksprint.programs.processes import SystemProcesses
 

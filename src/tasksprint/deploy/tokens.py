@@ -6,9 +6,9 @@ import asyncio
 import secrets
 import time
 
+from tasksprint.basics.names import login_name
 from tasksprint.deploy.errors import DeployError
 from tasksprint.limits import TOKEN_LIFE_S
-from tasksprint.names import login_name
 from tasksprint.wire import token as tokens
 
 

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, Unpack, ove
 
 from tasksprint.api.connect import resolve_address
 from tasksprint.api.notebook import notebook_card
+from tasksprint.basics.units import counted
 from tasksprint.executor.actors.creation import Actors
 from tasksprint.executor.actors.handles import Actor, ActorPool, Stream
 from tasksprint.executor.caller_code.context import Preparation
@@ -37,7 +38,6 @@ from tasksprint.executor.settings import DefaultSeed, ExecutorSettings
 from tasksprint.executor.submission import NestedSubmission, Submission
 from tasksprint.programs.cores import available_cores
 from tasksprint.submitter.caller_job import GRACE_S
-from tasksprint.units import counted
 from tasksprint.wire.job_progress import JobProgress
 from tasksprint.worker import inner
 from tasksprint.worker.pickling import given

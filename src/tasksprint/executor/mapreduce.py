@@ -18,6 +18,7 @@ from tasksprint.api.jobs.store_output import published_urls
 from tasksprint.api.jobs.submission import submitted
 from tasksprint.apps.mapreduce.functions import MAPS
 from tasksprint.apps.mapreduce.writing import OUTPUT_FORMATS
+from tasksprint.basics.user_warnings import warn_user
 from tasksprint.data.inputs.options import check_choice
 from tasksprint.data.inputs.stores import saved_variables
 from tasksprint.executor.caller_code.script_imports import standalone_source
@@ -27,7 +28,6 @@ from tasksprint.native.extensions import unpacker
 from tasksprint.storage.publish import check_target
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_follower import Outcome, new_job_id
-from tasksprint.user_warnings import warn_user
 
 FILE = "job.py"
 TEXT = """

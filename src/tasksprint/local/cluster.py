@@ -18,12 +18,12 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from tasksprint import exit_codes
+from tasksprint.basics import exit_codes
+from tasksprint.basics.names import login_name
 from tasksprint.limits import RAM_DISK
 from tasksprint.local.errors import LocalError
 from tasksprint.local.settings import load_settings
 from tasksprint.local.supervisor import DaemonSupervisor, SupervisedDaemon
-from tasksprint.names import login_name
 from tasksprint.programs.processes import SystemProcesses
 from tasksprint.sdk import inheritance, machine_faults
 from tasksprint.transport import Identity

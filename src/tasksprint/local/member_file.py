@@ -6,7 +6,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from tasksprint.members import Members
+from tasksprint.basics.members import Members
 
 # The coordinator id that is written in a journal if the real id is stored in `member.json` instead.
 MANAGED = 0

@@ -11,7 +11,7 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
-from tasksprint.atomic_files import replacing
+from tasksprint.basics.atomic_files import replacing
 from tasksprint.local.errors import LocalError
 from tasksprint.storage.disk import holder
 from tasksprint.transport import LinkError, parse_address

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tasksprint import exit_codes
+from tasksprint.basics import exit_codes
 from tasksprint.local.errors import LocalError
 from tasksprint.local.log import ClusterLog, exit_reason
 from tasksprint.programs import slurm_allocation

@@ -36,8 +36,8 @@ from collections import deque
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from tasksprint.basics.members import NOBODY, Members
 from tasksprint.limits import SLOT_BYTES
-from tasksprint.members import NOBODY, Members
 from tasksprint.paxos.log import Log
 from tasksprint.paxos.messages import (
     NOWHERE,

@@ -1,10 +1,10 @@
 """Configurations: which replicas vote on which entry of the log.
 
-The rule. A log entry may change the members (`tasksprint.members`). **An entry is decided by a majority of the voters
-named by the last change at or before it.** So a change is itself decided by the new voters, and an earlier entry needs
-the old voters. The same rule holds for elections: a candidate becomes leader when a majority of the voters named by the
-*adopted* log has promised. The candidate may start with an old membership table, and learns from the promises which
-other replicas to ask.
+The rule. A log entry may change the members (`tasksprint.basics.members`). **An entry is decided by a majority of the
+voters named by the last change at or before it.** So a change is itself decided by the new voters, and an earlier entry
+needs the old voters. The same rule holds for elections: a candidate becomes leader when a majority of the voters named
+by the *adopted* log has promised. The candidate may start with an old membership table, and learns from the promises
+which other replicas to ask.
 
 Three conditions make this safe. `Membership.why_not` checks them.
 
@@ -50,7 +50,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from tasksprint.members import Members
+from tasksprint.basics.members import Members
 
 
 class Configuration:

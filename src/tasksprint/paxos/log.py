@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
-from tasksprint.members import MARK, NOBODY, Members, read_entry
+from tasksprint.basics.members import MARK, NOBODY, Members, read_entry
 from tasksprint.paxos.configuration import Configuration
 
 

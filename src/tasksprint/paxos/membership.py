@@ -14,8 +14,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from tasksprint.basics.members import NOBODY, Members
 from tasksprint.limits import CAUGHT_UP_ENTRIES
-from tasksprint.members import NOBODY, Members
 from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.configuration import Configuration, differ_by_one
 from tasksprint.paxos.messages import Removed

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from tasksprint.members import Members
+from tasksprint.basics.members import Members
 
 Ballot = tuple[int, int]  # (counter, replica id). Ballots are compared as tuples, and (0, 0) is below all others.
 ZERO: Ballot = (0, 0)

@@ -14,7 +14,7 @@ members are changed while it is alone, or if it hears only from coordinators tha
 
 from __future__ import annotations
 
-from tasksprint.members import Members
+from tasksprint.basics.members import Members
 from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.messages import RejoinReply
 

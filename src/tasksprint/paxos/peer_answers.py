@@ -16,7 +16,7 @@ promoted member are enough, so the members that do not vote must answer too.
 
 from __future__ import annotations
 
-from tasksprint.members import Members
+from tasksprint.basics.members import Members
 from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.messages import NOWHERE, ZERO, Ballot, LogPosition, RejoinReply
 

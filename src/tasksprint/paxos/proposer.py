@@ -22,8 +22,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from tasksprint.basics.members import read_entry
 from tasksprint.limits import SLOT_BYTES, SLOTS_IN_FLIGHT, SPARE_MS
-from tasksprint.members import read_entry
 from tasksprint.paxos.acceptor import MESSAGE_BYTES, Acceptor
 from tasksprint.paxos.configuration import Configuration
 from tasksprint.paxos.election import NEVER

@@ -43,7 +43,7 @@ whose promise it is based on.
 
 from __future__ import annotations
 
-from tasksprint.members import Members
+from tasksprint.basics.members import Members
 from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.election import Election, RandomSource
 from tasksprint.paxos.messages import NOWHERE, ZERO, Ballot, Rejoin, RejoinReply

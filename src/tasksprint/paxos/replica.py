@@ -16,7 +16,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from tasksprint.members import NOBODY, Members, make_entry
+from tasksprint.basics.members import NOBODY, Members, make_entry
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.election import Election, Timing
 from tasksprint.paxos.membership import Membership
@@ -47,7 +48,6 @@ from tasksprint.paxos.only_voter import OnlyVoter
 from tasksprint.paxos.proposer import Proposer
 from tasksprint.paxos.rejoin import Rejoining
 from tasksprint.paxos.snapshot_transfer import Receiver, Snapshot
-from tasksprint.snapshot_chunks import SnapshotChunks
 
 Reply = Promise | Accepted | HeartbeatReply | SnapshotReply  # The messages that only a candidate or a leader handles.
 REJOINING, FOLLOWER, ASKING, PREPARING, LEADER = "rejoining", "follower", "asking", "preparing", "leader"

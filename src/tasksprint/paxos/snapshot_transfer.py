@@ -5,18 +5,18 @@ transfer resumes where it stopped, even under a new leader that has the same sna
 heartbeat, and the transfer then resumes from the offset in the last reply. This is also how a receiver that restarted
 gets the snapshot from the beginning. A complete snapshot is used only if its digest matches.
 
-The state consists of separate pieces (`tasksprint.snapshot_chunks`). Each is verified and stored as soon as it arrives,
-so no single step takes long, however large the state is.
+The state consists of separate pieces (`tasksprint.basics.snapshot_chunks`). Each is verified and stored as soon as it
+arrives, so no single step takes long, however large the state is.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
+from tasksprint.basics.members import Members
+from tasksprint.basics.snapshot_chunks import BadStream, SnapshotChunks, Stream, StreamAssembler
 from tasksprint.limits import SNAPSHOT_CHUNK_BYTES
-from tasksprint.members import Members
 from tasksprint.paxos.messages import Ballot, SnapshotChunk, SnapshotReply
-from tasksprint.snapshot_chunks import BadStream, SnapshotChunks, Stream, StreamAssembler
 
 CHUNKS_IN_FLIGHT = 4
 SNAPSHOT_MAX_BYTES = 4 << 30

@@ -19,7 +19,7 @@ from typing import Any
 
 import msgspec
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.programs.check_node import NodeProbe, content
 from tasksprint.programs.child import StartError
 from tasksprint.programs.protocol_probe import UNKNOWN_TYPE, CheckFailed, Finding, Probe, temporary_folder

@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
-from tasksprint.defects import describe_defect
+from tasksprint.basics.defects import describe_defect
 from tasksprint.limits import CANCEL_GRACE_MS, NODE_NICE, NODE_REST_MS, STDERR_TAIL_BYTES
 from tasksprint.programs.processes import Child, Processes, SystemProcesses
 from tasksprint.programs.user_process import UserProcess, with_tail

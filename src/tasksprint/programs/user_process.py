@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from tasksprint.defects import describe_defect
+from tasksprint.basics.defects import describe_defect
 from tasksprint.limits import CANCEL_GRACE_MS, START_MS
 from tasksprint.programs.child import StartError, describe_exit
 from tasksprint.programs.processes import Child, Processes

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from tasksprint.basics.units import counted
 from tasksprint.replay.task_history import JobHistory
-from tasksprint.units import counted
 from tasksprint.wire.task_log import InputLine, TaskLine
 
 # The fields of an Executor call's arguments that hold data. The other fields hold or refer to code.

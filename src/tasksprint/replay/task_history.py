@@ -15,8 +15,8 @@ from typing import Any
 
 import msgspec
 
+from tasksprint.basics.job_variables import HIDDEN
 from tasksprint.client.logs.job_logs import TASKS
-from tasksprint.job_variables import HIDDEN
 from tasksprint.replay.errors import ReplayError
 from tasksprint.storage import ended_jobs
 from tasksprint.stored_names import CALLS_NODE

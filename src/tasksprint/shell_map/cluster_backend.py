@@ -14,7 +14,7 @@ from tasksprint.api.jobs.command_files import files_named_by, from_workdir, is_i
 from tasksprint.apps.commands.quoting import patterns, quote
 from tasksprint.apps.commands.request import Request, decode_name, encode_name
 from tasksprint.apps.commands.template import Template
-from tasksprint.job_variables import with_variables
+from tasksprint.basics.job_variables import with_variables
 from tasksprint.limits import ARGS_BYTES, FETCH_TRIES
 from tasksprint.shell_map import file_staging
 from tasksprint.shell_map.errors import MapError

@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
 from tasksprint.api.jobs.command_files import ELSEWHERE, candidate_paths, from_workdir, is_inside, local_path
-from tasksprint.atomic_files import replacing
+from tasksprint.basics.atomic_files import replacing
 from tasksprint.shell_map.errors import MapError
 
 # The maximum number of the user's subdirectories that are recreated on the cluster even if no command names them. It is

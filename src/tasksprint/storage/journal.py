@@ -43,8 +43,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.limits import MIB
-from tasksprint.snapshot_chunks import SnapshotChunks
 from tasksprint.storage import recovery
 from tasksprint.storage.disk import BlockSyncer, Disk, Work
 from tasksprint.storage.errors import Corrupt, JournalFailed, StorageError

@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
-from tasksprint.names import MARKER, NEW_OUTPUT, OLD_OUTPUT
+from tasksprint.basics.names import MARKER, NEW_OUTPUT, OLD_OUTPUT
 from tasksprint.storage import disk
 from tasksprint.storage.errors import ForeignData, StorageError
 from tasksprint.storage.programs import ProgramError, check_name

@@ -12,7 +12,7 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from tasksprint.snapshot_chunks import SnapshotChunks
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.storage import snapshots
 from tasksprint.storage.blocks import (
     HEADER_BYTES,

@@ -21,8 +21,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tasksprint.codec import DIGEST_BYTES
-from tasksprint.names import is_id
+from tasksprint.basics.codec import DIGEST_BYTES
+from tasksprint.basics.names import is_id
 from tasksprint.storage import result_log
 from tasksprint.storage.result_log import Large, LoggedPiece
 from tasksprint.storage.unreadable import set_aside

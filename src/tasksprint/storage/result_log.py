@@ -27,7 +27,7 @@ from typing import BinaryIO
 import msgspec
 
 from tasksprint import limits
-from tasksprint.names import folder_name
+from tasksprint.basics.names import folder_name
 from tasksprint.storage.disk import TEMPORARY
 from tasksprint.storage.unreadable import later_version
 from tasksprint.wire.results import check_small, result_key, split_result_key

@@ -15,8 +15,8 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from tasksprint.atomic_files import replacing
-from tasksprint.names import folder_name, is_id
+from tasksprint.basics.atomic_files import replacing
+from tasksprint.basics.names import folder_name, is_id
 from tasksprint.storage.unreadable import set_aside
 
 MANIFEST = "outputs"

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.limits import JOURNAL_SEGMENT_BYTES
-from tasksprint.snapshot_chunks import SnapshotChunks
 from tasksprint.storage import recovery, snapshots
 from tasksprint.storage.blocks import BLOCK_HEADER_BYTES, HEADER_BYTES, SegmentHeader
 from tasksprint.storage.disk import Disk

@@ -16,9 +16,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from tasksprint.codec import DIGEST_BYTES
+from tasksprint.basics.codec import DIGEST_BYTES
+from tasksprint.basics.snapshot_chunks import SnapshotChunk, SnapshotChunks
 from tasksprint.limits import MIB, SNAPSHOT_VERSION
-from tasksprint.snapshot_chunks import SnapshotChunk, SnapshotChunks
 from tasksprint.storage.disk import Disk
 from tasksprint.storage.errors import Corrupt, ForeignData
 from tasksprint.storage.unreadable import later_version

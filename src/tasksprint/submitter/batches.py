@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from collections import deque
 
-from tasksprint import codec, limits
+from tasksprint import limits
+from tasksprint.basics import codec
 from tasksprint.view.operations import AnyCall, pack
 
 UNACKNOWLEDGED_BYTES = 4 * limits.MIB  # No new batch is sent while this much data is unacknowledged.

@@ -9,8 +9,8 @@ from collections.abc import Callable
 import msgspec
 
 from tasksprint import limits
-from tasksprint.members import Member, Members
-from tasksprint.names import is_loopback
+from tasksprint.basics.members import Member, Members
+from tasksprint.basics.names import is_loopback
 from tasksprint.submitter.connection import REPLY_TIMEOUT_MS, ClusterConnection
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
 from tasksprint.submitter.leader_search import NO_ROUTE

@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import Callable
 
 from tasksprint import limits
-from tasksprint.names import is_loopback
+from tasksprint.basics.names import is_loopback
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.leader_search import LeaderSearch
 from tasksprint.transport import Handlers, Link, LinkError, connect_once

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from weakref import WeakValueDictionary
 
 from tasksprint import limits
-from tasksprint.names import host_of
+from tasksprint.basics.names import host_of
 from tasksprint.storage.disk import read_cached
 from tasksprint.transfer.plan import Route, pack
 from tasksprint.transport import Link

@@ -24,9 +24,9 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from itertools import islice
 
+from tasksprint.basics.members import is_revoked
+from tasksprint.basics.names import host_of
 from tasksprint.limits import LOG_REPEATS_MS, REFUSAL_WARNINGS_PER_S
-from tasksprint.members import is_revoked
-from tasksprint.names import host_of
 from tasksprint.transport import unix_sockets
 from tasksprint.transport.connection_budget import ConnectionBudget, connection_limits
 from tasksprint.transport.link import Handlers, Identity, Link, LinkError, accepting, describe_error

@@ -18,7 +18,7 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from tasksprint.atomic_files import replacing
+from tasksprint.basics.atomic_files import replacing
 from tasksprint.wire.frames import HEADER_BYTES
 
 # The size of one TLS record. `read` returns one record at a time, and a larger buffer makes it three times slower.

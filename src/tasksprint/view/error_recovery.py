@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tasksprint.snapshot_chunks import SnapshotChunks
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.view.machine import Machine
 from tasksprint.view.operations import Leave, Reports, unpack_entry
 from tasksprint.view.rules import RULES, Rulebook

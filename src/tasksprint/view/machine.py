@@ -7,11 +7,12 @@ from typing import Any
 
 import msgspec
 
-from tasksprint import codec, limits
-from tasksprint.defects import describe_defect
+from tasksprint import limits
+from tasksprint.basics import codec
+from tasksprint.basics.defects import describe_defect
+from tasksprint.basics.members import Members
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.limits import FINISHING_MS
-from tasksprint.members import Members
-from tasksprint.snapshot_chunks import SnapshotChunks
 from tasksprint.view import deferred_work, invariants, legacy, release_0_1, status
 from tasksprint.view.actors import status as actor_status
 from tasksprint.view.actors import steps

@@ -12,8 +12,8 @@ from typing import Any
 import msgspec
 from msgspec import Raw, Struct
 
-from tasksprint import codec
-from tasksprint.members import Members
+from tasksprint.basics import codec
+from tasksprint.basics.members import Members
 
 Ballot = tuple[int, int]  # (counter, coordinator id). It compares like a Paxos ballot.
 

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import Any
 
+from tasksprint.basics.names import INPUT_FILES_JOB, INTERNAL_TASKS, TASK_TITLES
 from tasksprint.limits import CLIENT_DEATHS, MIB
-from tasksprint.names import INPUT_FILES_JOB, INTERNAL_TASKS, TASK_TITLES
 from tasksprint.view.actors import status as actor_status
 from tasksprint.view.clients import draining
 from tasksprint.view.jobs import stage_counts

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from xxhash import xxh3_128, xxh3_128_digest
 
-from tasksprint.codec import DIGEST_BYTES
+from tasksprint.basics.codec import DIGEST_BYTES
 from tasksprint.limits import LEAF_BYTES
 from tasksprint.native.leaves import hashes
 

@@ -30,8 +30,8 @@ from typing import NoReturn
 
 import msgspec
 
+from tasksprint.basics.members import is_revoked
 from tasksprint.limits import NAME_CHARS, WIRE_OLDEST, WIRE_VERSION
-from tasksprint.members import is_revoked
 from tasksprint.wire import credentials
 from tasksprint.wire.credentials import FULL_ACCESS, NO_ACCESS, BadCredential, Credential, Holder
 from tasksprint.wire.messages import HandshakeMessage, Hello, Proof, Reject, decode_handshake, encode

@@ -6,8 +6,8 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from tasksprint.basics.members import NOBODY, IssuedToken, Member, Members
 from tasksprint.limits import NAME_CHARS
-from tasksprint.members import NOBODY, IssuedToken, Member, Members
 
 # The type of ids and queries in messages. Their length is limited because a reply may repeat them.
 Text = Annotated[str, Meta(max_length=2 * NAME_CHARS)]

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import Struct
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.wire.content import piece_digest as piece_digest
 
 if TYPE_CHECKING:

@@ -9,11 +9,11 @@ from click.testing import CliRunner
 from tests.view.stage import ViewHarness
 
 from tasksprint.api.admin.backup import read_member_file
+from tasksprint.basics.members import Member, founders
+from tasksprint.basics.snapshot_chunks import Stream, as_chunks
 from tasksprint.cli.admin.backup import restore
 from tasksprint.coordinator.shell.backups import Part, about_piece, first_bytes, left, read, restored
 from tasksprint.local.member_file import MANAGED
-from tasksprint.members import Member, founders
-from tasksprint.snapshot_chunks import Stream, as_chunks
 
 
 @pytest.fixture

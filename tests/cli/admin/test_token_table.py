@@ -2,8 +2,8 @@
 
 import pytest
 
+from tasksprint.basics.members import TOKENS_LISTED, IssuedToken, founders, is_revoked
 from tasksprint.coordinator.core.membership import requested_table
-from tasksprint.members import TOKENS_LISTED, IssuedToken, founders, is_revoked
 from tasksprint.wire.messages import ChangeMembers
 
 

@@ -3,7 +3,7 @@
 import click
 import pytest
 
-from tasksprint import exit_codes
+from tasksprint.basics import exit_codes
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.coordinator import managed_config
 from tasksprint.cli.daemons.daemons import client, find_cluster

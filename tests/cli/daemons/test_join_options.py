@@ -13,11 +13,11 @@ from typing import Any
 import click
 import pytest
 
+from tasksprint.basics.members import Member, Members
 from tasksprint.cli.daemons.coordinator import coordinator, invitation, managed_config
 from tasksprint.cli.daemons.join_options import choose_addresses
 from tasksprint.coordinator.shell.token_join import TokenJoin
 from tasksprint.local.cluster import free_ports
-from tasksprint.members import Member, Members
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.join import admission
 from tasksprint.wire import messages as wire

@@ -9,9 +9,10 @@ import click
 import pytest
 from tests.wire.passes import make_pass
 
-from tasksprint import JobNotFound, units
+from tasksprint import JobNotFound
 from tasksprint.api.jobs.lookup import match_job, user_of
 from tasksprint.api.status import printable_query
+from tasksprint.basics import units
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs import status_tables
 from tasksprint.cli.jobs.jobs import parse_age, parse_quota

@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 
+from tasksprint.basics.members import founders
 from tasksprint.client.core import effects as client_effects
 from tasksprint.client.core.client import ClientCore
 from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.core.coordinator import APPLY_BYTES, ENTRY_BYTES, Coordinator
-from tasksprint.members import founders
 from tasksprint.view.operations import Finish, JobSpec, StartTask, pack_entry
 from tasksprint.wire import messages as wire
 from tasksprint.wire.results import Piece, Result

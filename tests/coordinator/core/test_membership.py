@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from tests.coordinator.harness import COMMAND, CoreHarness
 
+from tasksprint.basics.members import Member, Members, founders
 from tasksprint.coordinator.core.membership import answer, requested_table
 from tasksprint.coordinator.requests.validation import Refused, check
-from tasksprint.members import Member, Members, founders
 from tasksprint.wire.messages import Answer, ChangeMembers
 
 THREE = founders((1, 2, 3), {1: "10.0.0.1:7101", 2: "10.0.0.2:7101", 3: "10.0.0.3:7101"})

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from tests.coordinator.harness import CoreHarness
 
+from tasksprint.basics.members import Member
 from tasksprint.coordinator.core.coordinator import Coordinator
-from tasksprint.members import Member
 from tasksprint.view import Event, Rulebook
 from tasksprint.view.operations import AnyAction, StartTask
 from tasksprint.wire import messages as wire

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 from tests.coordinator.harness import COMMAND, JOB_ID, SPEC, CoreHarness
 
+from tasksprint.basics.names import BadName, folder_name
 from tasksprint.coordinator.core.proposal_queue import ProposalQueue
 from tasksprint.limits import (
     ARGS_BYTES,
@@ -20,7 +21,6 @@ from tasksprint.limits import (
     PROGRAM_CHUNK_BYTES,
     SLOT_BYTES,
 )
-from tasksprint.names import BadName, folder_name
 from tasksprint.view import Event
 from tasksprint.view.operations import (
     AnyAction,
@@ -155,7 +155,7 @@ def test_no_log_entry_exceeds_a_frame() -> None:
 @pytest.mark.integration
 @pytest.mark.parametrize("count", [0, 1, 15, 16, 65_535, 65_536])
 def test_joining_encoded_operations_equals_encoding_the_whole_entry(count: int) -> None:
-    from tasksprint import codec
+    from tasksprint.basics import codec
     from tasksprint.view.operations import pack
 
     operations = [Leave("c", number) for number in range(count)]

@@ -10,9 +10,9 @@ from unittest import mock
 
 import pytest
 
+from tasksprint.basics.members import founders
 from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.shell.server import Config, CoordinatorServer
-from tasksprint.members import founders
 from tasksprint.transport import Handlers, Identity, LinkRefused, connect_once
 from tasksprint.view.operations import JobSpec
 from tasksprint.wire import messages as wire

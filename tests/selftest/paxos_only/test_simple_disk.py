@@ -1,8 +1,8 @@
 """Tests of the simple simulated disk, on which a crash keeps the synced writes and a random prefix of the others."""
 
+from tasksprint.basics.snapshot_chunks import as_chunks
 from tasksprint.sim.runtime.simple_disk import DiskWrite, SimpleDisk
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
-from tasksprint.snapshot_chunks import as_chunks
 
 
 def disk(seed: int = 1) -> tuple[World, SimpleDisk, list[int], list[DiskWrite]]:

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tasksprint import autoscaling_policy
-from tasksprint.autoscaling_policy import Memory, Phase, decide
+from tasksprint.deploy import autoscaling_policy
+from tasksprint.deploy.autoscaling_policy import Memory, Phase, decide
 from tasksprint.selftest.batch_system.scenario import AutoscaledCluster
 from tasksprint.selftest.campaign import run_seed, run_seeds
 

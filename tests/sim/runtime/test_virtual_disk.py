@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from tasksprint.basics.snapshot_chunks import as_chunks
 from tasksprint.sim.observers.watched_journal import WatchedJournal
 from tasksprint.sim.runtime.loop import LoopClock, VirtualLoop
 from tasksprint.sim.runtime.virtual_disk import VirtualDisk
 from tasksprint.sim.runtime.virtual_threads import PowerCut
 from tasksprint.sim.runtime.world import MS_US, SECOND_US, World
-from tasksprint.snapshot_chunks import as_chunks
 from tasksprint.storage import Journal, StorageError, recovery, snapshots
 from tasksprint.storage.segments import Segments
 

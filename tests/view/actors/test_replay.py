@@ -6,8 +6,8 @@ import pytest
 from tests.view.actors.caller import LARGE, SMALL, ActorCaller, copy, leave, stage_with
 from tests.view.stage import digest_of, task
 
+from tasksprint.basics.names import ONLY
 from tasksprint.limits import RETURN_MS, TICK_STEP_MAX_MS
-from tasksprint.names import ONLY
 from tasksprint.view.actors import saved_states
 from tasksprint.view.operations import DefineActor, Drain, Held, Release
 

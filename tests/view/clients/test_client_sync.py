@@ -6,7 +6,7 @@ import pytest
 from tests.view.stage import ViewHarness, spec, task
 
 from tasksprint import limits
-from tasksprint.snapshot_chunks import SnapshotChunk, as_chunks
+from tasksprint.basics.snapshot_chunks import SnapshotChunk, as_chunks
 from tasksprint.view import Corrupt, Machine
 from tasksprint.view.client_changes import Assign, JobInfo, Keep, Supplier, Suppliers
 from tasksprint.view.operations import Finish, Lost, SetTimer, StartTask, Submit

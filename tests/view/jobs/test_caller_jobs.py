@@ -6,7 +6,7 @@ import pytest
 from tests.view.jobs.caller import NAMED, OWNED, Caller
 from tests.view.stage import ViewHarness, go_on, spec, task
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.view import RULES, Machine, operations
 from tasksprint.view.jobs import caller_jobs
 from tasksprint.view.operations import (

@@ -7,7 +7,8 @@ import hashlib
 import pytest
 from tests.view.stage import ViewHarness, spec, task
 
-from tasksprint import codec, limits
+from tasksprint import limits
+from tasksprint.basics import codec
 from tasksprint.view import Corrupt, Machine, chain_digest
 from tasksprint.view.jobs import jobs
 from tasksprint.view.operations import (

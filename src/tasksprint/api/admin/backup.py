@@ -12,12 +12,12 @@ from typing import BinaryIO
 import msgspec
 
 from tasksprint.api.admin.members import list_members
-from tasksprint.atomic_files import replacing
+from tasksprint.basics.atomic_files import replacing
+from tasksprint.basics.members import Member
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.coordinator.shell import backups
 from tasksprint.local.member_file import MANAGED, MemberFile
-from tasksprint.members import Member
-from tasksprint.snapshot_chunks import SnapshotChunks
 from tasksprint.storage import Journal, StorageError
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from tasksprint.api.status import Row, add_client_activity, printable_query
-from tasksprint.names import host_of
+from tasksprint.basics.names import host_of
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.wire import messages as wire

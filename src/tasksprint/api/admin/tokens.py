@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from tasksprint.api.admin.members import UNREACHABLE, find_member, list_members
 from tasksprint.api.status import Row, printable_query
+from tasksprint.basics.members import OLD_COORDINATOR, TOKENS_LISTED_SINCE, IssuedToken
 from tasksprint.limits import TOKEN_LIFE_S
-from tasksprint.members import OLD_COORDINATOR, TOKENS_LISTED_SINCE, IssuedToken
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
 from tasksprint.submitter.join import admission, change

@@ -21,8 +21,8 @@ import msgspec
 from tasksprint import limits
 from tasksprint.api.errors import InvalidJob, MissingDependency
 from tasksprint.apps import APPS, App
+from tasksprint.basics.job_variables import with_variables
 from tasksprint.data.inputs.listing import InputError
-from tasksprint.job_variables import with_variables
 from tasksprint.storage import StorageError
 from tasksprint.storage.programs import PackedFile, content_hash, pack_files, pack_program
 from tasksprint.submitter import arguments as stored_arguments

@@ -10,11 +10,11 @@ from tasksprint.api.jobs.definition import FILE_APPS, JobDefinition, app_of
 from tasksprint.api.jobs.logs import read_logs
 from tasksprint.api.jobs.lookup import job_status
 from tasksprint.apps import App
+from tasksprint.basics.units import counted, size
 from tasksprint.data.inputs import notices, plan
 from tasksprint.submitter.arguments import arguments_of
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.units import counted, size
 
 
 def input_totals(job: JobDefinition) -> str:

@@ -6,8 +6,8 @@ import re
 
 from tasksprint.api.errors import JobNotFound
 from tasksprint.api.status import Row, printable_query
-from tasksprint.job_variables import hidden_in_status
-from tasksprint.names import INPUT_FILES_JOB
+from tasksprint.basics.job_variables import hidden_in_status
+from tasksprint.basics.names import INPUT_FILES_JOB
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport import Identity
 from tasksprint.wire import queries

@@ -12,7 +12,7 @@ from tasksprint.api.errors import JobCancelled, JobFailed
 from tasksprint.api.jobs.definition import FILE_APPS, app_module
 from tasksprint.api.jobs.input_report import with_input_warnings
 from tasksprint.apps import App
-from tasksprint.names import plain
+from tasksprint.basics.names import plain
 from tasksprint.storage.publish import publish
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.job_follower import Outcome, Watcher, follow

@@ -14,9 +14,9 @@ from functools import partial
 from typing import Any
 
 from tasksprint.api.status import Row, add_client_activity, client_names, list_clients, printable_query
+from tasksprint.basics.units import counted, duration
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
-from tasksprint.units import counted, duration
 from tasksprint.wire import queries
 
 _WORD = re.compile(r"[\w-]+")

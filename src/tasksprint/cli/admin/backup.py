@@ -9,12 +9,12 @@ from pathlib import Path
 import click
 
 from tasksprint.api.admin.backup import restore_backup, write_backup
+from tasksprint.basics.members import Member
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.daemons.coordinator import FIRST_START, own_name
 from tasksprint.cli.daemons.join_options import choose_addresses
 from tasksprint.cli.shared_options import HOME, PathArgument
 from tasksprint.limits import COORDINATOR_PORT, MIB
-from tasksprint.members import Member
 
 
 @click.command()

@@ -13,11 +13,11 @@ import click
 from tasksprint.api.admin import tokens
 from tasksprint.api.admin.members import UNREACHABLE, list_members, remove_member, set_election_timeout
 from tasksprint.api.status import Row
+from tasksprint.basics.units import counted
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.daemons.join_options import read_token
 from tasksprint.cli.shared_options import parse_addresses
 from tasksprint.limits import ELECTION_MAX_MS, ELECTION_MS
-from tasksprint.units import counted
 
 
 class MembersGroup(click.Group):

@@ -11,10 +11,10 @@ from click.core import ParameterSource
 
 from tasksprint.api.admin import tokens
 from tasksprint.api.status import Row
+from tasksprint.basics.units import counted
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.tables import show_rows
-from tasksprint.units import counted
 from tasksprint.wire.token import BadToken
 
 COLUMNS = ("id", "role", "user", "state", "created", "expires", "lasts")

@@ -18,7 +18,7 @@ import click
 from tasksprint.api.jobs.definition import JobDefinition, app_module, from_app
 from tasksprint.api.jobs.logs import SchedulerLogTail
 from tasksprint.api.jobs.results import result_of
-from tasksprint.atomic_files import rewriting
+from tasksprint.basics.atomic_files import rewriting
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.run import cluster_options, run_job, trace_option
 from tasksprint.cli.jobs.run_dashboard import dashboard_option

@@ -19,6 +19,8 @@ from typing import Any
 import click
 import msgspec
 
+from tasksprint.basics.members import Member, Members, founders
+from tasksprint.basics.names import host_of, is_loopback
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.daemon_log import log_options
 from tasksprint.cli.daemons.daemons import Daemon, owned_option, refuse_if_in_use, serve, stop
@@ -47,8 +49,6 @@ from tasksprint.deploy.systemd import is_service
 from tasksprint.deploy.tokens import token_from_secret
 from tasksprint.limits import CLIENT_TIMEOUT_MAX_MS, COORDINATOR_PORT, ELECTION_MAX_MS, ID_CHARS
 from tasksprint.local.member_file import MANAGED, MemberFile
-from tasksprint.members import Member, Members, founders
-from tasksprint.names import host_of, is_loopback
 from tasksprint.submitter.login import learn, read_login, write_login, write_private
 
 _logger = logging.getLogger(__name__)

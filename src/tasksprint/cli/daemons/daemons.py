@@ -16,7 +16,7 @@ import click
 import msgspec
 from msgspec import Struct
 
-from tasksprint import exit_codes
+from tasksprint.basics import exit_codes
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons import gc_tuning
 from tasksprint.cli.daemons.daemon_log import log_options, name_log

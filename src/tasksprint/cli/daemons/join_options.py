@@ -11,10 +11,10 @@ from typing import Any, TypeVar
 
 import click
 
+from tasksprint.basics.names import host_of, is_loopback, is_unspecified
 from tasksprint.cli.commands import Failure
 from tasksprint.deploy.systemd import is_service
 from tasksprint.limits import COORDINATOR_PORT
-from tasksprint.names import host_of, is_loopback, is_unspecified
 
 _logger = logging.getLogger(__name__)
 _Command = TypeVar("_Command", bound=Callable[..., Any])

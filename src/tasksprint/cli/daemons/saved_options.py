@@ -18,9 +18,9 @@ import click
 import msgspec
 from click.core import ParameterSource
 
+from tasksprint.basics.names import host_of
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.data_dirs import claim_default_data_dir
-from tasksprint.names import host_of
 from tasksprint.storage.unreadable import why_too_new
 from tasksprint.submitter.login import write_private
 

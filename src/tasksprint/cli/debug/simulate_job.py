@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING
 
 import click
 
+from tasksprint.basics.units import counted
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.debug.job_options import JobOptions
-from tasksprint.units import counted
 
 if TYPE_CHECKING:
     from tasksprint.selftest.scenarios.user_job import Job, Result

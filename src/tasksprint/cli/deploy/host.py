@@ -12,11 +12,11 @@ from typing import Any
 
 import click
 
+from tasksprint.basics.names import is_loopback
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.join_options import interface_host, interface_option, join_option, ports_option
 from tasksprint.deploy import host as hosts
 from tasksprint.local.errors import LocalError
-from tasksprint.names import is_loopback
 
 
 @click.command()

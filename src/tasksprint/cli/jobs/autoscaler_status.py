@@ -6,8 +6,8 @@ from typing import Any
 
 import click
 
+from tasksprint.basics.units import duration
 from tasksprint.cli.jobs.tables import show_rows
-from tasksprint.units import duration
 
 ROWS_SHOWN = 20
 COLUMNS = ("allocation", "kind", "state", "clients", "left", "reason")

@@ -13,15 +13,15 @@ from tasksprint.api.jobs.definition import FILE_APPS, JobDefinition, app_module
 from tasksprint.api.jobs.results import default_output_folder, has_output_folder, published_to, result_of, save_outputs
 from tasksprint.api.jobs.store_output import with_target
 from tasksprint.apps import App
+from tasksprint.basics.names import MARKER, plain
+from tasksprint.basics.units import counted
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.shared_options import PathArgument
 from tasksprint.cli.terminal import for_stdout
 from tasksprint.data.inputs.unfinished import RECORD, SUCCESS
-from tasksprint.names import MARKER, plain
 from tasksprint.storage import StorageError
 from tasksprint.storage.publish import check_target
 from tasksprint.submitter.job_follower import Outcome
-from tasksprint.units import counted
 
 
 class OutputArgument(PathArgument):

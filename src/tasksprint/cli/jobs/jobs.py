@@ -13,12 +13,12 @@ from tasksprint.api.jobs.control import remove_job
 from tasksprint.api.jobs.lookup import list_jobs
 from tasksprint.api.jobs.output_state import add_output_states
 from tasksprint.api.status import Row
+from tasksprint.basics.units import DAY_S, counted, size
 from tasksprint.cli.cluster_options import ClusterOptions, job_id_of, on_cluster
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.tables import all_option, job_row, show_rows
 from tasksprint.cli.shared_options import PathArgument
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.units import DAY_S, counted, size
 
 COLUMNS = ("job", "name", "owner", "state", "began", "took", "tasks", "failed", "outputs", "error")
 

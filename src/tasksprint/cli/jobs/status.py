@@ -14,6 +14,7 @@ from tasksprint.api.jobs.lookup import job_status
 from tasksprint.api.jobs.why import explain
 from tasksprint.api.reports import cluster_report, job_report
 from tasksprint.api.status import LIVE
+from tasksprint.basics.units import counted
 from tasksprint.cli.cluster_options import ClusterOptions, job_id_of, on_cluster
 from tasksprint.cli.jobs import status_tables
 from tasksprint.cli.jobs.autoscaler_status import show_autoscaler
@@ -22,7 +23,6 @@ from tasksprint.cli.terminal import bytes_for_stdout
 from tasksprint.limits import MIB
 from tasksprint.submitter import messages
 from tasksprint.submitter.connection import ClusterConnection
-from tasksprint.units import counted
 
 CLIENTS_NAMED = 5
 

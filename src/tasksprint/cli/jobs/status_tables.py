@@ -7,9 +7,9 @@ from typing import Any
 
 from tasksprint.api.jobs.why import describe_running
 from tasksprint.api.status import LIVE, client_names
+from tasksprint.basics.units import duration, size
 from tasksprint.cli.jobs.tables import job_row
 from tasksprint.limits import ENDED_JOBS_BYTES, ENDED_JOBS_DAYS, MIB
-from tasksprint.units import duration, size
 from tasksprint.wire.job_progress import queued
 
 DISK_FULL = 0.9  # A disk that is fuller than this fraction gets a warning.

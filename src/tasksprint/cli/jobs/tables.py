@@ -8,8 +8,8 @@ from typing import Any
 import click
 
 from tasksprint.api.jobs.lookup import SHORT_ID_CHARS
-from tasksprint.names import CANCELLED_ON_REQUEST
-from tasksprint.units import counted, duration, moment, size
+from tasksprint.basics.names import CANCELLED_ON_REQUEST
+from tasksprint.basics.units import counted, duration, moment, size
 from tasksprint.wire.job_progress import JobProgress
 
 UNUSABLE_OUTPUTS = {"damaged": "damaged: no intact copy", "offline": "offline: no client with a copy is connected"}

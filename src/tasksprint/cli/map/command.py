@@ -13,6 +13,7 @@ import click
 
 from tasksprint.apps.commands.placeholders import Unsupported
 from tasksprint.apps.commands.quoting import BadArgument
+from tasksprint.basics.names import login_name
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.process_exit import cancel_on_signal
 from tasksprint.cli.shared_options import (
@@ -23,7 +24,6 @@ from tasksprint.cli.shared_options import (
     secret_option,
     variable,
 )
-from tasksprint.names import login_name
 from tasksprint.shell_map import option_values as parse
 from tasksprint.shell_map import parent_process
 from tasksprint.shell_map.errors import MapError

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import click
 
+from tasksprint.basics.names import BROWSER, ONLY, host_of
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.daemon_log import log_options
 from tasksprint.cli.daemons.join_options import join_option, read_token
 from tasksprint.cli.shared_options import cluster_option, load_secret, parse_addresses, secret_option
-from tasksprint.names import BROWSER, ONLY, host_of
 
 DEFAULT_ADDRESS = "127.0.0.1:8651"
 

@@ -7,10 +7,10 @@ from typing import Any
 
 import click
 
+from tasksprint.basics.names import plain
+from tasksprint.basics.units import duration
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.commands import Failure
-from tasksprint.names import plain
-from tasksprint.units import duration
 from tasksprint.wire.job_progress import JobProgress
 
 JOBS_SHOWN = 20

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
-from tasksprint.atomic_files import rewriting
+from tasksprint.basics.atomic_files import rewriting
 from tasksprint.cli.cluster_options import ClusterOptions, job_id_of
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.debug.replay import source_options

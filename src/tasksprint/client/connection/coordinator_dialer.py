@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol
 
-from tasksprint import exit_codes
+from tasksprint.basics import exit_codes
 from tasksprint.client.connection.refusals import Refusals
 from tasksprint.client.connection.wait_warnings import WaitWarnings
 from tasksprint.client.core.client import ClientCore

@@ -28,6 +28,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from tasksprint import limits
+from tasksprint.basics.defects import describe_defect
 from tasksprint.client.core import effects
 from tasksprint.client.core.change_assembler import ChangeAssembler
 from tasksprint.client.core.checkpoints import Checkpoints
@@ -53,7 +54,6 @@ from tasksprint.client.results.input_tracker import InputTracker
 from tasksprint.client.results.inventory import Inventory
 from tasksprint.client.results.result_table import ResultTable
 from tasksprint.client.results.retained_outputs import RetainedOutputs
-from tasksprint.defects import describe_defect
 from tasksprint.view.client_changes import (
     CACHED,
     Assign,

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Protocol
 
 from msgspec.structs import replace
 
+from tasksprint.basics.codec import digest
+from tasksprint.basics.names import is_id
 from tasksprint.client.core import effects
 from tasksprint.client.core.records import AttemptRecord
 from tasksprint.client.data.caller_uploads import CallerUploads
@@ -19,8 +21,6 @@ from tasksprint.client.data.output_store import KEPT, OutputStore
 from tasksprint.client.data.permits import PresentedPermits
 from tasksprint.client.logs import recent_activity
 from tasksprint.client.logs.job_logs import JobLogs
-from tasksprint.codec import digest
-from tasksprint.names import is_id
 from tasksprint.transfer.serve import Outgoing
 from tasksprint.transport import Handlers, Identity, Link
 from tasksprint.wire import letters

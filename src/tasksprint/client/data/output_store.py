@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Protocol
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.client.core import effects
 from tasksprint.client.core.client import ClientCore
 from tasksprint.client.data.output_repair import repair

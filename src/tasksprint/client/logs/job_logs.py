@@ -13,6 +13,8 @@ import msgspec
 from msgspec import Raw
 
 from tasksprint import limits
+from tasksprint.basics.job_variables import hidden
+from tasksprint.basics.names import folder_name
 from tasksprint.client.core.effects import Input, Run
 from tasksprint.client.core.records import AttemptId, PieceId
 from tasksprint.client.host.machine_load import MachineLoad
@@ -23,8 +25,6 @@ from tasksprint.client.logs.recent_activity import OTHERS, Answer, RecentActivit
 from tasksprint.client.logs.report_buffer import ReportBuffer
 from tasksprint.client.logs.task_times import TaskTimes
 from tasksprint.client.task_inputs import STEP_INPUTS
-from tasksprint.job_variables import hidden
-from tasksprint.names import folder_name
 from tasksprint.view.client_changes import JobInfo
 from tasksprint.view.vocabulary import call_label
 from tasksprint.wire.call_reports import CallReport

@@ -34,6 +34,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 
 from tasksprint import limits
+from tasksprint.basics.members import Members
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.core.compaction import Compaction
 from tasksprint.coordinator.core.divergence import Divergence
@@ -59,10 +61,8 @@ from tasksprint.coordinator.schedulers.early_event import EarlyEvent
 from tasksprint.coordinator.schedulers.output_replication import SchedulerOutput
 from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInstances
 from tasksprint.coordinator.schedulers.standby_feed import StandbyFeed
-from tasksprint.members import Members
 from tasksprint.paxos import NOTHING, Output, Replica, Timing, history
 from tasksprint.paxos.messages import AnyRecord
-from tasksprint.snapshot_chunks import SnapshotChunks
 from tasksprint.view import RULES, ApplyError, Changed, Machine, Rulebook, UnknownRules, broken_sessions, recover
 from tasksprint.view.operations import (
     AnyAction,

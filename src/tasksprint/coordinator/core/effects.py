@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from tasksprint.members import Members
-from tasksprint.snapshot_chunks import SnapshotChunks
+from tasksprint.basics.members import Members
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.view.operations import JobSpec
 
 if TYPE_CHECKING:

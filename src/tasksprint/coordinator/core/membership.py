@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tasksprint import codec
+from tasksprint.basics import codec
+from tasksprint.basics.members import NOBODY, OLD_COORDINATOR, TOKENS_LISTED_SINCE, Member, Members
+from tasksprint.basics.names import host_of, is_loopback
 from tasksprint.coordinator.core.divergence import Divergence
 from tasksprint.coordinator.core.effects import Effect, Leave, MeetMembers, Send, StartOver
 from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInstances
 from tasksprint.limits import ELECTION_MS, MEMBERS_WAIT_MS
-from tasksprint.members import NOBODY, OLD_COORDINATOR, TOKENS_LISTED_SINCE, Member, Members
-from tasksprint.names import host_of, is_loopback
 from tasksprint.paxos import Replica
 from tasksprint.paxos.membership import CHANGE_IN_PROGRESS, removal_step
 from tasksprint.view import Machine

@@ -10,7 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from tasksprint import codec, limits
+from tasksprint import limits
+from tasksprint.basics import codec
 from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.paxos import Replica
 from tasksprint.view.operations import AnyOperation, pack

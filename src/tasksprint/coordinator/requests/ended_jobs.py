@@ -14,11 +14,11 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tasksprint.basics.job_variables import hidden_in_status
 from tasksprint.coordinator.core.effects import KeepJob
 from tasksprint.coordinator.requests.explain import why_job
 from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.coordinator.requests.requests import OUTPUTS_PER_UPDATE, not_yours, update_of
-from tasksprint.job_variables import hidden_in_status
 from tasksprint.view import JobState, Machine
 from tasksprint.wire import queries
 from tasksprint.wire.messages import Answer, FromCoordinator, JobUpdate, Output, StatusRequest, WatchJob

@@ -6,8 +6,8 @@ from dataclasses import replace
 from itertools import islice
 from typing import Any
 
+from tasksprint.basics.names import CANCELLED_ON_REQUEST, INTERNAL_TASKS
 from tasksprint.coordinator.requests.progress import Progress, progress_text
-from tasksprint.names import CANCELLED_ON_REQUEST, INTERNAL_TASKS
 from tasksprint.view import JobState, Machine, status
 from tasksprint.view.actors.status import condition
 from tasksprint.view.status import Explanation

@@ -11,13 +11,13 @@ from typing import NamedTuple, get_args
 import msgspec
 
 from tasksprint import limits
+from tasksprint.basics.job_variables import hidden_in_status
+from tasksprint.basics.members import NOBODY, OLD_COORDINATOR
 from tasksprint.coordinator.core.effects import AskEnded, Defect, Effect, ListEnded, Send
 from tasksprint.coordinator.requests.callers import Callers, spans
 from tasksprint.coordinator.requests.explain import explain_actors, explain_job, explain_task, why_job
 from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.coordinator.requests.validation import Refused, why_refused
-from tasksprint.job_variables import hidden_in_status
-from tasksprint.members import NOBODY, OLD_COORDINATOR
 from tasksprint.view import JobState, Machine
 from tasksprint.view.client_changes import AnyChange, Assign, JobInfo, Keep, Suppliers
 from tasksprint.view.jobs.job_messages import published_since

@@ -12,7 +12,8 @@ from typing import Any
 
 import msgspec
 
-from tasksprint.defects import describe_defect
+from tasksprint.basics.defects import describe_defect
+from tasksprint.basics.names import is_address, is_hash, is_id, is_unspecified
 from tasksprint.limits import (
     ARGS_BYTES,
     COMMAND_BYTES,
@@ -24,7 +25,6 @@ from tasksprint.limits import (
     PROGRAM_CHUNK_BYTES,
     VALUES_MAX_BYTES,
 )
-from tasksprint.names import is_address, is_hash, is_id, is_unspecified
 from tasksprint.sdk.plain import nested_too_deeply, unsafe_number
 from tasksprint.view.operations import JobSpec, StartTask, pack, unpack_calls
 from tasksprint.wire import messages as wire

@@ -33,7 +33,9 @@ import functools
 from collections.abc import Callable, Iterable, Sequence
 from typing import Concatenate, ParamSpec
 
-from tasksprint import codec, limits
+from tasksprint import limits
+from tasksprint.basics import codec
+from tasksprint.basics.defects import describe_defect
 from tasksprint.coordinator.core.effects import (
     Defect,
     Effect,
@@ -49,7 +51,6 @@ from tasksprint.coordinator.core.effects import (
 from tasksprint.coordinator.requests.ended_jobs import keep
 from tasksprint.coordinator.schedulers.handover import NEVER_READY, Handover
 from tasksprint.coordinator.schedulers.scheduler_instance import AnswerChunk, DecidedDigest, SchedulerInstance, work_of
-from tasksprint.defects import describe_defect
 from tasksprint.view import Changed, JobState, Machine, chain_digest, is_idle
 from tasksprint.view.operations import (
     NO_LIMITS,

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable
 from typing import Any
 
-from tasksprint.names import plain
+from tasksprint.basics.names import plain
 
 ARCHIVED_NAMED = 10_000  # The maximum number of ended jobs that are read from the archive.
 JOBS_LOGGED = 20  # The maximum number of jobs that a log line names.

@@ -2,8 +2,8 @@
 
 A backup contains what every coordinator already keeps: the last snapshot of the replicated state and the log after it.
 So nothing has to be computed for it, and jobs continue meanwhile. The file has a header line followed by a sequence of
-pieces (`tasksprint.snapshot_chunks`). The leader sends it in chunks, and holds on to it until the last chunk is sent or
-the connection closes.
+pieces (`tasksprint.basics.snapshot_chunks`). The leader sends it in chunks, and holds on to it until the last chunk is
+sent or the connection closes.
 
 **A restored cluster is a new cluster.** It has its own name and secret, one coordinator, and the old jobs. Otherwise a
 coordinator or client that survived the loss could return with state from after the backup, when the same task number
@@ -20,15 +20,15 @@ from typing import BinaryIO
 import msgspec
 from msgspec import Struct
 
+from tasksprint.basics.members import Member, Members, make_entry
+from tasksprint.basics.snapshot_chunks import BadStream, SnapshotChunk, SnapshotChunks, Stream, StreamAssembler
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.coordinator.core.outbox import encoded
 from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.limits import SNAPSHOT_CHUNK_BYTES
-from tasksprint.members import Member, Members, make_entry
 from tasksprint.paxos import history
 from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.messages import AnyRecord, Decided, Promised, Snapshotted
-from tasksprint.snapshot_chunks import BadStream, SnapshotChunk, SnapshotChunks, Stream, StreamAssembler
 from tasksprint.storage import Journal
 from tasksprint.storage.unreadable import later_version
 from tasksprint.view import Machine, recover

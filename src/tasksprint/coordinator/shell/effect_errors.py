@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import logging
 
+from tasksprint.basics.defects import describe_defect
 from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.core.coordinator import Coordinator
-from tasksprint.defects import describe_defect
 from tasksprint.transport import Link
 
 _logger = logging.getLogger(__name__)

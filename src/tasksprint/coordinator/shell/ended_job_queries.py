@@ -6,11 +6,11 @@ import json
 from collections.abc import Callable, Mapping
 
 from tasksprint import limits
+from tasksprint.basics.names import is_id
 from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.coordinator.requests.ended_jobs import answer, listed
 from tasksprint.coordinator.shell.job_files import JobFiles
-from tasksprint.names import is_id
 from tasksprint.transport import Link
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries

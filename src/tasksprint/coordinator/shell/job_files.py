@@ -16,9 +16,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
+from tasksprint.basics.names import folder_name
 from tasksprint.coordinator.core.effects import ForgetJob, KeepJob
 from tasksprint.limits import JOB_LOG_BYTES, PROGRAM_CHUNK_BYTES
-from tasksprint.names import folder_name
 from tasksprint.storage import StorageError
 from tasksprint.storage.ended_jobs import EndedJobs
 from tasksprint.storage.programs import unpack_program

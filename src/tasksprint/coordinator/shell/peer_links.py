@@ -14,8 +14,8 @@ from functools import partial
 from msgspec.structs import replace
 
 from tasksprint import limits
-from tasksprint.members import NOBODY, Members
-from tasksprint.names import is_address
+from tasksprint.basics.members import NOBODY, Members
+from tasksprint.basics.names import is_address
 from tasksprint.paxos.messages import Removed
 from tasksprint.transport import Dialer, EffectLoop, Handlers, Identity, Link, LinkAction, LinkHealth
 from tasksprint.wire import messages as wire

@@ -21,7 +21,9 @@ from pathlib import Path
 
 import msgspec
 
-from tasksprint import exit_codes, limits
+from tasksprint import limits
+from tasksprint.basics import exit_codes
+from tasksprint.basics.members import Members, first_table
 from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.coordinator.requests import authorization
@@ -38,7 +40,6 @@ from tasksprint.coordinator.shell.recent_activity import CoordinatorActivity
 from tasksprint.coordinator.shell.relays import Relays
 from tasksprint.coordinator.shell.scheduler_start_queue import SchedulerStartQueue
 from tasksprint.coordinator.shell.token_join import TokenJoin
-from tasksprint.members import Members, first_table
 from tasksprint.paxos import AnyRecord
 from tasksprint.paxos.messages import Resigned
 from tasksprint.programs.processes import Processes, SystemProcesses

@@ -12,8 +12,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from tasksprint.basics.members import Members, is_revoked
 from tasksprint.limits import NAME_CHARS
-from tasksprint.members import Members, is_revoked
 from tasksprint.transport import Handlers, Link
 from tasksprint.wire import messages as wire
 from tasksprint.wire import token as tokens

@@ -10,7 +10,7 @@ from typing import Annotated, Unpack
 import msgspec
 from msgspec import Meta, Struct
 
-from tasksprint.job_variables import hidden
+from tasksprint.basics.job_variables import hidden
 from tasksprint.limits import MIB, STDERR_TAIL_BYTES
 from tasksprint.programs.child import StartError
 from tasksprint.programs.processes import Start

@@ -10,7 +10,7 @@ import stat
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from tasksprint.names import MARKER, OLD_OUTPUT
+from tasksprint.basics.names import MARKER, OLD_OUTPUT
 
 Entry = tuple[Any, Any, int, str]  # Directory, name, size, and modification time in nanoseconds.
 

@@ -6,8 +6,8 @@ import os
 from collections.abc import Callable
 from functools import cache
 
+from tasksprint.basics.names import NEW_OUTPUT, OLD_OUTPUT
 from tasksprint.data.inputs.stores import is_s3
-from tasksprint.names import NEW_OUTPUT, OLD_OUTPUT
 
 
 def own_output_test(output: str, root: str) -> Callable[[str], bool]:

@@ -10,6 +10,7 @@ from functools import cache
 from itertools import islice, takewhile
 from typing import Any
 
+from tasksprint.basics.names import MARKER
 from tasksprint.data.inputs import lake_tables
 from tasksprint.data.inputs.listing import Entry, grouped, listed
 from tasksprint.data.inputs.naming import COMPRESSIONS, OTHER_COMPRESSIONS, is_http, without_query
@@ -18,7 +19,6 @@ from tasksprint.data.inputs.own_output import own_output_test
 from tasksprint.data.inputs.partitions import is_partition, partition_columns
 from tasksprint.data.inputs.plan import joined
 from tasksprint.data.inputs.ranges import decoded
-from tasksprint.names import MARKER
 
 PROBED_REMOTE_FOLDERS = 20  # Looking for the metadata of a table takes three requests for each directory.
 NEVER_EMPTY = (".parquet", *COMPRESSIONS, *OTHER_COMPRESSIONS)  # Even without any rows, such a file has some bytes.

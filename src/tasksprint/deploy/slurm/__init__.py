@@ -6,8 +6,9 @@ user's home directory, which they must share (see `shared_folder`).
 
 - `fixed` submits a given number of machines, three of them with coordinators, which `spread` keeps on different hosts.
 - `elastic` starts and stops a cluster whose coordinator runs on the login host. There, `autoscaler` submits and
-  releases machines as `tasksprint.autoscaling_policy` decides within its `settings`, and reports a `scaling_status`
-  and their `endings`. `heartbeat` shows that it is alive, and `allocation` follows it from each machine.
+  releases machines as `tasksprint.deploy.autoscaling_policy` decides within its `settings`, and reports a
+  `scaling_status` and their `endings`. `heartbeat` shows that it is alive, and `allocation` follows it from each
+  machine.
 - `for_script` runs such a cluster for `Cluster.slurm`, and deletes it when the script ends.
 - `batch` builds the batch script, with `shell_lines`, and `commands` runs Slurm's commands.
 """

@@ -1,4 +1,4 @@
-"""The autoscaler, which submits and cancels Slurm jobs as `tasksprint.autoscaling_policy` decides.
+"""The autoscaler, which submits and cancels Slurm jobs as `tasksprint.deploy.autoscaling_policy` decides.
 
 It runs inside the `tasksprint host` process on Slurm's login machine, and uses these files in that host's directory:
 
@@ -20,8 +20,9 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from tasksprint import autoscaling_policy
-from tasksprint.autoscaling_policy import Allocation, Memory, Phase, Plan, Rules
+from tasksprint.basics.units import counted
+from tasksprint.deploy import autoscaling_policy
+from tasksprint.deploy.autoscaling_policy import Allocation, Memory, Phase, Plan, Rules
 from tasksprint.deploy.deployment import Report
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.slurm import batch, commands, heartbeat, scaling_status
@@ -33,7 +34,6 @@ from tasksprint.deploy.slurm.settings import job_name, list_elements, load_setti
 from tasksprint.limits import AUTOSCALER_ROUND_S
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.units import counted
 from tasksprint.view.placement.demand import Demand
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries

@@ -15,8 +15,8 @@ import time
 from msgspec.structs import replace
 
 from tasksprint.api.slurm_options import IDLE_S, SlurmOptions
-from tasksprint.autoscaling_policy import Rules
 from tasksprint.deploy import host, shared_folder
+from tasksprint.deploy.autoscaling_policy import Rules
 from tasksprint.deploy.deployment import Deployment, Report
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.slurm import autoscaler, batch, commands, heartbeat

@@ -12,6 +12,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from tasksprint.basics.units import counted
 from tasksprint.deploy import shared_folder
 from tasksprint.deploy.deployment import COORDINATORS, Deployment, Report
 from tasksprint.deploy.errors import DeployError
@@ -21,7 +22,6 @@ from tasksprint.deploy.slurm.batch import BatchOptions, Submission
 from tasksprint.deploy.slurm.commands import Element, Rejected, Slurm, with_slurm
 from tasksprint.deploy.tokens import log_in
 from tasksprint.submitter.errors import ClusterUnavailable
-from tasksprint.units import counted
 
 # How long pending coordinators wait for a host of their own. After that, once any machine is running, they may share a
 # host.

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from tasksprint.atomic_files import replacing
+from tasksprint.basics.atomic_files import replacing
 from tasksprint.deploy import shared_folder
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.slurm.batch import cluster_folder

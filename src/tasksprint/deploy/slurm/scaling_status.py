@@ -10,11 +10,19 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
-from tasksprint.autoscaling_policy import PENDING_MAX, Allocation, Memory, Phase, Rules, kinds_in_demand, unserved
+from tasksprint.basics.names import plain
+from tasksprint.deploy.autoscaling_policy import (
+    PENDING_MAX,
+    Allocation,
+    Memory,
+    Phase,
+    Rules,
+    kinds_in_demand,
+    unserved,
+)
 from tasksprint.deploy.slurm import batch
 from tasksprint.deploy.slurm.commands import Element
 from tasksprint.limits import NAME_CHARS
-from tasksprint.names import plain
 from tasksprint.view.placement.demand import Demand
 from tasksprint.view.status import needs
 from tasksprint.wire.scaling import ALLOCATIONS_LISTED, SENTENCE_CHARS, AllocationStatus, ScalingStatus

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from tasksprint.autoscaling_policy import Rules
+from tasksprint.deploy.autoscaling_policy import Rules
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.slurm import batch, commands
 from tasksprint.deploy.slurm.batch import BatchOptions

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.executor.actors import remote
 from tasksprint.executor.actors.chain import ActorChain
 from tasksprint.executor.actors.method_call import FIRST_NUMBER, MethodCall, log_unread

@@ -7,10 +7,10 @@ import weakref
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
+from tasksprint.basics.user_warnings import user_line
 from tasksprint.executor.actors.definition import Definition
 from tasksprint.executor.actors.held_outcome import HeldOutcome
 from tasksprint.executor.futures import CallOwner, CallRequest
-from tasksprint.user_warnings import user_line
 from tasksprint.view.vocabulary import calls_label
 from tasksprint.worker.actors import steps
 

@@ -10,6 +10,7 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
+from tasksprint.basics.user_warnings import user_line
 from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.held_outcome import Encoded, encoded_piece
 from tasksprint.executor.actors.method_call import MethodCall
@@ -21,7 +22,6 @@ from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.executor.runtime.thread import SessionThread
 from tasksprint.submitter.caller_job import CallerJob, End
-from tasksprint.user_warnings import user_line
 from tasksprint.view.operations import EndActor, StartTask
 from tasksprint.worker.actors import steps
 from tasksprint.worker.pickling.file_memory import MAP_BYTES

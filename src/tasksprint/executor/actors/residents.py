@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 from weakref import WeakValueDictionary
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.executor import outcomes
 from tasksprint.executor.actors import definition
 from tasksprint.executor.actors.chain import ActorChain

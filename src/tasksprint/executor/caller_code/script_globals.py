@@ -21,12 +21,12 @@ from typing import Any
 
 import xxhash
 
+from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.caller_code import definitions, script_source, watches
 from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelling
-from tasksprint.user_warnings import warn_user
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.script_import import SOURCE
 from tasksprint.worker.pickling import blobs, by_value, bytecode, trial_copies

@@ -9,6 +9,7 @@ import zlib
 from collections.abc import Sequence
 from typing import Any
 
+from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.caller_code import archives
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.caller_code.repeated_imports import repeated_imports
@@ -16,7 +17,6 @@ from tasksprint.executor.caller_code.script_code import current_version, module_
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling.pickles import Owner
 from tasksprint.limits import MIB
-from tasksprint.user_warnings import warn_user
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code.imported_modules import Imports, install
 from tasksprint.worker.caller_code.user_code import Archive

@@ -17,11 +17,11 @@ from dask._task_spec import Alias, DataNode, GraphNode, Task, TaskRef
 from dask.core import toposort
 from dask.utils import key_split
 
+from tasksprint.basics.user_warnings import for_this_line
 from tasksprint.executor.dask.annotations import Requirements
 from tasksprint.executor.dask.calls import GraphCalls, RemoteResult
 from tasksprint.executor.dask.graph import Graph, Key, function_name, fused_parts
 from tasksprint.executor.dask.placement import Findings, search, stores_into_caller
-from tasksprint.user_warnings import for_this_line
 from tasksprint.worker.integrations.dask_task import Deferred, NotShared, concrete
 from tasksprint.worker.integrations.task_seeds import derive
 

@@ -6,7 +6,7 @@ import mmap
 import os
 from typing import Any
 
-from tasksprint.user_warnings import warn_user
+from tasksprint.basics.user_warnings import warn_user
 from tasksprint.worker.pickling import given
 
 # A read-only view of at most this size is copied into the call, so that the user may delete its file after `submit`.

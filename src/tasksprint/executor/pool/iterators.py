@@ -8,11 +8,11 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Self, TypeVar
 
+from tasksprint.basics.user_warnings import for_this_line
 from tasksprint.executor.map.items import Outcome, Submitter
 from tasksprint.executor.pickling.pickles import Arrays
 from tasksprint.executor.pool import errors
 from tasksprint.executor.pool.dispatcher import Dispatcher
-from tasksprint.user_warnings import for_this_line
 from tasksprint.worker.integrations.pool_functions import Chunk, Plain
 
 CALLS_PER_SLOT = 8  # This many calls for each slot may always be unfinished.

@@ -15,6 +15,7 @@ from typing import Any, Protocol
 
 from tasksprint.api.connect import ClusterAddress, start_local
 from tasksprint.api.notebook import dashboard_command
+from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.runtime.local_nodes import LocalNodes
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.native.installation import fallback_warning
@@ -22,7 +23,6 @@ from tasksprint.sdk import inheritance
 from tasksprint.stored_names import CALLS_NODE
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport.background_loop import new_background_loop
-from tasksprint.user_warnings import warn_user
 from tasksprint.worker.pickling import given
 
 NODE = ["@python", "-m", "tasksprint.sdk", CALLS_NODE, "node"]

@@ -8,11 +8,11 @@ import logging
 import math
 from collections.abc import Mapping, Sequence
 
+from tasksprint.basics.names import host_of, is_loopback, plain
+from tasksprint.basics.units import counted
 from tasksprint.executor.runtime.thread import SessionThread
-from tasksprint.names import host_of, is_loopback, plain
 from tasksprint.submitter.client_list import ClientList
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.units import counted
 from tasksprint.view.vocabulary import DEATH_CAUSES, DIED, EXPIRED, LEFT, TIME_REMEDY, Restart
 
 GATHER_S = 1.0  # How long a warning waits for further restarts.

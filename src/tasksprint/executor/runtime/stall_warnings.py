@@ -10,11 +10,11 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from tasksprint.basics.user_warnings import tell_user
 from tasksprint.executor.futures import Call
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.limits import AUTOSCALER_REACTS_S
 from tasksprint.submitter.errors import ClusterError, ClusterUnavailable
-from tasksprint.user_warnings import tell_user
 from tasksprint.view.vocabulary import MAIL, Obstacle
 from tasksprint.wire import queries
 

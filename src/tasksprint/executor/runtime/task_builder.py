@@ -8,7 +8,8 @@ from typing import Any
 
 import msgspec
 
-from tasksprint import codec, limits
+from tasksprint import limits
+from tasksprint.basics import codec
 from tasksprint.executor.futures import Call
 from tasksprint.executor.options import prints_to_log
 from tasksprint.view.operations import GIVEN, StartTask

@@ -14,7 +14,7 @@ from concurrent.futures import CancelledError
 from queue import SimpleQueue
 from typing import Any, TypeVar
 
-from tasksprint.user_warnings import for_this_line
+from tasksprint.basics.user_warnings import for_this_line
 
 _logger = logging.getLogger("concurrent.futures")
 _T = TypeVar("_T")

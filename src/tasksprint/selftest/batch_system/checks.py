@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tasksprint.autoscaling_policy import Phase, Rules
+from tasksprint.deploy.autoscaling_policy import Phase, Rules
 from tasksprint.selftest.batch_system.model import BatchModel
 
 # The time in seconds that is allowed for draining an allocation. It covers one iteration of the autoscaler's loop and

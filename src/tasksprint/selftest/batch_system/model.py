@@ -6,7 +6,7 @@ import math
 from collections import Counter
 from dataclasses import dataclass, field
 
-from tasksprint.autoscaling_policy import Allocation, Phase
+from tasksprint.deploy.autoscaling_policy import Allocation, Phase
 from tasksprint.sim.runtime.world import SECOND_US, World
 from tasksprint.view.placement.demand import ClientLoad, Demand
 from tasksprint.view.state.records import Need

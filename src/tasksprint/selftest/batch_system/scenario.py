@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-from tasksprint import autoscaling_policy
-from tasksprint.autoscaling_policy import Phase, Rules
+from tasksprint.deploy import autoscaling_policy
+from tasksprint.deploy.autoscaling_policy import Phase, Rules
 from tasksprint.limits import MIB
 from tasksprint.selftest.batch_system import checks
 from tasksprint.selftest.batch_system.model import BatchJob, BatchModel, ModelTask

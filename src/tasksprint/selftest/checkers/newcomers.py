@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from tasksprint.basics.members import read_entry
 from tasksprint.limits import CAUGHT_UP_ENTRIES, SLOTS_IN_FLIGHT
-from tasksprint.members import read_entry
 from tasksprint.paxos.messages import AnyRecord, Appended, Ballot
 from tasksprint.sim.observers.checker import Checker, ObservedReplica
 

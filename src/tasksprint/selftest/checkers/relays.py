@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from tasksprint.names import host_of
+from tasksprint.basics.names import host_of
 from tasksprint.selftest.faults.firewall import running_host
 from tasksprint.sim.observers.checker import Checker
 from tasksprint.sim.runtime.patch import Patch

@@ -9,7 +9,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Protocol
 
-from tasksprint.members import Member, Members
+from tasksprint.basics.members import Member, Members
 from tasksprint.sim.faults.faults import Faults
 from tasksprint.sim.participants.coordinators import PORT, CoordinatorContext, SimulatedCoordinator
 from tasksprint.sim.runtime.world import MS_US, World

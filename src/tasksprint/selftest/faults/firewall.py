@@ -11,7 +11,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from tasksprint.names import host_of
+from tasksprint.basics.names import host_of
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.sockets import ConnectAttempt
 from tasksprint.sim.runtime.world import MS_US

@@ -10,7 +10,7 @@ import asyncio
 from pathlib import Path
 from typing import Any, Protocol
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.limits import CACHE_CHARS, CHUNK_BYTES, CORES_MAX, LABELS_MAX, NAME_CHARS, RETRIES_MAX
 from tasksprint.selftest.workloads.scripts import text, work
 from tasksprint.sim.participants.coordinators import NAME, SECRET

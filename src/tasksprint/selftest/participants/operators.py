@@ -6,15 +6,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from tasksprint.basics.members import Member
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.coordinator.shell import backups
 from tasksprint.limits import ELECTION_MS
-from tasksprint.members import Member
 from tasksprint.selftest.participants.submitters import SimulatedSubmitter
 from tasksprint.selftest.participants.visitors import Visitor, VisitorContext
 from tasksprint.sim.participants.coordinators import NAME, SECRET
 from tasksprint.sim.runtime.virtual_disk import VirtualDisk
 from tasksprint.sim.runtime.world import SECOND_US
-from tasksprint.snapshot_chunks import SnapshotChunks
 from tasksprint.storage import Journal
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError

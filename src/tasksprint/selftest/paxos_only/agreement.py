@@ -11,7 +11,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from tasksprint import limits
-from tasksprint.members import founders
+from tasksprint.basics.members import founders
 from tasksprint.paxos.election import NEVER
 from tasksprint.selftest.checkers.acceptance import AcceptanceChecker
 from tasksprint.selftest.checkers.acknowledged import AcknowledgementChecker

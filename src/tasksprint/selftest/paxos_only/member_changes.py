@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from tasksprint.members import Member, Members, make_entry
+from tasksprint.basics.members import Member, Members, make_entry
 from tasksprint.paxos.membership import removal_step
 from tasksprint.selftest.paxos_only.replica_host import ReplicaContext, ReplicaHost
 from tasksprint.sim.faults.faults import Faults

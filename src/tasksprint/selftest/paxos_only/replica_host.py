@@ -13,8 +13,9 @@ from typing import Protocol
 import msgspec
 
 from tasksprint import limits
-from tasksprint.codec import digest, pack
-from tasksprint.members import Members, first_table, read_entry
+from tasksprint.basics.codec import digest, pack
+from tasksprint.basics.members import Members, first_table, read_entry
+from tasksprint.basics.snapshot_chunks import SnapshotChunks, as_chunks
 from tasksprint.paxos import Output, Replica, Timing
 from tasksprint.paxos.messages import AcceptSync, AnyRecord, Owes, Promise, RejoinReply, Snapshotted
 from tasksprint.sim.observers.checker import CheckerSet
@@ -23,7 +24,6 @@ from tasksprint.sim.observers.ground_truth import GroundTruth, JournalModel, dec
 from tasksprint.sim.runtime.network import Network
 from tasksprint.sim.runtime.simple_disk import DiskWrite, SimpleDisk
 from tasksprint.sim.runtime.world import MS_US, BeyondTolerance, PausableProcess, World
-from tasksprint.snapshot_chunks import SnapshotChunks, as_chunks
 from tasksprint.wire.messages import AnyPeerMessage, InstanceQuery, InstanceStatus, StateDigest
 
 encode_message = msgspec.msgpack.Encoder().encode

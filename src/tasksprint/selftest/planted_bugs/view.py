@@ -7,7 +7,7 @@ from itertools import count
 from typing import Any
 
 from tasksprint import limits
-from tasksprint.codec import seed64
+from tasksprint.basics.codec import seed64
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.coordinator.core.proposal_queue import ProposalQueue
 from tasksprint.coordinator.requests.client_requests import Sessions

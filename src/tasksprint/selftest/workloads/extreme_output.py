@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 
+from tasksprint.basics.names import BROWSER
 from tasksprint.limits import (
     ARGS_BYTES,
     JSON_DEPTH,
@@ -19,7 +20,6 @@ from tasksprint.limits import (
     VALUES_BYTES,
     VALUES_MAX_BYTES,
 )
-from tasksprint.names import BROWSER
 
 SAFE_INTEGER = 1 << 53
 ODD_TEXT = 'a "quoted" \\ back\u0000slash, {"$file": 1}, \u2028 and 😀'

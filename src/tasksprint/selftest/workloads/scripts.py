@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from tasksprint.codec import seed64
+from tasksprint.basics.codec import seed64
 from tasksprint.selftest.workloads.edge_case_scripts import LATER_SCRIPTS, LIMITED, ODD_SCRIPTS, TASKS_MAX
 from tasksprint.selftest.workloads.extreme_output import extreme_pieces
 from tasksprint.selftest.workloads.script import ScriptBase

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from tasksprint.apps.commands.placeholders import Syntax, Values, has_placeholder
 from tasksprint.apps.commands.request import Request
-from tasksprint.atomic_files import rewriting
-from tasksprint.names import plain
+from tasksprint.basics.atomic_files import rewriting
+from tasksprint.basics.names import plain
 from tasksprint.shell_map.errors import MapError
 from tasksprint.shell_map.outcomes import STDERR, STDOUT, CommandOutcome
 from tasksprint.shell_map.queue import MapJob

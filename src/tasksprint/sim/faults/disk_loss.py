@@ -14,7 +14,7 @@ import copy
 from collections.abc import Sequence
 from typing import Any
 
-from tasksprint.members import Members
+from tasksprint.basics.members import Members
 from tasksprint.sim.faults.faults import Faults, FaultTarget
 from tasksprint.sim.observers.checker import CheckerSet
 from tasksprint.sim.observers.ground_truth import GroundTruth

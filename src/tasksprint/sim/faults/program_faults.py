@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from tasksprint import limits
-from tasksprint.codec import digest
+from tasksprint.basics.codec import digest
 from tasksprint.programs.child import StartError
 from tasksprint.sim.observers.exemptions import Exemption
 from tasksprint.sim.runtime.world import Violation, World

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable
 
 import msgspec
 
-from tasksprint.members import read_entry
+from tasksprint.basics.members import read_entry
 from tasksprint.paxos.messages import (
     ZERO,
     AnyRecord,

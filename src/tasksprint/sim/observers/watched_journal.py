@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.sim.runtime.simple_disk import DiskWrite
 from tasksprint.sim.runtime.virtual_disk import VirtualDisk
 from tasksprint.sim.runtime.virtual_file import VirtualFile
 from tasksprint.sim.runtime.world import Violation
-from tasksprint.snapshot_chunks import SnapshotChunks
 from tasksprint.storage.blocks import HEADER_BYTES, BadBytes, Chain, SegmentHeader
 from tasksprint.storage.recovery import PREFIX
 

@@ -7,10 +7,11 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from tasksprint import limits
+from tasksprint.basics.members import Members
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.coordinator.shell.server import Config, CoordinatorServer
-from tasksprint.members import Members
 from tasksprint.paxos import Replica
 from tasksprint.paxos.messages import AnyRecord, Snapshotted
 from tasksprint.paxos.replica import REJOINING
@@ -27,7 +28,6 @@ from tasksprint.sim.runtime.network import Network
 from tasksprint.sim.runtime.simple_disk import DiskWrite
 from tasksprint.sim.runtime.virtual_disk import VirtualDisk
 from tasksprint.sim.runtime.world import BeyondTolerance, World
-from tasksprint.snapshot_chunks import SnapshotChunks
 from tasksprint.storage import StorageError
 from tasksprint.transport import Link
 from tasksprint.view import Rulebook

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.sim.runtime.world import MS_US, World
-from tasksprint.snapshot_chunks import SnapshotChunks
 
 
 @dataclass(slots=True)

@@ -16,11 +16,11 @@ from pathlib import Path
 from random import Random
 from types import SimpleNamespace
 
+from tasksprint.basics.members import founders
 from tasksprint.client.core import effects
 from tasksprint.client.host.machine_load import MachineLoad
 from tasksprint.client.logs import recent_activity
 from tasksprint.client.logs.recent_activity import Load
-from tasksprint.members import founders
 from tasksprint.programs.processes import Processes
 from tasksprint.sdk import machine_faults
 from tasksprint.sim.faults.client_faults import ClientFaults

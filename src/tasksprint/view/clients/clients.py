@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
+from tasksprint.basics.names import ONLY
 from tasksprint.limits import CLIENT_DEATHS, CLIENTS_REMEMBERED
-from tasksprint.names import ONLY
 from tasksprint.view.client_changes import GiveBack
 from tasksprint.view.clients import draining
 from tasksprint.view.jobs import events, retained_outputs

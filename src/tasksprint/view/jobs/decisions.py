@@ -14,7 +14,8 @@ from bisect import bisect_right
 
 import msgspec
 
-from tasksprint.codec import DIGEST_BYTES
+from tasksprint.basics.codec import DIGEST_BYTES
+from tasksprint.basics.names import BROWSER
 from tasksprint.limits import (
     ARGS_BYTES,
     CACHE_CHARS,
@@ -29,7 +30,6 @@ from tasksprint.limits import (
     TASK_REPLICAS_MAX,
     TIMERS_MAX,
 )
-from tasksprint.names import BROWSER
 from tasksprint.view.jobs import events, job_messages, jobs
 from tasksprint.view.operations import (
     Action,

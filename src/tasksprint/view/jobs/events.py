@@ -17,7 +17,7 @@ from bisect import bisect_right
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.view.operations import pack
 from tasksprint.view.state.cluster_state import NO_JOB, ClusterState
 from tasksprint.view.state.records import OPEN, Event, JobState, SavedState

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.view.operations import JobSpec
 
 

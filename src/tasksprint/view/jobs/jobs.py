@@ -7,6 +7,7 @@ from collections import Counter
 from itertools import islice
 from operator import attrgetter
 
+from tasksprint.basics.names import is_id
 from tasksprint.limits import (
     ENDED_STATE_BYTES,
     ERROR_BYTES,
@@ -20,7 +21,6 @@ from tasksprint.limits import (
     PROGRAM_CHUNK_BYTES,
     PROGRAMS_SPARE,
 )
-from tasksprint.names import is_id
 from tasksprint.view import legacy
 from tasksprint.view.actors import hosts
 from tasksprint.view.client_changes import JobEnded

@@ -21,8 +21,8 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from tasksprint.basics.names import host_of
 from tasksprint.limits import KEPT_AWAY_MS, KEPT_CHECK_MS, KEPT_COPIES, KEPT_RETRY_MS
-from tasksprint.names import host_of
 from tasksprint.view.client_changes import DropOutputs, KeepOutputs
 from tasksprint.view.operations import KeepRule, Kept, NotKept
 from tasksprint.view.state.cluster_state import ClusterState

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.limits import ENDED_STATE_BYTES, LEAF_BYTES
 from tasksprint.view.jobs import events, jobs, stage_counts
 from tasksprint.view.placement import task_queues

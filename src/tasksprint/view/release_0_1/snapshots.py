@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from tasksprint.snapshot_chunks import SnapshotChunks
+from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.view.operations import Ballot, JobSpec, StartTask, pack_prerequisites
 from tasksprint.view.release_0_1.conversion import CLIENT_FIELDS, JOB_FIELDS, fields, rebuilt
 from tasksprint.view.release_0_1.replay import upgraded_spec

@@ -22,7 +22,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.limits import RESULT_CACHE_BYTES
 from tasksprint.view.client_changes import CachedResult
 from tasksprint.view.operations import Done, StartTask, pack

@@ -11,8 +11,8 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Any
 
+from tasksprint.basics.members import Members
 from tasksprint.limits import CHANGES_KEPT, CHANGES_KEPT_S, CLIENT_TIMEOUT_MS
-from tasksprint.members import Members
 from tasksprint.view.client_changes import AnyChange
 from tasksprint.view.operations import Ballot, Printed
 from tasksprint.view.placement.capacity_index import CapacityIndex

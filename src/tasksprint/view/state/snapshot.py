@@ -3,8 +3,8 @@
 A snapshot is the state after one log entry, encoded as a sequence of chunks (`SnapshotChunk`, named `piece` in the
 code). `Writer` builds the snapshot in short steps while further entries are applied: small records are encoded
 immediately, and large ones are set aside and encoded later. Data that has not changed since the last snapshot reuses
-the same chunk object (see `tasksprint.snapshot_chunks`). This reuse applies to tasks (`task_pages`), events, arguments,
-programs and saved scheduler states.
+the same chunk object (see `tasksprint.basics.snapshot_chunks`). This reuse applies to tasks (`task_pages`), events,
+arguments, programs and saved scheduler states.
 
 A snapshot holds only what cannot be derived. When it is read, the task queues, the capacity heaps and the timer heap
 are rebuilt, and the lists of changes queued for clients start empty. That is safe because no decision of the state
@@ -22,9 +22,9 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tasksprint.basics.members import Members
+from tasksprint.basics.snapshot_chunks import SnapshotChunk, SnapshotChunks
 from tasksprint.limits import MIB, SNAPSHOT_VERSION
-from tasksprint.members import Members
-from tasksprint.snapshot_chunks import SnapshotChunk, SnapshotChunks
 from tasksprint.view.jobs import jobs
 from tasksprint.view.jobs import retained_outputs as kept
 from tasksprint.view.operations import Ballot, JobSpec

@@ -30,9 +30,9 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from tasksprint import codec
+from tasksprint.basics import codec
+from tasksprint.basics.snapshot_chunks import SnapshotChunk
 from tasksprint.limits import SAVING_ARGS_BYTES
-from tasksprint.snapshot_chunks import SnapshotChunk
 from tasksprint.view.placement.task_queues import NO_SLOT, ONE_SLOT, attempt_kind, need_of
 from tasksprint.view.state.cluster_state import Corrupt
 from tasksprint.view.state.records import ASIDE, OPEN, READY, RETIRED, WAITING, Need, State, Task, retired

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.limits import CLIENT_DEATHS, ERROR_BYTES, INTERRUPTED_KEPT, NAME_CHARS
 from tasksprint.view.client_changes import CACHED, Drop, Keep
 from tasksprint.view.jobs import events, stage_counts

@@ -21,8 +21,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from itertools import chain, islice
 
+from tasksprint.basics.names import INTERNAL_TASKS
 from tasksprint.limits import TIME_LIMIT_CHANCES
-from tasksprint.names import INTERNAL_TASKS
 from tasksprint.view.jobs.stage_counts import DONE
 from tasksprint.view.operations import Replaceable
 from tasksprint.view.placement.capacity import eligible, is_in_pool, load

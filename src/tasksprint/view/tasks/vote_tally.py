@@ -7,7 +7,7 @@ the same kind of CPU are compared, since other CPUs may round differently.
 
 from __future__ import annotations
 
-from tasksprint import codec
+from tasksprint.basics import codec
 from tasksprint.limits import DISAGREEMENTS, DISAGREEMENTS_SHARE
 from tasksprint.view.operations import Done
 from tasksprint.view.state.cluster_state import ClusterState

@@ -253,7 +253,7 @@ def joined(parts: Iterable[bytes | int], read: Callable[[int], bytes]) -> io.Byt
 
 
 def _replace(path: str, content: bytes, mode: int, changed_ns: int) -> None:
-    from tasksprint.atomic_files import replacing
+    from tasksprint.basics.atomic_files import replacing
 
     os.makedirs(os.path.dirname(path), exist_ok=True)
     with replacing(Path(path), durable=False) as new:

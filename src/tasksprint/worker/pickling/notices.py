@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 from typing import Any
 
-from tasksprint.user_warnings import warn_user
+from tasksprint.basics.user_warnings import warn_user
 from tasksprint.worker.pickling import given
 
 SEEDS_KEPT = 10_000

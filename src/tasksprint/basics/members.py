@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from tasksprint.codec import pack
+from tasksprint.basics.codec import pack
 from tasksprint.limits import TOKENS_REVOKED
 
 TOKENS_LISTED = 1_000  # The maximum number of issued tokens that the membership table records.

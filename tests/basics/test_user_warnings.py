@@ -6,7 +6,7 @@ import sys
 import pytest
 
 SCRIPT = """import json, logging, threading
-from tasksprint import user_warnings
+from tasksprint.basics import user_warnings
 user_warnings.warn_user("direct")
 user_warnings.warn_user("direct")
 json.loads("1", parse_int=user_warnings.warn_user)

@@ -10,7 +10,7 @@ import struct
 from collections.abc import Sequence
 from itertools import accumulate
 
-from tasksprint.codec import digest
+from tasksprint.basics.codec import digest
 
 _size = struct.Struct("<I")
 

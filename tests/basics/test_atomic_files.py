@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tasksprint.atomic_files import replacing, rewriting
+from tasksprint.basics.atomic_files import replacing, rewriting
 
 
 def test_a_private_file_is_replaced_when_the_block_ends(tmp_path):

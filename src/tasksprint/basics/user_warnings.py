@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from logging import LogRecord
 
 NAME = "tasksprint"  # The name of the logger, and the module that a filter of `warnings` can name.
-_OURS = os.path.dirname(__file__) + os.sep
+_OURS = os.path.dirname(os.path.dirname(__file__)) + os.sep
 _STANDARD = (os.path.dirname(os.__file__) + os.sep, "<frozen ")
 _P = ParamSpec("_P")
 _thread = threading.local()

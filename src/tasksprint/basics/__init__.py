@@ -1,0 +1,1 @@
+"""Small modules that several layers share: encoding, names, units, atomic files, membership and warnings."""
