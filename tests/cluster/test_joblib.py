@@ -49,6 +49,14 @@ def test_loops_without_a_seed_do_not_repeat_their_numbers():
     assert len(numpy.unique(runs)) == 2 * 60 * 3
 
 
+def test_a_loop_inside_a_loop_can_use_the_backend_too():
+    def inner(count):
+        tasksprint.joblib.register()  # As a module does that the worker imports.
+        return Parallel(n_jobs=2, backend="tasksprint")(delayed(abs)(-number) for number in range(count))
+
+    assert Parallel(n_jobs=2, backend="tasksprint")(delayed(inner)(count) for count in (2, 3)) == [[0, 1], [0, 1, 2]]
+
+
 def flaky(folder, failures, fail):
     """Return a function that generates `count` flaky tasks.
 

@@ -10,6 +10,7 @@ from concurrent.futures import Future
 from pickle import PicklingError
 from typing import Any
 
+from tasksprint.executor.call_counter import Expected
 from tasksprint.executor.futures import Call
 from tasksprint.executor.map.items import CallSubmitter, ItemSubmitter, OnDone, Submitter, Weigh, allow_ranges
 from tasksprint.executor.map.map_iterator import Chunk
@@ -102,6 +103,10 @@ class Submission:
         weigh = _weigh_for(function, takes_chunks=takes_chunks)
         return lambda arguments: self._submit(once, arguments, {}, arrays, crash_retries, weigh(arguments))
 
+    def expect(self, function: Callable[..., Any]) -> Expected | None:
+        """Tell the progress display that an unknown number of calls is still to come."""
+        return self.session.open_calls.counter.expect(name_of(function), None)
+
     def reading(self, function: Callable[..., Any], items: Iterable[Any], count: int | None) -> Iterator[Any]:
         """Return the input of a `map` that is read gradually, so that its unread items count in the progress."""
         return self.session.open_calls.counter.reading(name_of(function), items, count)
@@ -150,6 +155,9 @@ class NestedSubmission(Submission):
 
     def put(self, data: Any, arrays: Arrays | None = None) -> Any:
         return data
+
+    def expect(self, function: Callable[..., Any]) -> None:
+        return None
 
     def reading(self, function: Callable[..., Any], items: Iterable[Any], count: int | None) -> Iterator[Any]:
         return iter(items)

@@ -22,7 +22,6 @@ from tasksprint.executor.libraries import CRASH_RETRIES
 from tasksprint.executor.options import DEFAULTS
 from tasksprint.executor.outcomes import CallFailed
 from tasksprint.executor.pickling.pickles import Arrays
-from tasksprint.executor.requests import name_of
 from tasksprint.sdk.sizes import in_bytes
 from tasksprint.worker.integrations.joblib_batch import run
 from tasksprint.worker.integrations.task_seeds import derive
@@ -165,7 +164,7 @@ class TasksprintBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore
         arrays = Arrays(None if limit is None else in_bytes(limit) + 1, are_mapped=mode == "r")
         submission = submission_of(loop.executor)
         loop.submit, loop.submitted = submission.mapped(run, arrays, crash_retries=CRASH_RETRIES, takes_chunks=True), 0
-        loop.expected = submission.session.open_calls.counter.expect(name_of(run), None)
+        loop.expected = submission.expect(run)
         seed = keywords.get("seed")
         number = next(_loop_numbers if seed is None else self._loop_numbers[seed])
         # A cached call derives its seed from its arguments, so that its position in the loop does not matter.
