@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import weakref
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 from tasksprint.basics.user_warnings import user_line
@@ -33,6 +34,18 @@ class CallTarget(Protocol):
     def send_soon(self) -> None: ...
 
 
+@dataclass(slots=True)
+class _Unread:
+    """What is needed to log an exception that nobody has read."""
+
+    line: tuple[str, int] | None  # Where the user made the call.
+    finalizer: weakref.finalize[Any, Any] | None = None
+
+    def cancel(self) -> None:
+        if self.finalizer is not None:
+            self.finalizer.detach()
+
+
 class MethodCall(HeldOutcome):
     """The future of a call of an actor's method, or of `Executor.save`."""
 
@@ -40,7 +53,6 @@ class MethodCall(HeldOutcome):
     is_killed = False
     is_suspended = False  # Whether the call has outlasted its step, to wait for a later call.
     polls = 0  # For a call that overlaps with others: in how many steps it has not ended.
-    _unread: weakref.finalize[Any, Any] | None = None
 
     def __init__(
         self,
@@ -52,7 +64,7 @@ class MethodCall(HeldOutcome):
         request: CallRequest | None,
     ) -> None:
         super().__init__(owner, number, f"{target.definition.kind}.{method}", request)
-        self.target, self.op, self.method, self._line = target, op, method, user_line()
+        self.target, self.op, self.method, self._unread = target, op, method, _Unread(user_line())
         self.lineage, self.weight = (), int(request is not None and op != RESTART)
         self.modules, self.names = self.modules | target.definition.modules, self.names | target.definition.names
 
@@ -64,26 +76,22 @@ class MethodCall(HeldOutcome):
     def log_unless_read(self, error: BaseException) -> None:
         """Log the exception that the future is about to get, if it is dropped or the script exits before it is read."""
         if self.number < 2 * FIRST_NUMBER:  # Otherwise the future that counts is the sender's (see `letters`).
-            self._unread = weakref.finalize(self, log_unread, str(self), error, self._line)
-
-    def mark_read(self) -> None:
-        if self._unread is not None:
-            self._unread.detach()
+            self._unread.finalizer = weakref.finalize(self, log_unread, str(self), error, self._unread.line)
 
     def result(self, timeout: float | None = None) -> Any:
         try:
             return super().result(timeout)
         finally:
-            self.mark_read()
+            self._unread.cancel()
             del self  # The traceback of the call's exception would otherwise form a reference cycle with the future.
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         error = super().exception(timeout)
-        self.mark_read()
+        self._unread.cancel()
         return error
 
     def as_text(self) -> str:
-        self.mark_read()  # The call that gets this future as an argument raises its exception.
+        self._unread.cancel()  # The call that gets this future as an argument raises its exception.
         return super().as_text()
 
     def __str__(self) -> str:
