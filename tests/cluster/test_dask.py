@@ -542,6 +542,7 @@ def test_xarray_writes_netcdf(tmp_path, is_delayed):
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_files_are_written_where_the_caller_sees_them(tmp_path):
     frame = dd.from_pandas(table(30)[["value"]], npartitions=3)
     frame.to_csv(tmp_path / "csv", index=False)

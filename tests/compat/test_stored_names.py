@@ -86,6 +86,7 @@ def run_cached(folder: Path, release: Path | None, run: str) -> tuple[dict[str, 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", list(RELEASES)[1:])
+@pytest.mark.warns
 def test_the_cache_and_exceptions_of_a_release_are_found_wherever_the_code_lives(version, moved, tmp_path):
     computed, error = run_cached(tmp_path, checkout(version, tmp_path / "release"), "stored")
     assert (set(computed.values()), error) == ({"stored"}, ["MissingModule", "not_installed"])

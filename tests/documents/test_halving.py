@@ -15,6 +15,7 @@ pytestmark = pytest.mark.slow
 SCRIPT = Path(__file__).resolve().parents[2] / "examples" / "halving" / "halving.py"
 
 
+@pytest.mark.warns
 def test_the_search_stops_bad_trials_and_resumes_a_killed_one(tmp_path, home, monkeypatch):
     output = run([sys.executable, str(SCRIPT), "--kill-worker"], tmp_path, home)
     rows = re.findall(r"trial +\d+: loss (\S+) after +(\d+) epochs(.*)", output)

@@ -31,7 +31,7 @@ def test_a_viewer_sees_when_tasks_ran_and_nothing_else() -> None:
     recent = Answer(0.0, {}, [])
     logs = SimpleNamespace(read=lambda job, what, offset: asked.append(what) or b"", recent=lambda *_: recent)
     owner: Any = SimpleNamespace(identity=ME, core=SimpleNamespace(jobs={}), logs=logs, now_ms=int, soon=lambda: None)
-    owner.output_store = SimpleNamespace(damaged_outputs={})
+    owner.job_folder, owner.output_store = None, SimpleNamespace(damaged_outputs={})
     fetch_server = FetchServer(owner)
     fetch_server.handlers.on_up(link)
     job = "a" * 32
@@ -58,6 +58,7 @@ def test_requests_are_not_read_from_a_peer_that_does_not_read_responses(play: Pl
         core = SimpleNamespace(fetches_requested=requested, fetch_stopped=lambda *_: None)
         uploads = SimpleNamespace(closed=lambda *_: None)
         owner: Any = SimpleNamespace(identity=ME, core=core, uploads=uploads, now_ms=lambda: 0, soon=lambda: None)
+        owner.job_folder = None
         fetch_server = FetchServer(owner)
         server = Server(ME, {"fetch": fetch_server.handlers})
         await server.listen()

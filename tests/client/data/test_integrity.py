@@ -174,7 +174,7 @@ def test_large_files_are_hashed_in_a_thread_and_once(client: ClientCore, monkeyp
 def test_file_is_verified_before_it_is_linked_or_resent_after_damage(client: ClientCore, links: bool) -> None:
     """A peer that hard-links a file does not hash it. A peer that received a corrupt copy says so in its retry."""
     sent: list[bytes] = []
-    client.owner.identity = SimpleNamespace(secret=b"")
+    client.owner.identity, client.owner.job_folder = SimpleNamespace(secret=b""), None
     fetch_server = FetchServer(client.owner)
     bearer = SimpleNamespace(role="coordinator")
     link: Any = SimpleNamespace(bearer=bearer, address="10.0.0.1:1", up=True, paused=False, send=sent.append)

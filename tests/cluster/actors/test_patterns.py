@@ -227,6 +227,7 @@ def test_a_restored_actor_still_refers_to_the_global_generator_of_numpy(ex):
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_the_seed_of_an_initializer_changes_the_numbers_of_calls_and_holds_for_actors():
     def rolls(executor):
         return list(executor.map(lambda _: Dice().roll(), range(20)))

@@ -32,6 +32,7 @@ def versions(release, tmp_path_factory):
 @pytest.mark.slow
 @pytest.mark.timeout(600)  # The first case also builds the release.
 @pytest.mark.parametrize("case", cases.NAMES)
+@pytest.mark.warns
 def test_a_case_gives_the_results_of_the_previous_release(case, release, versions):
     steps = cases.steps_of(case, release)
     with ThreadPoolExecutor() as threads:

@@ -21,6 +21,7 @@ MACHINE = {"SLURM_CPUS_ON_NODE": "2", "TASKSPRINT_NO_FALLBACK_WARNING": "1"}  # 
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda path: f"{path.parent.name}-{path.stem}")
+@pytest.mark.warns
 def test_a_program_gives_the_results_of_its_release(script, tmp_path_factory):
     release, steps = checkout(script.parent.name, tmp_path_factory.mktemp("release")), cases.of_script(script)
 
