@@ -17,7 +17,7 @@ from pathlib import Path
 # Everything that TaskSprint creates in TASKSPRINT_HOME.
 HOME_ENTRIES = (
     "by-host", "client", "clusters", "coordinator", "coordinator-[0-9]*", "hosts", "kubernetes", "*link-key.pem*",
-    "login.json*", "private", "requirements", "secret", "secrets",
+    "login.json*", "private", "requirements", "running", "secret", "secrets",
 )  # fmt: skip
 
 
