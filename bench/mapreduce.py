@@ -299,8 +299,10 @@ PROGRAMS = {
     "table_join.py": TABLE_JOIN, "table_join_duckdb.py": TABLE_JOIN_DUCKDB,
     "copy_table.py": COPY, "over_dask.py": OVER_DASK,
 }  # fmt: skip
-# Run Ray in a loopback-only network namespace, because it detects its address by contacting an external one.
-ISOLATED = ["unshare", "-n", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+# Ray runs in a network namespace that has only loopback. Without the file and the variable, it would also try to reach
+# the metadata services of clouds and a public DNS server (see workloads/systems.py).
+OFFLINE = "echo {} >ray_bootstrap_config.yaml && export HOME=$PWD RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER=0"
+ISOLATED = ["unshare", "-n", "sh", "-c", f'ip link set lo up && {OFFLINE} && exec "$@"', "sh"]
 
 
 def make_text(path: Path, mib: int, seed: int = 1) -> None:

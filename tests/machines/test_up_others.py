@@ -8,6 +8,7 @@ import sys
 
 import pytest
 from tests.machines.hosts import Host, Network
+from workloads.hosts import RAY_PORT, start_ray
 
 pytestmark = pytest.mark.timeout(600)
 TIMEOUT_S = 300
@@ -39,13 +40,9 @@ def test_a_cluster_runs_next_to_dask_workers(network: Network) -> None:
 @needs("Ray", package="ray")
 def test_a_cluster_runs_on_ray_nodes(network: Network) -> None:
     desk, other = (network.host(name) for name in ("desk", "a"))
-    desk.environment = other.environment = {"RAY_AUTH_MODE": "disabled", "RAY_worker_niceness": "0"}
-    address = f"{desk.address}:6379"
-    head = ["--head", "--port", "6379", "--include-dashboard", "false"]
-    for host, words in (desk, head), (other, ["--address", address]):
-        start = [sys.executable, "-m", "ray.scripts.scripts", "start", "--num-cpus", "1"]
-        host.run(*start, "--node-ip-address", host.address, *words, timeout_s=TIMEOUT_S)
-    check_up_and_down(desk, "ray", address)
+    start_ray(network, desk, [other])
+    desk.environment["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # Otherwise Ray looks for an external address.
+    check_up_and_down(desk, "ray", f"{desk.address}:{RAY_PORT}")
 
 
 def check_up_and_down(desk: Host, kind: str, address: str) -> None:
