@@ -6,6 +6,17 @@
 - `Scheduler`, `Node`, `task` and `File` are for writing a job.
 - `Cluster` submits jobs and manages them.
 
+The public interface consists of the names in `__all__`, and of these names in other modules:
+
+- `tasksprint.apps.mapreduce.general`: `Job`, `MapReduce`
+- `tasksprint.dask`: `get`, `scheduler`
+- `tasksprint.executor.collection`: `Collection`
+- `tasksprint.joblib`: `register`
+- `tasksprint.programs.check`: `check_scheduler`, `passed`
+
+Everything else is internal, and may change in any release. Code that exists only for earlier releases is marked with
+the word "legacy", in the name of its module or in a comment. `stored_names` keeps their pickles readable.
+
 Each name is imported when it is first used, so that importing any part of TaskSprint stays fast.
 """
 

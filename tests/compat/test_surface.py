@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
 
 import pytest
@@ -22,6 +23,11 @@ def recorded(version: str, name: str) -> set[str]:
 def test_commands_options_and_python_names_of_every_release_remain():
     now = {*surface.facts(), *surface.project_facts(PROJECT / "pyproject.toml")}
     assert [(version, each) for version in RELEASES for each in surface.breaks(recorded(version, "surface"), now)] == []
+
+
+def test_the_docstring_of_the_package_lists_the_public_modules():
+    rows = re.findall(r"^- `(tasksprint[\w.]+)`: (.*)", tasksprint.__doc__, re.MULTILINE)
+    assert {module: re.findall(r"\w+", names) for module, names in rows} == surface.MODULES
 
 
 @pytest.mark.slow  # The tests of each command check its JSON and exit codes.

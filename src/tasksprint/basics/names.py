@@ -21,7 +21,8 @@ INTERNAL_TASKS = {"$modules": "the caller's code", "$given": "the caller's data"
 # The rules of the replicated state depend on that table, so a later internal task is listed only here, for display.
 TASK_TITLES = INTERNAL_TASKS | {"$journals": "the progress of a map"}
 INPUT_FILES_JOB = "input files of "  # The start of the name of a job that copies another job's input files.
-# The `error` of a job that a user has cancelled, which is also how `Executor.end` ends one. It is shown as no error.
+# The `error` of a job that a user has cancelled, which is also how `Executor.end` ends one. It is part of the
+# replicated state, so it never changes and serves as a code.
 CANCELLED_ON_REQUEST = "it was cancelled"
 
 _CONTROL = {code: "?" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
@@ -84,3 +85,8 @@ def is_loopback(address: str) -> bool:
 def is_unspecified(address: str) -> bool:
     """Return whether the address is a wildcard, which can be listened on but identifies no machine."""
     return host_of(address) in ("", "0.0.0.0", "::", "0")
+
+
+def failure_of(job_error: str) -> str:
+    """Return the error to show for a job. A cancellation on request is not an error."""
+    return "" if job_error == CANCELLED_ON_REQUEST else job_error

@@ -72,8 +72,7 @@ function showJob(row) {
   job.tasks.replaceChildren(create('b', {}, number(done)), ` of ${hasMore ? 'at least ' : ''}${number(total)} ${unit}${failed ? `, ${number(failed)} failed` : ''}`)
   job.rate.textContent = isLive && rate ? `${number(rate)} per second` : ''
   job.left.textContent = isLive ? (row.left_s === null ? '' : `${duration(row.left_s)} left`) : duration((row.age_ms ?? 0) / 1000)
-  // A cancellation on request, which includes `ex.end()`, is not an error.
-  const why = row.error === 'it was cancelled' ? '' : row.error || row.why || ''
+  const why = row.failure || row.why || ''
   job.stalled.hidden = !why
   job.stalled.classList.toggle('working', isLive && row.tasks_running > 0) // A long task is no reason for concern.
   job.stalled.textContent = headline(why, row.job)

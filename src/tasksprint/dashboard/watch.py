@@ -13,6 +13,7 @@ from tasksprint.api.jobs.lookup import is_internal
 from tasksprint.api.jobs.why import complete, query_explanation
 from tasksprint.api.status import LIVE, add_task_counts, client_names, coordinator_statuses
 from tasksprint.basics.job_variables import hidden_in_status
+from tasksprint.basics.names import failure_of
 from tasksprint.dashboard import task_list
 from tasksprint.dashboard.machines import ActivityMonitor
 from tasksprint.submitter.connection import ClusterConnection
@@ -183,7 +184,7 @@ class ClusterWatcher:
         for row in [row for row in rows if row["stalled"]][:STALL_REASONS_MAX]:
             row["why"] = await self._why(row["job"], row["number"], cluster["clients"], all_jobs)
         ended = [{**job, "progress": JobProgress.of_job(job)._asdict()} for job in over[-JOBS_SHOWN:]]
-        shown = [*reversed(rows), *reversed(ended)]
+        shown = [{**row, "failure": failure_of(row["error"])} for row in [*reversed(rows), *reversed(ended)]]
         leader = _leading(coordinators)
         leads = [] if leader is None else leader["leads"]
         return {

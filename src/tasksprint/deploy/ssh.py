@@ -32,8 +32,8 @@ TOKEN_PLACEHOLDER = "TOKEN"  # Shown instead of a real token when commands are o
 # The `ssh` options, which override ~/.ssh/config. They disable the terminal, which would echo the token, and port
 # forwarding, because another login may already use the ports.
 OPTIONS = ("BatchMode=yes", f"ConnectTimeout={CONNECT_TIMEOUT_S}", "RequestTTY=no", "ClearAllForwardings=yes")
-# Matches the error that `host --stop` prints on a machine without the cluster's data, in this release and in 0.2. The
-# text is matched because this error has no exit code of its own.
+# Matches the error that `host --stop` prints on a machine without the cluster's data.
+# Legacy: earlier releases give this error no exit code of its own, and their exit codes must stay.
 NO_DATA = re.compile("does not exist on this machine|nothing was started here")
 
 

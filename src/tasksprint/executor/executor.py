@@ -129,11 +129,10 @@ class Executor(futures.ProcessPoolExecutor):
             kept = None if folder is None else Path(folder).absolute()
             backend: Backend = LocalBackend(self._max_workers, coordinators, kept, preparation.environment)
         else:
-            found, workers = resolve_address(address, cluster, secret_file), max_workers or 0
-            settings = ExecutorSettings(
-                name, seed, workers=workers, in_flight_max=workers, grace_s=grace_s, on_own_cluster=found.is_own
-            )
-            backend, preparation.is_on_own_cluster = RemoteBackend(found), found.is_own
+            workers = max_workers or 0
+            backend = RemoteBackend(resolve_address(address, cluster, secret_file))
+            settings = ExecutorSettings(name, seed, workers=workers, in_flight_max=workers, grace_s=grace_s)
+            preparation.is_on_own_cluster = backend.is_own
         self._where = "this machine" if address is None else str(address)
         self._session = session = Session(backend, settings)
         session.start()

@@ -19,7 +19,6 @@ class ExecutorSettings:
     workers: int = 0  # The number of calls that run at a time. 0 means the cluster's number of slots.
     in_flight_max: int = 0  # The maximum number of unfinished calls on the cluster at a time. 0 means no limit.
     grace_s: float = GRACE_S  # How long the cluster keeps the job after losing contact with the caller.
-    on_own_cluster: bool = False  # Whether the cluster is a `Cluster` that the script has started.
 
     def __post_init__(self) -> None:
         """Raise TypeError or ValueError for invalid settings, which the coordinators would reject later."""

@@ -21,9 +21,6 @@ from tasksprint.paxos.configuration import Configuration, differ_by_one
 from tasksprint.paxos.messages import Removed
 from tasksprint.paxos.proposer import Proposer
 
-# The only reason for refusing a membership change that is temporary. A caller that gets it may wait and try again.
-CHANGE_IN_PROGRESS = "another change of the members is under way"
-
 
 class Membership:
     """The membership as seen by one replica, including whether that replica has been removed."""
@@ -82,7 +79,7 @@ class Membership:
         """Return why the leader must not propose `members` at this time, or an empty string if it may."""
         last = self.last
         if not is_settled(proposer):
-            return CHANGE_IN_PROGRESS
+            return "another change of the members is under way"
         if members.number != last.number + 1:
             return "the members have changed in the meantime"
         if not members.voters:

@@ -20,7 +20,7 @@ from tasksprint.basics.members import NOBODY, Members, make_entry
 from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.election import Election, Timing
-from tasksprint.paxos.membership import Membership
+from tasksprint.paxos.membership import Membership, is_settled
 from tasksprint.paxos.messages import (
     HOLE,
     ZERO,
@@ -253,6 +253,11 @@ class Replica:
             proposer.update_followers()
             proposer.commit()  # With fewer voters, the remaining ones may already form a quorum.
         return reason
+
+    @property
+    def is_changing(self) -> bool:
+        """Whether `change` refuses only because the previous change, or this leader's first entry, is undecided."""
+        return self.proposer is not None and self.can_propose and not is_settled(self.proposer)
 
     @property
     def has_installed(self) -> bool:

@@ -327,12 +327,14 @@ class CallerJob:
             case wire.UploadRequest():
                 if not self._uploads.ask(self.job_id, message):
                     self._kill_lost_upload(message.task)
-            case wire.CallsOpened() | wire.Answer() if message.error:
+            case wire.Answer() if message.error:
                 self._end(message.error)
+            case wire.CallsOpened() if message.error:
+                self._end(self._explained(message))
             case wire.CallsOpened() if self._leader.open is not None:
                 self._open(self._leader.open, message)
             case wire.CallsOver():
-                self._end(message.error or f"job {self.job_id} is {message.state}")
+                self._end(self._explained(message) or f"job {self.job_id} is {message.state}")
 
     def _kill_lost_upload(self, task: int) -> None:
         """Kill an upload whose data this process does not have, so that its dependents fail instead of hanging."""
@@ -388,15 +390,22 @@ class CallerJob:
         self._unlimitable.remove(end.task)
         return msgspec.structs.replace(end, error=f"refused: {NO_LIMITS}")
 
+    def _explained(self, message: wire.CallsOpened | wire.CallsOver) -> str:
+        """Return the error with which the job has ended, and the likely cause if the cluster has given up on us."""
+        is_abandoned = message.is_abandoned
+        if is_abandoned is None:  # Legacy: a leader of release 0.4 or earlier sends only the text.
+            is_abandoned = message.error.endswith(CALLER_GONE)
+        if not is_abandoned:
+            return message.error
+        grace_s = self._spec.grace_ms / 1000
+        return f"{message.error}: " + (
+            "the tunnel to the cluster was closed or interrupted. An Executor with a `name` survives that"
+            if self._connection.tunnels
+            else f"its connection was closed, or this process was silent for {grace_s:g} s (the grace time)"
+        )
+
     def _end(self, reason: str) -> None:
         if not self._over:
-            if reason.endswith(CALLER_GONE):
-                grace_s = self._spec.grace_ms / 1000
-                reason += ": " + (
-                    "the tunnel to the cluster was closed or interrupted. An Executor with a `name` survives that"
-                    if self._connection.tunnels
-                    else f"its connection was closed, or this process was silent for {grace_s:g} s (the grace time)"
-                )
             self._over = reason
             self._changed.set()
             self._opened.set()

@@ -11,6 +11,7 @@ from tasksprint import limits
 from tasksprint.basics import codec
 from tasksprint.basics.defects import describe_defect
 from tasksprint.basics.members import Members
+from tasksprint.basics.names import CANCELLED_ON_REQUEST
 from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.limits import FINISHING_MS
 from tasksprint.view import deferred_work, invariants, legacy, release_0_1, status
@@ -472,7 +473,7 @@ def fail_for(state: ClusterState, number: int, raised: ApplyError) -> None:
 def cancel_job(state: ClusterState, operation: CancelJob) -> None:
     job = state.try_work_on_id(operation.job_id)
     if job is not None and job.state in ("running", "finishing"):
-        jobs.over(state, job, "cancelled", "it was cancelled")
+        jobs.over(state, job, "cancelled", CANCELLED_ON_REQUEST)
 
 
 def collected(state: ClusterState, operation: Collected) -> None:

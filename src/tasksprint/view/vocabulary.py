@@ -9,7 +9,8 @@ import msgspec
 
 from tasksprint.limits import CLIENTS_PER_STRETCH, NAME_CHARS
 
-# The error of a job whose caller has not come back. It is part of the replicated state, so it never changes.
+# The error of a job whose caller has not come back. It is part of the replicated state, so it never changes and serves
+# as a code.
 CALLER_GONE = "its caller has gone"
 # Ends the error of a task whose clients have died, so it is part of the replicated state too.
 DEATH_CAUSES = "the likely causes are the time limit of a batch job and a lack of memory"

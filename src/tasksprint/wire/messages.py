@@ -453,6 +453,7 @@ class CallsOpened(WireMessage, tag="calls_opened", frozen=True, gc=False):
     running: list[tuple[int, int]] = []  # The unfinished tasks, as (first, last) ranges.
     names: list[str] = []  # The names of the first few unfinished tasks.
     withdraws: bool = False  # Whether the cluster's state machine version lets the caller withdraw calls.
+    is_abandoned: bool | None = None  # With `error`, as in CallsOver.
 
 
 class CallEnd(Struct, array_like=True, frozen=True, gc=False):
@@ -501,6 +502,7 @@ class CallsOver(WireMessage, tag="calls_over", frozen=True, gc=False):
     job: int
     state: str  # One of done, failed, cancelled or taken.
     error: str
+    is_abandoned: bool | None = None  # Whether the job was cancelled because its caller had not come back.
 
 
 ToCoordinator = (

@@ -93,7 +93,8 @@ def test_an_attached_job_ends_soon_after_its_caller_disconnects() -> None:
     leader.link_closed(OTHER)
     cluster.later(HUNG_UP_MS + 2 * limits.TICK_IDLE_MS)
     assert (cluster.job(leader).state, cluster.job(leader).error) == ("cancelled", "its caller has gone")
-    assert "is cancelled: its caller has gone" in opened(cluster, leader, reconnecting=True).error
+    refusal = opened(cluster, leader, reconnecting=True)
+    assert "is cancelled: its caller has gone" in refusal.error and refusal.is_abandoned
 
 
 def test_after_a_reset_a_caller_has_time_to_dial_unreachable_coordinators_first() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from tasksprint.api.jobs.lookup import SHORT_ID_CHARS
-from tasksprint.basics.names import CANCELLED_ON_REQUEST
+from tasksprint.basics.names import failure_of
 from tasksprint.basics.units import counted, duration, moment, size
 from tasksprint.wire.job_progress import JobProgress
 
@@ -48,7 +48,7 @@ def job_row(job: dict[str, Any], now_s: float) -> dict[str, Any]:
         "tasks": f"{progress.done}/{progress.total}{'+' * progress.has_more}{' calls' * ('calls' in job)}",
         "failed": progress.failed,
         "outputs": outputs_text(job),
-        "error": "" if job["error"] == CANCELLED_ON_REQUEST else job["error"],
+        "error": failure_of(job["error"]),
     }
 
 

@@ -18,7 +18,7 @@ from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInstances
 from tasksprint.limits import ELECTION_MS, MEMBERS_WAIT_MS
 from tasksprint.paxos import Replica
-from tasksprint.paxos.membership import CHANGE_IN_PROGRESS, removal_step
+from tasksprint.paxos.membership import removal_step
 from tasksprint.view import Machine
 from tasksprint.view.operations import NewRules
 from tasksprint.view.rules import FIRST, UnknownRules
@@ -138,7 +138,7 @@ class KnownMembers:
         if not reason:
             # If the table only announces a removal, the leader completes it in a second step, so wait for that one.
             change.wanted = wanted.without(message.remove) if wanted.get(message.remove) else wanted
-        elif now_ms >= change.until_ms or reason != CHANGE_IN_PROGRESS:
+        elif now_ms >= change.until_ms or not self._replica.is_changing:
             raise Refused(reason)
         return None
 

@@ -45,6 +45,7 @@ from tasksprint.view.operations import (
 )
 from tasksprint.view.results import result_cache
 from tasksprint.view.tasks import restarts
+from tasksprint.view.vocabulary import CALLER_GONE
 from tasksprint.wire import messages as wire
 
 # The time from a caller's disconnect to the end of its job. It is scaled in proportion to the election timeout, since a
@@ -128,7 +129,8 @@ class Callers:
             found = self._core.machine.called_job(message.job_id, message.spec)
             error = why_not(found, message)
             if error or found is None:
-                self._send(link, wire.CallsOpened(message.request, error))
+                is_abandoned = found is not None and found.error == CALLER_GONE
+                self._send(link, wire.CallsOpened(message.request, error, is_abandoned=is_abandoned))
             else:
                 self._attach(found, link, message)
 
@@ -221,7 +223,7 @@ class Callers:
             return
         if job.state != "running":
             del self._callers[job.number]
-            self._send(caller.link, wire.CallsOver(job.number, job.state, job.error))
+            self._send(caller.link, wire.CallsOver(job.number, job.state, job.error, job.error == CALLER_GONE))
         elif job.awaited != caller.asked:
             for task, attempt in job.awaited.items():
                 if caller.asked.get(task) != attempt:

@@ -56,6 +56,10 @@ class Backend(Protocol):
     def is_temporary(self) -> bool:
         """Whether the cluster and its files are removed when the Executor shuts down."""
 
+    @property
+    def is_own(self) -> bool:
+        """Whether the cluster is a `Cluster` that the script has started."""
+
     def new_loop(self) -> asyncio.AbstractEventLoop:
         """Create the event loop that the session's thread runs."""
 
@@ -65,6 +69,8 @@ class Backend(Protocol):
 
 class LocalBackend:
     """A cluster on this machine that belongs to the Executor. With a `folder`, its data persists between runs."""
+
+    is_own = False
 
     def __init__(self, slots: int, coordinators: int, folder: Path | None, environment: Mapping[str, str]) -> None:
         if warning := fallback_warning():
@@ -116,6 +122,10 @@ class RemoteBackend:
     address: ClusterAddress
     nodes = None
     is_temporary = False
+
+    @property
+    def is_own(self) -> bool:
+        return self.address.is_own
 
     def new_loop(self) -> asyncio.AbstractEventLoop:
         return new_background_loop()

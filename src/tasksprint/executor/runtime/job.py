@@ -56,7 +56,7 @@ class ExecutorJob:
         self.calls.is_temporary = self.backend.is_temporary
         self.clients = ClientList(self.calls.query)
         self.restarts = RestartWarnings(self.thread, self.clients)
-        self._output = OutputRelay(self.thread, self.log_poller, self._on_task_end, shows_all=settings.on_own_cluster)
+        self._output = OutputRelay(self.thread, self.log_poller, self._on_task_end, shows_all=self.backend.is_own)
 
     async def close(self) -> None:
         try:
@@ -72,7 +72,7 @@ class ExecutorJob:
         # Include what an autoscaler can add. It sees only the calls that were sent, and `map` sends a few per worker.
         live = sum(row["slots"] for row in (await self.clients.get()).values())
         self.workers = live + self.clients.autoscaler.get("spare_slots", 0) or 1
-        self.may_grow = not live or bool(self.clients.autoscaler) or self.settings.on_own_cluster
+        self.may_grow = not live or bool(self.clients.autoscaler) or self.backend.is_own
 
     async def follow_slots(self, is_busy: Callable[[], bool]) -> None:
         while True:
@@ -91,7 +91,7 @@ class ExecutorJob:
         has_slots = any(row["slots"] for row in (await self.clients.get()).values())
         if autoscaler := self.clients.autoscaler:
             return waited_s < AUTOSCALER_REACTS_S or bool(autoscaler.get("queued") or autoscaler.get("problem"))
-        return self.settings.on_own_cluster and not has_slots
+        return self.backend.is_own and not has_slots
 
     # --- Tasks ---
 
