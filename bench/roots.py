@@ -33,9 +33,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from tasksprint.apps.roots.command import search
 from tasksprint.apps.roots.evolve import RandomKeys
 from tasksprint.apps.roots.findings import RootTaskContext
-from tasksprint.apps.roots.local import search
 from tasksprint.apps.roots.problem import Problem, estimate_noise_level, norms
 from tasksprint.apps.roots.seek import polish, polish_cost
 from tasksprint.native import genome

@@ -10,7 +10,7 @@ import heapq
 from collections.abc import Mapping
 from typing import Any
 
-from tasksprint.apps.roots.local import DEFAULTS
+from tasksprint.apps.roots.command import DEFAULTS
 from tasksprint.apps.roots.population import Population
 from tasksprint.apps.roots.problem import Problem
 from tasksprint.apps.roots.search import Order, Search

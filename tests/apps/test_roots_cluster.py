@@ -9,7 +9,7 @@ import random
 
 import pytest
 
-from tasksprint.apps.roots import command, local, report
+from tasksprint.apps.roots import command, report
 from tasksprint.apps.roots.external import ALLOWED
 from tasksprint.apps.roots.node import RootNode
 from tasksprint.apps.roots.problem import Problem
@@ -128,7 +128,7 @@ def test_saving_and_restoring_the_scheduler_does_not_change_the_result(demo, exp
 
 def test_a_local_search_gives_the_same_result(demo, expected):
     problem = Problem.from_arguments(demo["problem"])
-    state = local.search(problem, demo["options"])
+    state = command.search(problem, demo["options"])
     assert report.as_json(report.result(state)) == expected
 
 

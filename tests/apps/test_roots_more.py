@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 from tests.sampling import sampled
 
-from tasksprint.apps.roots.local import search
+from tasksprint.apps.roots.command import search
 from tasksprint.apps.roots.problem import Problem
 
 ROWS = json.loads((Path(__file__).parents[2] / "bench/roots_more.json").read_text())

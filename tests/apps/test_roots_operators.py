@@ -2,7 +2,7 @@
 
 import pytest
 
-from tasksprint.apps.roots.local import search
+from tasksprint.apps.roots.command import search
 from tasksprint.apps.roots.problem import Problem
 
 pytestmark = pytest.mark.slow

@@ -6,9 +6,9 @@ import numpy as np
 import pytest
 
 from tasksprint.apps.roots import clusters, report
-from tasksprint.apps.roots.coverage import coverage
-from tasksprint.apps.roots.local import search
+from tasksprint.apps.roots.command import search
 from tasksprint.apps.roots.problem import Meter, Problem, estimate_noise_level, norms
+from tasksprint.apps.roots.search import coverage
 from tasksprint.apps.roots.tasks import TASKS
 
 pytestmark = pytest.mark.slow

@@ -3,7 +3,7 @@
 import pytest
 from bench.simulated.root_nodes import Nodes, efficiency
 
-from tasksprint.apps.roots.local import search
+from tasksprint.apps.roots.command import search
 from tasksprint.apps.roots.problem import Problem
 from tasksprint.apps.roots.search import Search
 

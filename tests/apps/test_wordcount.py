@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tasksprint import apps
-from tasksprint.apps.wordcount import command, words
+from tasksprint.apps.wordcount import command, node
 from tasksprint.data.inputs import plan
 from tasksprint.data.inputs.options import ReadOptions
 from tasksprint.data.inputs.plan import Range
@@ -28,7 +28,7 @@ def shell_counts(paths):
 
 
 def count(ranges, parts, folder, progress, **options):
-    return words.count_ranges(ranges, parts, folder, progress, ReadOptions(**options), print)
+    return node.count_ranges(ranges, parts, folder, progress, ReadOptions(**options), print)
 
 
 def run_job(args, folder):
@@ -43,8 +43,8 @@ def run_job(args, folder):
     for part in range(args["parts"]):
         outputs.append(folder / plan.output_name(part))
         tops.append(folder / f"top-{part}")
-        totals.append(words.merge([each[part] for each in pieces], outputs[-1], tops[-1], args["top"]))
-    table = [[shown(word), times] for word, times in words.rank(tops, args["top"])]
+        totals.append(node.merge([each[part] for each in pieces], outputs[-1], tops[-1], args["top"]))
+    table = [[shown(word), times] for word, times in node.rank(tops, args["top"])]
     values = {"table": table, "words": sum(t[0] for t in totals), "distinct": sum(t[1] for t in totals)}
     lines = sorted(b"".join(each.read_bytes() for each in outputs).splitlines(keepends=True))
     return values, b"".join(lines), sum(read)
@@ -240,8 +240,8 @@ def test_counts_do_not_depend_on_encoding_or_compression(tmp_path, saved, split)
 
 @pytest.mark.parametrize("split", [300, 1 << 20])
 def test_a_word_beyond_the_limit_is_refused(tmp_path, monkeypatch, split):
-    monkeypatch.setattr(words, "WORD", words.WORD._replace(limit=1_000))
-    monkeypatch.setattr(words, "READ_BYTES", 100)
+    monkeypatch.setattr(node, "WORD", node.WORD._replace(limit=1_000))
+    monkeypatch.setattr(node, "READ_BYTES", 100)
     for name, size in (("fits", 1_000), ("too long", 1_001)):
         (tmp_path / name).mkdir()
         (tmp_path / name / "text").write_bytes(b"a " + b"x" * size + b" b")

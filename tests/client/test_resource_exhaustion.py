@@ -15,7 +15,7 @@ from tests.client.harness import INFO, assign
 
 from tasksprint.client.agent import Agent, Config
 from tasksprint.client.core import effects
-from tasksprint.client.logs.node_output_file import NodeOutputFile
+from tasksprint.client.logs.job_logs import NodeOutputFile
 from tasksprint.client.program_cache import ProgramCache
 from tasksprint.client.task_inputs import STEP_INPUTS
 from tasksprint.programs.companion import Companion

@@ -18,7 +18,7 @@ from tests.cluster.harness import ClusterHarness, running_cluster
 from tests.waiting import TIMEOUT_S
 
 from tasksprint.apps import find
-from tasksprint.apps.roots import command, local, report
+from tasksprint.apps.roots import command, report
 from tasksprint.apps.roots.problem import Problem
 from tasksprint.view.operations import JobSpec
 
@@ -34,7 +34,7 @@ def job(arguments: dict[str, Any]) -> JobSpec:
 def expected_of(arguments: dict[str, Any]) -> bytes:
     """Return the result of the same search in a single process."""
     problem = Problem.from_arguments(arguments["problem"])
-    return report.as_json(report.result(local.search(problem, arguments["options"]), arguments["warnings"]))
+    return report.as_json(report.result(command.search(problem, arguments["options"]), arguments["warnings"]))
 
 
 async def answer(harness: ClusterHarness, job_id: str) -> bytes:

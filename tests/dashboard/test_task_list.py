@@ -2,7 +2,7 @@
 
 from msgspec import Raw
 
-from tasksprint.dashboard.task_list import ROWS_SHOWN, attempt_rows, search
+from tasksprint.dashboard.watch import ROWS_SHOWN, attempt_rows, search
 from tasksprint.wire.task_log import JobLine, TaskLine, encode
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tasksprint.cli.jobs.autoscaler_status import show_autoscaler
+from tasksprint.cli.jobs.status import show_autoscaler
 from tasksprint.deploy.autoscaling_policy import Allocation, Memory, Phase, Rules
 from tasksprint.deploy.slurm.commands import Element
 from tasksprint.deploy.slurm.scaling_status import Queue, describe
@@ -74,7 +74,7 @@ def test_status_lists_the_allocations_and_the_reason(capsys: pytest.CaptureFixtu
 
 def test_the_metrics_carry_the_reason() -> None:
     pytest.importorskip("prometheus_client")
-    from tasksprint.dashboard.scaling_metrics import scaling_metrics
+    from tasksprint.dashboard.site import scaling_metrics
 
     samples = [sample for metric in scaling_metrics(STATUS) for sample in metric.samples]
     assert {sample.name: sample.labels for sample in samples if sample.value} == {

@@ -21,7 +21,7 @@ from tasksprint.cli.deploy.up_slurm import up_slurm
 from tasksprint.deploy import host
 from tasksprint.deploy.deployment import Deployment, load_deployment, stop_deployment
 from tasksprint.deploy.errors import DeployError
-from tasksprint.deploy.slurm import allocation, autoscaler, batch, commands, elastic, fixed, heartbeat, spread
+from tasksprint.deploy.slurm import allocation, autoscaler, batch, commands, elastic, fixed, heartbeat
 from tasksprint.deploy.slurm.batch import BatchOptions
 from tasksprint.deploy.slurm.commands import Element, Rejected, Slurm, with_slurm
 from tasksprint.storage import StorageError, disk
@@ -162,10 +162,10 @@ def test_contradictory_options_are_usage_errors(words: list[str]) -> None:
 
 def test_coordinators_get_disjoint_groups_of_hosts_in_every_partition() -> None:
     hosts = [(partition, f"{partition}{number}") for partition in "ab" for number in range(4)]
-    groups = [{host for _, host in hosts} - set(avoided) for avoided in spread.divide(hosts)]
+    groups = [{host for _, host in hosts} - set(avoided) for avoided in fixed.divide(hosts)]
     assert sum(map(len, groups)) == len(set.union(*groups)) == 8
     assert all({host[0] for host in group} == {"a", "b"} for group in groups)
-    assert spread.divide(hosts[:1]) == [[], [], []]
+    assert fixed.divide(hosts[:1]) == [[], [], []]
 
 
 def test_an_inherited_ssh_address_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -28,7 +28,7 @@ from tasksprint.native.syncer_plain import write_synced
 from tasksprint.programs.cgroup import Cgroup
 from tasksprint.programs.cores import available_cores
 from tasksprint.programs.sandbox import NoSandbox, Sandbox
-from tasksprint.selftest.workloads.sdk_environment import VirtualEnvironment
+from tasksprint.selftest.workloads.sdk_programs import VirtualEnvironment
 from tasksprint.shell_map.parent_process import shell
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.storage.disk import Disk

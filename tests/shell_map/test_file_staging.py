@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tasksprint.api.jobs.command_files import files_named_by
-from tasksprint.apps.commands.folders import fill, written
+from tasksprint.apps.commands.node import fill, written_files
 from tasksprint.shell_map.errors import MapError
 from tasksprint.shell_map.file_staging import (
     COMMON_FOLDERS_MAX,
@@ -77,4 +77,4 @@ def test_only_new_or_changed_files_are_returned(here: Path, tmp_path: Path) -> N
     (folder / "program").write_text("x")
     (folder / "program").chmod(0o755)
     (folder / "link").symlink_to("same")
-    assert list(written(str(folder), seen)) == [("program", True), ("in/changed", False)]
+    assert list(written_files(str(folder), seen)) == [("program", True), ("in/changed", False)]

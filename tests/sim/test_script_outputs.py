@@ -6,8 +6,8 @@ from contextlib import closing
 
 import pytest
 
-from tasksprint.sim.user_scripts.file_contents import read_changes
 from tasksprint.sim.user_scripts.outputs import STDOUT, Ignored, Kind, Outputs, Reference, content_of
+from tasksprint.sim.user_scripts.trial import read_changes
 
 
 def printed(text, exit_code=0, **files):

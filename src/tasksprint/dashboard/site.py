@@ -16,7 +16,6 @@ from starlette.responses import FileResponse, JSONResponse, PlainTextResponse, R
 from starlette.routing import Route
 
 from tasksprint.basics.names import is_id
-from tasksprint.dashboard.scaling_metrics import scaling_metrics
 from tasksprint.dashboard.watch import ClusterWatcher, State
 from tasksprint.submitter.errors import ClusterError
 
@@ -207,3 +206,24 @@ class Metrics:
 
 def _sum(rows: list[State], field: str) -> int:
     return sum(row[field] for row in rows)
+
+
+# --- The autoscaler's metrics ---
+
+
+def scaling_metrics(autoscaler: dict[str, Any]) -> Iterator[Metric]:
+    """Yield the metrics for the autoscaler's status, which is empty if there is none. They are all 0 then."""
+    for group, meaning in (
+        ("live", "Allocations that have a live client"),
+        ("pending", "Allocations that wait in the batch system's queue"),
+        ("without_client", "Allocations that have started, but have no live client"),
+    ):
+        count = autoscaler.get("counts", {}).get(group, 0)
+        yield GaugeMetricFamily(f"tasksprint_allocations_{group}", meaning, value=count)
+    for name, field, meaning in (
+        ("shortage", "why", "1 while the autoscaler has a reason for providing no more machines"),
+        ("error", "error", "1 while the autoscaler's latest error is unresolved"),
+    ):
+        metric = GaugeMetricFamily(f"tasksprint_autoscaler_{name}", meaning, labels=[field])
+        metric.add_metric([autoscaler.get(field, "")], bool(autoscaler.get(field)))
+        yield metric

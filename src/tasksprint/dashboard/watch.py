@@ -4,22 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
+
+import msgspec
 
 from tasksprint.api.jobs.lookup import is_internal
 from tasksprint.api.jobs.why import complete, query_explanation
 from tasksprint.api.status import LIVE, add_task_counts, client_names, coordinator_statuses
 from tasksprint.basics.job_variables import hidden_in_status
-from tasksprint.basics.names import failure_of
-from tasksprint.dashboard import task_list
+from tasksprint.basics.names import TASK_TITLES, failure_of
 from tasksprint.dashboard.machines import ActivityMonitor
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import scheduler_log
-from tasksprint.wire import queries
+from tasksprint.view.vocabulary import call_label
+from tasksprint.wire import queries, task_log
 from tasksprint.wire.job_progress import JobProgress, queued
 
 FRESH_S = 1.0  # How long the answer to a cluster query is cached, in seconds.
@@ -134,7 +137,7 @@ class ClusterWatcher:
             if self._tasks[0] != job_id or time.monotonic() - self._tasks[1] >= TASKS_FRESH_S:
                 rows = await self._read_tasks(job_id, clients)
                 self._tasks = job_id, time.monotonic(), rows
-            found = await asyncio.to_thread(task_list.search, self._tasks[2], text, by_memory=by_memory)
+            found = await asyncio.to_thread(search, self._tasks[2], text, by_memory=by_memory)
         return {**found, "unread": max(0, len(clients) - LOG_CLIENTS_MAX)}
 
     async def _read_tasks(self, job_id: str, clients: list[State]) -> list[State]:
@@ -144,7 +147,7 @@ class ClusterWatcher:
         for client in clients:
             if log := logs.get(client["client"]):
                 running = {task["task"] for task in client["running"] if task["job"] == number}
-                rows += await asyncio.to_thread(task_list.attempt_rows, log, names[client["client"]], running)
+                rows += await asyncio.to_thread(attempt_rows, log, names[client["client"]], running)
         if refusals and not rows:
             raise ClusterError(refusals[0])
         return rows
@@ -239,3 +242,69 @@ def _leading(coordinators: list[State]) -> State | None:
 def _end_of(text: bytes) -> str:
     end = text[-LOG_BYTES:].decode("utf-8", "replace")
     return end if len(text) <= LOG_BYTES else f"… {end.partition(chr(10))[2]}"
+
+
+# --- The searchable list of a job's tasks ---
+
+ROWS_SHOWN = 200
+ERROR_CHARS = 4_000  # The maximum number of characters of a task's error message that the list shows.
+# The states of an attempt, in the order by which the task list is sorted.
+STATES = ("failed", "running", "queued", "done")
+
+Row = dict[str, Any]
+
+
+def attempt_rows(log: bytes, host: str, running: Collection[int]) -> list[Row]:
+    """Return a row for each attempt in one client's task log.
+
+    `running` has the numbers of the tasks that the client is running. TaskSprint's internal tasks are left out. If a
+    line of the log is damaged, that line and all later lines are ignored.
+    """
+    rows = []
+    try:
+        for line in task_log.decode(log)[1]:
+            if line.name not in TASK_TITLES:
+                error = line.error or line.raised
+                unfinished = "running" if line.task in running else "queued"
+                rows.append({
+                    "task": line.task, "attempt": line.attempt, "name": line.name, "host": host,
+                    "call": call_label(line.args),
+                    "state": "failed" if error else "done" if line.digest else unfinished,
+                    "error": error, "peak_bytes": line.peak_bytes,
+                })  # fmt: skip
+    except msgspec.DecodeError:
+        return rows
+    return rows
+
+
+def search(rows: list[Row], text: str, *, by_memory: bool = False) -> Row:
+    """Search the rows for those that match every word of `text`.
+
+    A word matches a row if it is the row's number, or occurs in the name, state, host or error. Case is ignored. If
+    `text` is a single number, it is compared only with the row's number.
+
+    Return the first ROWS_SHOWN matching rows (`tasks`), the number of matching rows (`matching`) and the total number
+    of rows (`all`). Failed attempts come first. With `by_memory`, the attempts with the highest peak memory come first
+    instead.
+    """
+    words = re.sub(r"^calls? (?=[0-9])", "", text.casefold()).split()
+    if len(words) == 1 and words[0].isdecimal():
+        found = [row for row in rows if _has_number(row, words[0])]
+    else:
+        found = [row for row in rows if _matches(row, words)]
+    found.sort(
+        key=lambda row: (-row["peak_bytes"] * by_memory, STATES.index(row["state"]), row["task"], row["attempt"])
+    )
+    shown = [{**row, "error": row["error"][:ERROR_CHARS]} for row in found[:ROWS_SHOWN]]
+    return {"tasks": shown, "matching": len(found), "all": len(rows)}
+
+
+def _matches(row: Row, words: list[str]) -> bool:
+    text = f"{row['name']} {row['state']} {row['host']} {row['error']}".casefold()
+    return all(word in text or _has_number(row, word) for word in words)
+
+
+def _has_number(row: Row, word: str) -> bool:
+    """Return whether `word` is the number of one of the row's calls or, if it has none, of its task."""
+    numbers = [int(each) for each in re.findall("[0-9]+", row["call"])] or [row["task"]]
+    return word.isdecimal() and numbers[0] <= int(word) <= numbers[-1]

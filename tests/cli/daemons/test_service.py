@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.daemons.empty_data_dir import refuse_second_cluster
+from tasksprint.cli.daemons.coordinator import refuse_second_cluster
 from tasksprint.cli.daemons.service import install
 from tasksprint.deploy.systemd import quoted, unit_text
 from tasksprint.storage.disk import lock

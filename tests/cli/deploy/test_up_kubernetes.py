@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from tasksprint.cli.deploy.up_kubernetes import up_kubernetes
+from tasksprint.cli.deploy.up import up_kubernetes
 from tasksprint.submitter.login import write_private
 
 

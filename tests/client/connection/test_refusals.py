@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tasksprint.client.connection.refusals import WARNINGS_MAX, Refusals
+from tasksprint.client.connection.coordinator_dialer import WARNINGS_MAX, Refusals
 
 NAMES = ["k1:1", "k2:1", "k3:1"]
 

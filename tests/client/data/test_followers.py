@@ -8,8 +8,8 @@ from tests.client.harness import JOB_ID, assign
 
 from tasksprint.client.data.followers import Follower
 from tasksprint.limits import ANNOUNCED_BYTES
-from tasksprint.submitter import announced_results
-from tasksprint.submitter.announced_results import AnnouncedResults
+from tasksprint.submitter import caller_results
+from tasksprint.submitter.caller_results import AnnouncedResults
 from tasksprint.submitter.outputs import Destination, fetch_from
 from tasksprint.transfer.fetch import Fetcher
 from tasksprint.transport import Identity
@@ -66,5 +66,5 @@ def test_the_oldest_unclaimed_results_are_dropped(monkeypatch):
         assert [(await results.take(task, 1, "value")).value for task in (2, 3)] == [b"data"] * 2
         fetcher.close()
 
-    monkeypatch.setattr(announced_results, "HELD_BYTES", 8)
+    monkeypatch.setattr(caller_results, "HELD_BYTES", 8)
     asyncio.run(story())

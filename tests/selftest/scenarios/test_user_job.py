@@ -299,7 +299,7 @@ def test_a_program_can_import_pandas_under_the_virtual_clock() -> None:
 import datetime
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.world import World
-from tasksprint.selftest.workloads.sdk_environment import VirtualEnvironment
+from tasksprint.selftest.workloads.sdk_programs import VirtualEnvironment
 with Patch() as patch:
     VirtualEnvironment().enter(World(0), patch)
     import pandas

@@ -8,11 +8,10 @@ import shutil
 import tempfile
 import time
 from binascii import b2a_base64
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import IO, Any
 
-from tasksprint.apps.commands import folders
 from tasksprint.apps.commands.quoting import split
 from tasksprint.apps.commands.request import Request, decode_name, encode_name
 from tasksprint.apps.commands.spawn import Command, Spawner, Streams
@@ -77,14 +76,14 @@ class Commands(Node):
                     continue
                 folder = str(self.folder / str(index))
                 states = _fill(folder, files[index], inputs, [*requests[0].common_folders, *request.folders])
-                empty = folders.empty(folder)
+                empty = empty_folders(folder)
                 ended.append(self._run(spawner, request, folder, source, printed, timeout_s))
                 _check_disk(folder)
                 # Report new empty directories, except to a `tasksprint map` older than 0.3.0, which does not expect
                 # them. Such a sender leaves `number` at 0.
                 if request.number:
-                    written += [[index, encode_name(name), False, ""] for name in folders.empty(folder) - empty]
-                for name, executable in list(folders.written(folder, states)):
+                    written += [[index, encode_name(name), False, ""] for name in empty_folders(folder) - empty]
+                for name, executable in list(written_files(folder, states)):
                     key = f"file {len(pieces)}"  # The file's real name may not be valid as a key in the protocol.
                     os.rename(os.path.join(folder, name), self.folder / key)
                     pieces[key] = File(key)
@@ -138,9 +137,9 @@ def _write_now(file: IO[bytes], data: bytes) -> None:
 
 def _fill(
     folder: str, files: list[tuple[Any, int, bool]], inputs: Sequence[File], subfolders: Sequence[str]
-) -> folders.FileStates:
+) -> FileStates:
     os.mkdir(folder)
-    states = folders.fill(folder, {decode_name(name): str(inputs[index]) for name, index, _ in files}, subfolders)
+    states = fill(folder, {decode_name(name): str(inputs[index]) for name, index, _ in files}, subfolders)
     for name, _, executable in files:
         if executable:
             os.chmod(os.path.join(folder, decode_name(name)), 0o755)
@@ -186,3 +185,45 @@ class CapturedOutput:
     def close(self) -> None:
         if self._file is not None:
             self._file.close()
+
+
+# --- The working directory on a machine without the user's files ---
+#
+# The files that the command names are copied there before it starts, and what it has written is collected afterwards.
+
+FileStates = dict[str, tuple[int, int, int]]  # Relative name → (inode, size, modification time) before the command ran.
+
+
+def fill(folder: str, files: Mapping[str, str], subfolders: Iterable[str] = ()) -> FileStates:
+    """Create `subfolders`, and copy `files` (relative name → source). The command may change the copies."""
+    for name in subfolders:
+        os.makedirs(os.path.join(folder, name), exist_ok=True)
+    for name, source in files.items():
+        path = os.path.join(folder, name)
+        os.makedirs(os.path.dirname(path), exist_ok=True)
+        shutil.copyfile(source, path)
+    return {name: _state(os.path.join(folder, name)) for name in files}
+
+
+def written_files(folder: str, before: FileStates) -> Iterator[tuple[str, bool]]:
+    """Yield (name, whether it is executable) for each file that is new or has changed."""
+    for place, folders, names in os.walk(folder):
+        folders.sort()
+        for name in sorted(names):
+            path = os.path.join(place, name)
+            if os.path.islink(path) or not os.path.isfile(path):
+                continue
+            inside = os.path.relpath(path, folder)
+            if before.get(inside) != _state(path):
+                yield inside, os.access(path, os.X_OK)
+
+
+def empty_folders(folder: str) -> set[str]:
+    """Return the relative names of the empty directories below `folder`."""
+    found = (place for place, folders, names in os.walk(folder) if not folders and not names)
+    return {os.path.relpath(place, folder) for place in found} - {"."}
+
+
+def _state(path: str) -> tuple[int, int, int]:
+    found = os.stat(path)
+    return found.st_ino, found.st_size, found.st_mtime_ns

@@ -11,22 +11,25 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import count, islice, pairwise
-from typing import Any
+from itertools import count, groupby, islice, pairwise
+from typing import Any, NamedTuple
 
-from tasksprint.apps.mapreduce import functions, shipped_jobs, table_inputs
+from tasksprint.apps.mapreduce import functions, shipped_jobs
 from tasksprint.apps.mapreduce.functions import Columns, Stage
 from tasksprint.apps.mapreduce.naming import cannot_be_cut
 from tasksprint.apps.mapreduce.shipped_jobs import shipped
 from tasksprint.apps.mapreduce.writing import COMPRESSIONS, OUTPUT_FORMATS
 from tasksprint.data.inputs import plan
+from tasksprint.data.inputs.content import Warn
 from tasksprint.data.inputs.listing import InputError
 from tasksprint.data.inputs.naming import plain_name
 from tasksprint.data.inputs.options import ReadOptions, check_choice, checked_options
+from tasksprint.data.inputs.parquet import arrow
 from tasksprint.data.inputs.ranges import shown_path
 from tasksprint.data.inputs.selection import Selection
-from tasksprint.data.inputs.shape import shortened
+from tasksprint.data.inputs.shape import shape_of, shortened
 from tasksprint.data.inputs.survey import surveyed
+from tasksprint.sdk import TaskFailed
 
 __all__ = ["InputError", "arguments", "find_job", "input_bytes", "shipped", "summary"]
 
@@ -128,8 +131,8 @@ def arguments(
         "skip": skip,
         "shapes": _shapes(inputs, reads, starts, stages, shipped_jobs.key_column(job, options), memory_mib * MIB),
     }
-    if requests := table_inputs.requests(stages, sides, len(paths)):
-        reads = table_inputs.with_schemas(requests, inputs, reads, described, warnings.append)
+    if requests := _requests(stages, sides, len(paths)):
+        reads = with_schemas(requests, inputs, reads, described, warnings.append)
         is_packed = any(cannot_be_cut(path, read.format) for path, read in files)
         described["input_bytes"] = total * (UNPACKED_FACTOR if is_packed else 1)
     elif any(read.missing for read in reads):
@@ -306,3 +309,48 @@ def summary(values: dict[str, Any]) -> list[str]:
 
 def _counted(number: int, thing: str) -> str:
     return f"{number:,} {thing}{'' if number == 1 else 's'}"
+
+
+# --- Inputs that are read as Arrow tables ---
+
+
+class TableRequest(NamedTuple):
+    """The columns that one function asks for."""
+
+    columns: Any
+    groups: list[list[int]]  # The numbers of its inputs. All inputs of a group get the same schema.
+
+
+def _requests(stages: list[Stage], sides: Sequence[tuple[int, Mapping[str, Any]]], count: int) -> list[TableRequest]:
+    """Return the requests of a job with `count` inputs. `sides` is as in `arguments`."""
+    if stages and stages[0].tables:
+        numbers = list(range(count))
+        return [TableRequest(stages[0].columns, [[each] for each in numbers] if stages[0].join else [numbers])]
+    groups = [list(numbers) for _, numbers in groupby(range(len(sides)), lambda number: sides[number][0])]
+    return [TableRequest(own["columns"], [group]) for group in groups if "columns" in (own := sides[group[0]][1])]
+
+
+def with_schemas(
+    wanted: list[TableRequest], inputs: list[Any], reads: list[ReadOptions], job: Mapping[str, Any], warn: Warn
+) -> list[ReadOptions]:
+    """Return the read options of all inputs, with a schema for the requested ones. Raises `InputError`."""
+    try:
+        arrow()
+    except TaskFailed as error:
+        raise InputError(str(error)) from None
+    from tasksprint.data.inputs.tables.settling import InputFile, settled
+
+    def files(number: int) -> list[InputFile]:
+        read = reads[number]._replace(shape=shape_of(job, number))
+        return [
+            (plan.Range(path, 0, size, size, time), read) for path, size, time in plan.files(inputs[number]) if size
+        ]
+
+    schemas: dict[int, str] = {}
+    for columns, groups in wanted:
+        found = settled(
+            [[file for number in group for file in files(number)] for group in groups], columns, job["memory"], warn
+        )
+        for group, schema in zip(groups, found, strict=True):
+            schemas |= dict.fromkeys(group, schema.encoded())
+    return [read._replace(schema=schemas.get(number, "")) for number, read in enumerate(reads)]

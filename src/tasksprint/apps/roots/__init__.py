@@ -6,7 +6,7 @@ residual there is negligible compared with its surroundings, which excludes pole
 
 Structure: `expression` compiles formulas to vectorised numpy calls without using eval. `problem` describes the
 equations and the search region. `tasks` holds pure functions of (arguments, inputs, seed), and `search` is the state
-machine that plans the next tasks from their results. `local` runs both in one process, and `scheduler` and `node` run
+machine that plans the next tasks from their results. `command` runs both in one process, and `scheduler` and `node` run
 them on a cluster.
 
 Terms used in this package:

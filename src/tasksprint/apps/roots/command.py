@@ -11,7 +11,8 @@ epsilon below the bit resolution.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -19,8 +20,10 @@ import numpy as np
 
 from tasksprint.apps.roots import report
 from tasksprint.apps.roots.expression import ExpressionError, dimensions_of
-from tasksprint.apps.roots.local import DEFAULTS
-from tasksprint.apps.roots.problem import Problem, norms
+from tasksprint.apps.roots.population import Population
+from tasksprint.apps.roots.problem import Function, Problem, norms
+from tasksprint.apps.roots.search import Order, Search
+from tasksprint.apps.roots.tasks import TASKS
 from tasksprint.data.inputs.settings_file import read_toml
 from tasksprint.native import genome
 
@@ -269,3 +272,40 @@ def plot(values: Mapping[str, Any], path: str | Path) -> None:
     from tasksprint.apps.roots.plot import draw
 
     draw(values, path)
+
+
+# --- The search in a single process ---
+
+DEFAULTS: dict[str, Any] = {
+    "budget": 50_000,
+    "seed": 0,
+    "polish": True,
+    "rounds": 0,
+    "population": 64,
+    "width": 0,
+    "starts": "unsearched",
+    "crossover": 1.0,
+    "mutation": 1.25,
+}
+
+
+def search(
+    problem: Problem, options: Mapping[str, Any] | None = None, watch: Callable[[Search], None] | None = None
+) -> Search:
+    """Run a search to completion and return its final state. `watch` is called after each round."""
+    state = Search(problem.as_arguments(), {**DEFAULTS, **(options or {})})
+    function: Function = problem.compiled()
+    populations: dict[int, Population] = {}
+    queue: deque[Order] = deque(state.start())
+    while queue:
+        order = queue.popleft()
+        result = TASKS[order["kind"]](order["args"], [populations[number] for number in order["inputs"]], function)
+        populations[order["number"]] = result.population
+        round_before = len(state.curve)
+        queue.extend(state.ended(order["number"], result.findings))
+        if len(state.curve) > round_before:
+            needed = state.needed()
+            populations = {number: kept for number, kept in populations.items() if number in needed}
+            if watch is not None:
+                watch(state)
+    return state

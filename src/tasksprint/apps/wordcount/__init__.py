@@ -3,5 +3,5 @@
 The result depends only on the contents of the files. It does not depend on how they are split, on the number of
 machines, or on failures. A file that changed after it was listed fails the task that reads it.
 
-`command` builds the arguments, `words` does the counting, and `scheduler` and `node` are the two programs.
+`command` builds the arguments, and `scheduler` and `node` are the two programs.
 """

@@ -24,7 +24,6 @@ from tasksprint.basics.names import host_of, is_loopback
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.daemon_log import log_options
 from tasksprint.cli.daemons.daemons import Daemon, owned_option, refuse_if_in_use, serve, stop
-from tasksprint.cli.daemons.empty_data_dir import former_cluster, refuse_second_cluster
 from tasksprint.cli.daemons.health import Probes, health_option
 from tasksprint.cli.daemons.join_options import (
     address_options,
@@ -45,7 +44,7 @@ from tasksprint.cli.shared_options import (
     load_secret,
     parse_peers,
 )
-from tasksprint.deploy.systemd import is_service
+from tasksprint.deploy.systemd import MEMBER_OF, is_service
 from tasksprint.deploy.tokens import token_from_secret
 from tasksprint.limits import CLIENT_TIMEOUT_MAX_MS, COORDINATOR_PORT, ELECTION_MAX_MS, ID_CHARS
 from tasksprint.local.member_file import MANAGED, MemberFile
@@ -354,3 +353,67 @@ def invitation(config: Any) -> str:
         f"tasksprint {command} {token_from_secret(config.cluster, config.secret, addresses, role)}"
         for role, command in JOIN_COMMANDS.items()
     )
+
+
+# --- An empty data directory without a token ---
+#
+# Creating a second cluster at a member's address would hide the loss, so three kinds of evidence are checked first. If
+# the user's login names the address and holds the secret, the coordinator rejoins automatically. If its systemd unit
+# names a cluster, or other coordinators are trying to connect to the address, the coordinator refuses to start, because
+# it cannot rejoin without the secret.
+
+# How long to listen for connections from the coordinators of an existing cluster. They try to reach a missing member
+# several times a second.
+LISTEN_S = 1.0
+TIMEOUT_MS = 10_000
+
+
+def former_cluster(folder: Path, address: str) -> tuple[str, bytes, list[str]] | None:
+    """Return (name, secret, other coordinators) of the user's default cluster, if it has a member at `address`.
+
+    Otherwise return None. Raises Failure if the login file lists `address` but that cluster does not answer.
+    """
+    from tasksprint.api.admin.members import list_members
+    from tasksprint.cli.shared_options import load_secret
+    from tasksprint.submitter.connection import session
+    from tasksprint.submitter.errors import ClusterError
+    from tasksprint.transport import Identity
+    from tasksprint.wire.credentials import is_pass
+
+    login = read_login()
+    if login is None or address not in login.coordinators or not Path(login.secret_file).is_file():
+        return None
+    others, secret = [one for one in login.coordinators if one != address], load_secret(Path(login.secret_file))
+    if not others or is_pass(secret):
+        return None
+    identity = Identity(secret, login.cluster, "command")
+
+    async def is_member() -> bool:
+        async with session(others, identity, patience_ms=TIMEOUT_MS) as connection:
+            return any(row["address"] == address for row in await list_members(connection))
+
+    try:
+        return (login.cluster, secret, others) if asyncio.run(is_member()) else None
+    except ClusterError as error:
+        raise Failure(
+            f"{folder} is empty, but {address} was a coordinator of cluster {login.cluster}, which it cannot "
+            f"rejoin now ({error}). Start it again when the other coordinators are running, or pass --new to "
+            "create a new cluster"
+        ) from None
+
+
+def refuse_second_cluster(folder: Path, listen: tuple[str, int], *, is_known_port: bool) -> None:
+    """Raise Failure if an existing cluster expects one of its coordinators at this address.
+
+    If `is_known_port` is false, the port was chosen at random, so this function does not listen for coordinators that
+    try to connect to it.
+    """
+    from tasksprint.transport.probe import calling_cluster
+
+    cluster = os.environ.get(MEMBER_OF) or (asyncio.run(calling_cluster(*listen, LISTEN_S)) if is_known_port else "")
+    if cluster:
+        raise Failure(
+            f"{folder} is empty, but a coordinator of cluster {cluster!r} is expected here. To rejoin, run "
+            "`tasksprint members replace NAME` on another coordinator's machine, and start this one once with "
+            "the --join token that it prints. To create a new cluster, pass --new"
+        )

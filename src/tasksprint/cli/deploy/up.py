@@ -2,25 +2,147 @@
 
 from __future__ import annotations
 
+import json
+import re
+from pathlib import Path
+from typing import Any
+
 import click
 
 from tasksprint.cli.commands import Failure, Group
+from tasksprint.cli.daemons.join_options import interface_option, ports_option
 from tasksprint.cli.deploy.options import (
+    client_arguments,
+    launcher_options,
     print_lines,
     print_option,
     report,
+    with_address,
 )
-from tasksprint.cli.deploy.up_dask import up_dask
-from tasksprint.cli.deploy.up_kubernetes import up_kubernetes
-from tasksprint.cli.deploy.up_ray import up_ray
 from tasksprint.cli.deploy.up_slurm import up_slurm
-from tasksprint.cli.deploy.up_ssh import up_ssh
+from tasksprint.cli.shared_options import PathArgument
 from tasksprint.deploy.deployment import (
     deployment_names,
     launcher_of,
     load_deployment,
+    open_deployment,
     stop_deployment,
 )
+from tasksprint.limits import GPUS_MAX
+
+
+@click.command("ssh", short_help="On machines that you can reach with SSH.")
+@click.argument("hosts", nargs=-1, metavar="HOST...")
+@launcher_options("ssh")
+@click.option(
+    "--tasksprint", "program", help="The command that runs TaskSprint on the machines.  [default: tasksprint]"
+)
+@click.option("--ssh", "ssh_command", help="The SSH command, with its options.  [default: ssh]")
+@interface_option
+@ports_option
+def up_ssh(
+    hosts: tuple[str, ...], cluster: str, program: str | None, ssh_command: str | None, only_print: bool,
+    interface: str | None, ports: str | None, **client: Any,
+) -> None:  # fmt: skip
+    """Start a cluster on machines where `ssh HOST` needs no password and TaskSprint is installed.
+
+    Without a HOST, restart those of the cluster's machines that have stopped.
+    """
+    from tasksprint.deploy import ssh
+
+    deployment = open_deployment("ssh", cluster)
+    if not hosts and not deployment.places and not ssh.unconfirmed(deployment):
+        raise click.UsageError("no machines were given: name them as you would for `ssh`")
+    if invalid := [host for host in hosts if host.startswith("-") or host.split() != [host]]:
+        raise click.UsageError(f"{invalid[0]!r} is not a valid host name")
+    if any("\n" in argument for argument in (*client_arguments(client), interface or "")):
+        raise click.UsageError("the value of an option cannot contain a line break")
+    ssh.configure(deployment, program, ssh_command)
+    ssh.configure_network(deployment, interface, ports)
+    if only_print:
+        print_lines(ssh.describe_start(deployment, hosts, client_arguments(client)))
+    else:
+        ssh.start(deployment, hosts, client_arguments(client), report)
+
+
+@click.command("kubernetes", short_help="On Kubernetes, by printing manifests.")
+@click.option("--nodes", type=click.IntRange(1, 10_000), default=3, show_default=True, help="The number of clients.")
+@click.option("--image", required=True, help="A container image in which this version of TaskSprint is installed.")
+@click.option("--disk", default="10Gi", show_default=True, help="The volume size for each coordinator and each client.")
+@click.option("--gpus", type=click.IntRange(0, GPUS_MAX), default=0, help="NVIDIA GPUs per client.  [default: none]")
+@click.option(
+    "--secret-file",
+    type=PathArgument(),
+    help="The file with the cluster's secret.  [default: ~/.tasksprint/kubernetes/CLUSTER.secret, created if missing]",
+)
+@launcher_options(
+    "tasksprint",
+    slots_help="Node processes per client, and the cores that it requests.  [default: 2]",
+    cluster_help="The cluster's name, which is the prefix of all object names.",
+)
+def up_kubernetes(
+    nodes: int, image: str, disk: str, gpus: int, secret_file: Path | None, cluster: str, only_print: bool,
+    slots: int | None, memory: str | None, labels: str | None,
+) -> None:  # fmt: skip
+    """Print manifests for `kubectl apply -f -`.
+
+    Each client requests one core per slot, and memory for its tasks. Here the defaults are 2 slots and 2G per slot.
+    """
+    from tasksprint.cli.daemons.daemons import size_of
+    from tasksprint.deploy import kubernetes
+
+    if not only_print:
+        raise Failure("`up kubernetes` only prints manifests: add --print, and pipe the output to `kubectl apply -f -`")
+    if not re.fullmatch("[a-z]([a-z0-9-]*[a-z0-9])?", cluster):
+        raise click.UsageError(
+            f"--cluster {cluster}: Kubernetes allows only lowercase letters, digits and -, with a letter first and no "
+            "- at the end"
+        )
+    if not re.fullmatch(r"(?=[0-9.]*[1-9])[0-9]+(\.[0-9]+)?([KMGTPE]i|[kMGTPE]|[eE][0-9]+)?", disk):
+        raise click.UsageError(f"--disk {disk!r} is not a size for Kubernetes: write it like 500Mi, 10Gi or 1Ti")
+    if image.split() != [image]:
+        raise click.UsageError(f"--image {image!r} is not the name of an image")
+    spec = kubernetes.ClusterSpec(
+        cluster, nodes, image, disk, slots or kubernetes.DEFAULT_SLOTS, size_of("--memory", memory), gpus, labels or ""
+    )
+    for manifest in kubernetes.manifests(spec, kubernetes.cluster_secret(cluster, secret_file, report)):
+        # Do not escape non-ASCII characters: YAML cannot read the surrogate pairs that JSON would write for some.
+        click.echo(f"---\n{json.dumps(manifest, indent=2, ensure_ascii=False)}")
+
+
+@click.command("dask", short_help="Next to the workers of a Dask cluster.")
+@click.argument("address", required=False)
+@launcher_options("dask")
+def up_dask(address: str | None, cluster: str, only_print: bool, **client: Any) -> None:
+    """Start a cluster next to the workers of the Dask scheduler at ADDRESS, such as tcp://10.0.0.1:8786.
+
+    TaskSprint must be installed on the workers too.
+    """
+    from tasksprint.deploy import dask
+
+    deployment = with_address("dask", cluster, address, "ADDRESS is missing: give the address of the Dask scheduler")
+    if only_print:
+        print_lines(dask.describe_start(deployment, client_arguments(client)))
+    else:
+        dask.start(deployment, client_arguments(client), report)
+
+
+@click.command("ray", short_help="On the nodes of a Ray cluster.")
+@click.argument("address", required=False)
+@launcher_options("ray")
+def up_ray(address: str | None, cluster: str, only_print: bool, **client: Any) -> None:
+    """Start a cluster on the nodes of the Ray cluster at ADDRESS, such as 10.0.0.1:6379 or auto.
+
+    TaskSprint must be installed on the Ray nodes too.
+    """
+    from tasksprint.deploy import ray
+
+    missing = "ADDRESS is missing: give the address of Ray's head node, or auto for the Ray cluster on this machine"
+    deployment = with_address("ray", cluster, address, missing)
+    if only_print:
+        print_lines(ray.describe_start(deployment, client_arguments(client)))
+    else:
+        ray.start(deployment, client_arguments(client), report)
 
 
 class LauncherGroup(Group):

@@ -14,10 +14,9 @@ from tasksprint.api.jobs.lookup import job_status
 from tasksprint.api.jobs.why import explain
 from tasksprint.api.reports import cluster_report, job_report
 from tasksprint.api.status import LIVE
-from tasksprint.basics.units import counted
+from tasksprint.basics.units import counted, duration
 from tasksprint.cli.cluster_options import ClusterOptions, job_id_of, on_cluster
 from tasksprint.cli.jobs import status_tables
-from tasksprint.cli.jobs.autoscaler_status import show_autoscaler
 from tasksprint.cli.jobs.tables import all_option, cell_text, show_rows
 from tasksprint.cli.terminal import bytes_for_stdout
 from tasksprint.limits import MIB
@@ -219,3 +218,23 @@ def why(job: str, task: int | None, cluster: ClusterOptions, as_json: bool) -> N
 
     explanation = cluster.run(work)
     click.echo(json.dumps(explanation, indent=2) if as_json else explanation["why"])
+
+
+# --- The autoscaler's allocations ---
+
+ROWS_SHOWN = 20
+COLUMNS = ("allocation", "kind", "state", "clients", "left", "reason")
+
+
+def show_autoscaler(status: dict[str, Any]) -> None:
+    counts = [f"{count} {group.replace('_', ' a ')}" for group, count in status["counts"].items() if count]
+    click.echo(f"\nautoscaler: {', '.join(counts) or 'none'} of at most {status['maximum']} allocations")
+    rows = [
+        {**row, "allocation": row["id"], "left": "" if row["left_s"] is None else duration(row["left_s"])}
+        for row in status["allocations"]
+    ]
+    show_rows(rows[:ROWS_SHOWN], COLUMNS)
+    if len(rows) > ROWS_SHOWN:
+        click.echo("`tasksprint status --json` lists more")
+    if status["why"]:
+        click.echo(status["why"])

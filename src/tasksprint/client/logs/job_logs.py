@@ -6,6 +6,7 @@ import contextlib
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from io import FileIO
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -19,7 +20,6 @@ from tasksprint.client.core.effects import Input, Run
 from tasksprint.client.core.records import AttemptId, PieceId
 from tasksprint.client.host.machine_load import MachineLoad
 from tasksprint.client.logs.log_retention import LogRetention
-from tasksprint.client.logs.node_output_file import NodeOutputFile
 from tasksprint.client.logs.node_output_tail import NodeOutputTail
 from tasksprint.client.logs.recent_activity import OTHERS, Answer, RecentActivity, Running
 from tasksprint.client.logs.report_buffer import ReportBuffer
@@ -336,3 +336,55 @@ class JobLogs:
     def close(self) -> None:
         for job in list(self._logs):
             self.end(job)
+
+
+# --- The file with the nodes' output ---
+
+# The maximum number of lines logged from one message of a node. A program could print millions of empty lines, and each
+# line would get a prefix.
+LINES_MAX = 100_000
+
+
+class NodeOutputFile:
+    """A log with lines of the form `source: text`. Output beyond JOB_LOG_BYTES is dropped, and a last line says so."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._file: FileIO | None = None
+        self._size = 0
+
+    def add(self, source: str, text: str) -> None:
+        """Append text. If the log cannot be written (full disk, no file descriptors), the text is silently dropped."""
+        if self._size > limits.JOB_LOG_BYTES:
+            return
+        lines = text[: limits.JOB_LOG_BYTES].splitlines()[:LINES_MAX]
+        data = "".join(f"{source}: {line}\n" for line in lines).encode("utf-8", "replace")
+        try:
+            file = self._file or self._open()
+            self._size += file.write(data)
+            if self._size > limits.JOB_LOG_BYTES:
+                file.write(
+                    b"(further output was dropped: the log of a job is limited to %d bytes)\n" % limits.JOB_LOG_BYTES
+                )
+        except OSError:
+            return
+
+    def _open(self) -> FileIO:
+        self._path.parent.mkdir(parents=True, exist_ok=True)
+        self._file = open(self._path, "ab", buffering=0)
+        self._size = self._file.tell()
+        return self._file
+
+    @staticmethod
+    def read_file(path: Path, offset: int) -> bytes:
+        """Return the log at `path` starting at `offset`, or b"" if there is none. The job may have ended."""
+        try:
+            with open(path, "rb") as file:
+                file.seek(offset)
+                return file.read(limits.JOB_LOG_BYTES)
+        except OSError:
+            return b""
+
+    def close(self) -> None:
+        if self._file is not None:
+            self._file.close()

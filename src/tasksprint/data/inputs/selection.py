@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import glob
 import os
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from fnmatch import fnmatchcase
 from functools import cache
 from itertools import islice, takewhile
 from typing import Any
 
-from tasksprint.basics.names import MARKER
+from tasksprint.basics.names import MARKER, NEW_OUTPUT, OLD_OUTPUT
 from tasksprint.data.inputs import lake_tables
 from tasksprint.data.inputs.listing import Entry, grouped, listed
 from tasksprint.data.inputs.naming import COMPRESSIONS, OTHER_COMPRESSIONS, is_http, without_query
 from tasksprint.data.inputs.notices import Warnings
-from tasksprint.data.inputs.own_output import own_output_test
 from tasksprint.data.inputs.partitions import is_partition, partition_columns
 from tasksprint.data.inputs.plan import joined
 from tasksprint.data.inputs.ranges import decoded
+from tasksprint.data.inputs.stores import is_s3
 
 PROBED_REMOTE_FOLDERS = 20  # Looking for the metadata of a table takes three requests for each directory.
 NEVER_EMPTY = (".parquet", *COMPRESSIONS, *OTHER_COMPRESSIONS)  # Even without any rows, such a file has some bytes.
@@ -210,3 +210,35 @@ def _same_prefix(root: str, name: str) -> str:
     path = root.partition("://")[2].strip("/")
     at = name.find(path, name.index("://"))
     return name[: at + len(path)] if at >= 0 else name
+
+
+# --- A job's own output among its inputs ---
+
+
+def own_output_test(output: str, root: str) -> Callable[[str], bool]:
+    """Return a function that says whether a path or URL belongs to `output`, which is a directory, a URL or "".
+
+    `root` is an input up to its first wildcard. If it lies in the output, the user wants that read, and the function is
+    always false.
+    """
+    if not output:
+        return lambda path: False
+    place = cache(_place)
+    folder, name = os.path.split(place(output))
+    own = tuple(os.path.join(folder, each.format(name), "") for each in ("{}", NEW_OUTPUT, OLD_OUTPUT))
+    if f"{place(root)}/".startswith(own):
+        return lambda path: False
+
+    def is_output(path: str) -> bool:
+        folder, name = os.path.split(path)  # This resolves the links once for each directory, and not for each file.
+        return os.path.join(place(folder), name, "").startswith(own)
+
+    return is_output
+
+
+def _place(path: str) -> str:
+    """Return one spelling for all paths and URLs of the same directory."""
+    scheme, is_url, rest = path.partition("://")
+    if not is_url or scheme == "file":
+        return os.path.realpath(rest if is_url else path)
+    return f"{'s3' if is_s3(path) else scheme}://{rest.strip('/')}"

@@ -4,10 +4,10 @@ In this package, a *machine* is one such job with the resources that Slurm alloc
 on which it runs. Several machines can share a host, and one can have several. The machines find each other through the
 user's home directory, which they must share (see `shared_folder`).
 
-- `fixed` submits a given number of machines, three of them with coordinators, which `spread` keeps on different hosts.
+- `fixed` submits a given number of machines, three of them with coordinators, which it keeps on different hosts.
 - `elastic` starts and stops a cluster whose coordinator runs on the login host. There, `autoscaler` submits and
   releases machines as `tasksprint.deploy.autoscaling_policy` decides within its `settings`, and reports a
-  `scaling_status` and their `endings`. `heartbeat` shows that it is alive, and `allocation` follows it from each
+  `scaling_status` and how they have ended. `heartbeat` shows that it is alive, and `allocation` follows it from each
   machine.
 - `for_script` runs such a cluster for `Cluster.slurm`, and deletes it when the script ends.
 - `batch` builds the batch script, with `shell_lines`, and `commands` runs Slurm's commands.

@@ -17,7 +17,7 @@ from tasksprint.deploy import shared_folder
 from tasksprint.deploy.deployment import COORDINATORS, Deployment, Report
 from tasksprint.deploy.errors import DeployError
 from tasksprint.deploy.host import try_lock
-from tasksprint.deploy.slurm import batch, commands, spread
+from tasksprint.deploy.slurm import batch, commands
 from tasksprint.deploy.slurm.batch import BatchOptions, Submission
 from tasksprint.deploy.slurm.commands import Element, Rejected, Slurm, with_slurm
 from tasksprint.deploy.tokens import log_in
@@ -64,7 +64,7 @@ async def submit(slurm: Slurm, deployment: Deployment, count: int, options: Batc
     with try_lock(batch.machine_folder(cluster, missing[0])):
         # Only test the lock, so that a file system without locks fails now, not after the wait in Slurm's queue.
         pass
-    avoided = await spread.hosts_to_avoid(slurm, options) if count > 1 and missing[0] < COORDINATORS else []
+    avoided = await hosts_to_avoid(slurm, options) if count > 1 and missing[0] < COORDINATORS else []
     apart = {number: hosts for number, hosts in enumerate(avoided) if hosts and number in missing}
     rest = [number for number in missing if number not in apart]
     jobs = list(dict.fromkeys(element.job for element in queued))
@@ -157,3 +157,35 @@ def stop(deployment: Deployment) -> None:
 
 def _jobs(deployment: Deployment) -> list[str]:
     return deployment.settings.get("job", "").split(",")
+
+
+# --- Keeping the coordinators on different hosts ---
+#
+# Slurm cannot be told to keep two jobs apart. So the hosts are divided into one group per coordinator, and each
+# coordinator's job excludes the other groups. The jobs can then be queued together, and stay apart when requeued.
+
+# Prefixes of the `sinfo` states in which a host cannot run new jobs.
+UNUSABLE = ("down", "drain", "drng", "fail", "maint", "inval")
+
+
+async def hosts_to_avoid(slurm: Slurm, options: BatchOptions) -> list[list[str]]:
+    """Return the hosts that each coordinator must avoid. The lists are empty if that is unnecessary or impossible."""
+    is_exclusive = options.takes_whole_host or options.value_of("--exclusive") == ""
+    if is_exclusive or options.value_of("-w", "--nodelist", "-F", "--nodefile"):
+        return divide([])
+    rows = await slurm.hosts(options.value_of("-M", "--clusters"), "%R %N %t")
+    return divide([(partition, host) for partition, host, state in rows if not state.startswith(UNUSABLE)])
+
+
+def divide(hosts: list[tuple[str, str]]) -> list[list[str]]:
+    """Return the hosts that each coordinator must avoid, given (partition, host) pairs.
+
+    Hosts are dealt out in turn, so that every group gets its share of each partition and of each kind of host. The
+    result depends only on the names, so a coordinator that is resubmitted later gets the same group.
+    """
+    names = list(dict.fromkeys(host for _, host in sorted(hosts)))
+    groups = max(1, min(COORDINATORS, len(names)))
+    return [
+        [host for index, host in enumerate(names) if index % groups != coordinator % groups]
+        for coordinator in range(COORDINATORS)
+    ]

@@ -43,7 +43,7 @@ class GraphCall(Call[Any]):
     """A call that runs Dask tasks.
 
     How many there are depends on timing. So they are numbered from FIRST_NUMBER on, and do not shift the numbers
-    and seeds of the user's own calls (see `call_numbers`).
+    and seeds of the user's own calls (see `computation`).
     """
 
     sent_bytes = 0  # The size of the pickled tasks and their constants.

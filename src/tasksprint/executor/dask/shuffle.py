@@ -47,7 +47,7 @@ class _Shuffle:
 
 @dataclass
 class Exchange:
-    """The shape of one shuffle, for `call_numbers`."""
+    """The shape of one shuffle, for counting the call numbers that it uses up."""
 
     sources: int  # The number of input partitions.
     receives: list[Key]  # The last task of each output partition.

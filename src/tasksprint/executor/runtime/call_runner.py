@@ -13,17 +13,19 @@ from typing import Any, Protocol
 
 from tasksprint.executor import outcomes
 from tasksprint.executor.futures import Call
+from tasksprint.executor.pickling.spool import verified_copy
 from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.cancellation import Cancellation
 from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.nested_calls import NestedCallTracker
 from tasksprint.executor.runtime.open_calls import OpenCalls
-from tasksprint.executor.runtime.result_copies import fetch_copy
-from tasksprint.submitter.caller_job import End
+from tasksprint.limits import MIB
+from tasksprint.submitter.caller_job import CallerJob, End
 from tasksprint.view.operations import WITHDRAWN, StartTask
 from tasksprint.view.vocabulary import Restart, split_failure
 from tasksprint.wire.results import Piece
 from tasksprint.worker.pickling import blobs
+from tasksprint.worker.pickling.file_memory import MAP_BYTES
 
 FETCHES = 64  # The maximum number of concurrent result fetches. Each needs a request to the leader and an open file.
 MISSING_INPUT = "an argument is missing: the call that computes it was cancelled, or its data could not be uploaded"
@@ -244,3 +246,30 @@ def _argument_calls(call: Call[Any]) -> list[Call[Any]]:
     """Return the futures among the call's arguments."""
     inputs = call.request.inputs.values() if call.request is not None else ()
     return [each for each in inputs if isinstance(each, Call)]
+
+
+# --- Bringing a result into the script's own memory ---
+#
+# A result's file is never mapped, because the user's value would change if the file were damaged later.
+
+IN_THREAD_BYTES = 16 * MIB  # A larger file is read in a thread, so that the session keeps sending heartbeats.
+TRIES = 3
+
+
+async def fetch_copy(calls: CallerJob, end: End, key: str) -> tuple[Piece, memoryview | None]:
+    """Fetch a piece. Return it, with a writable copy of its contents if it is a file. Raises ClusterError or OSError.
+
+    If the piece has a path, the caller must remove that file.
+    """
+    piece, tries = await calls.results.read_only_piece(end, key, MAP_BYTES), 1
+    while piece.path is not None:
+        try:
+            if piece.size > IN_THREAD_BYTES:
+                return piece, await asyncio.to_thread(verified_copy, piece.path, piece)
+            return piece, verified_copy(piece.path, piece)
+        except OSError:
+            piece.path.unlink(missing_ok=True)
+            if tries == TRIES:
+                raise
+        piece, tries = await calls.results.intact_piece(end, key), tries + 1
+    return piece, memoryview(bytearray(piece.read())) if piece.is_file else None

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from tasksprint.deploy import autoscaling_policy
 from tasksprint.deploy.autoscaling_policy import Phase, Rules
 from tasksprint.limits import MIB
-from tasksprint.selftest.batch_system import checks
 from tasksprint.selftest.batch_system.model import BatchJob, BatchModel, ModelTask
 from tasksprint.sim.runtime.world import SECOND_US, World
 from tasksprint.view.state.records import Need
@@ -73,11 +72,11 @@ class AutoscaledCluster:
             model.advance()
             if not self._is("down"):
                 self._round()
-            checks.check_queue(model, self.rules)
-            checks.check_time_limits(model, self._until_s["down"])
+            check_queue(model, self.rules)
+            check_time_limits(model, self._until_s["down"])
             if any(model.fits(need, []) for need in {task.need for task in model.tasks()}):
                 self._busy_s = model.now_s
-        checks.check_end(model, self.rules)
+        check_end(model, self.rules)
 
     def _slow_s(self) -> float:
         """Return for how long the last faults stay in effect after the injection has ended."""
@@ -99,7 +98,7 @@ class AutoscaledCluster:
 
     def _submit(self, numbers: list[int]) -> None:
         world, model = self.world, self.model
-        checks.check_backoff(model, self._failed_s)
+        check_backoff(model, self._failed_s)
         self._arrays += 1
         self._submitting = True
         world.note(f"sbatch {self._arrays}: {numbers}")
@@ -136,3 +135,48 @@ class AutoscaledCluster:
 
     def _is(self, condition: str) -> bool:
         return self.model.now_s < self._until_s[condition]
+
+
+# --- The invariants of autoscaling ---
+
+# The time in seconds that is allowed for draining an allocation. It covers one iteration of the autoscaler's loop and
+# the longest task.
+DRAIN_S = 120
+RETRY_MIN_S = 20  # The shortest acceptable pause after a failed submission.
+
+
+def check_queue(model: BatchModel, rules: Rules) -> None:
+    """Check that there are at most `rules.maximum` allocations, and that no two have the same number, because the
+    number selects the allocation's data directory.
+    """
+    numbers = [job.number for job in model.jobs.values()]
+    if len(numbers) > rules.maximum:
+        model.world.violate("maximum", f"{len(numbers)} allocations are queued, but the maximum is {rules.maximum}")
+    if len(set(numbers)) < len(numbers):
+        model.world.violate("numbers", f"two allocations have the same number: {', '.join(model.jobs)}")
+
+
+def check_backoff(model: BatchModel, failed_s: float) -> None:
+    """Check that a submission does not closely follow one that failed at `failed_s`."""
+    if model.now_s - failed_s < RETRY_MIN_S:
+        model.world.violate("backoff", f"a submission follows a failed one after {model.now_s - failed_s:g} s")
+
+
+def check_time_limits(model: BatchModel, up_since_s: float) -> None:
+    """Check that allocations were drained in time, unless the autoscaler was down shortly before their time limit."""
+    while model.expired:
+        job = model.expired.pop()
+        if model.now_s - up_since_s > DRAIN_S:
+            model.world.violate("time limit", f"allocation {job.id} reached its time limit while it ran tasks")
+
+
+def check_end(model: BatchModel, rules: Rules) -> None:
+    """Check that every task that fits an allocation has run, and that the cluster has shrunk to its minimum size."""
+    left = [task for task in model.tasks() if model.fits(task.need, [])]
+    if left:
+        model.world.violate("tasks run", f"{len(left)} tasks have not run, long after the last fault")
+    # An allocation near its time limit runs alongside its replacement, so up to twice the minimum may exist.
+    live = [job for job in model.jobs.values() if job.phase is not Phase.ENDING]
+    young = [job for job in live if job.ends_s - model.now_s > model.limit_s / 2 or job.ends_s == float("inf")]
+    if len(young) > rules.minimum or len(live) > 2 * rules.minimum:
+        model.world.violate("released", f"{len(live)} allocations remain, but the minimum is {rules.minimum}")

@@ -21,6 +21,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from pathlib import Path
+from random import Random
 from typing import Any
 
 from tasksprint.sdk import node_loop, saving, scheduler_loop
@@ -31,12 +32,12 @@ from tasksprint.sdk.node import Node
 from tasksprint.sdk.scheduler import Scheduler
 from tasksprint.sdk.task_context import TaskContext
 from tasksprint.selftest.workloads import scheduler_program
-from tasksprint.selftest.workloads.sdk_environment import VirtualEnvironment
 from tasksprint.sim.runtime.job_programs import value_piece
 from tasksprint.sim.runtime.node_program import ClientLine, ProgramError, TaskOutcome, serve_node
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.processes import Process
-from tasksprint.sim.runtime.world import World
+from tasksprint.sim.runtime.system_sources import replace_clocks, replace_entropy, seed_global_generators
+from tasksprint.sim.runtime.world import SECOND_US, World
 from tasksprint.view.operations import JobSpec
 from tasksprint.wire import node_protocol
 from tasksprint.wire.node_protocol import FilePiece
@@ -209,3 +210,39 @@ class SilentTaskContext(TaskContext):
 
     def send(self, text: str) -> None:
         pass
+
+
+# --- The clock and the random sources that a user's program sees ---
+#
+# A program that reads the clock or an unseeded random source is nondeterministic. The simulator must find that mistake,
+# and a seed must reproduce it. During a run, the clock therefore shows virtual time, and sources that normally use the
+# system's entropy use the seed. `time.sleep` takes virtual time, and reading the clock takes one microsecond.
+
+
+class VirtualEnvironment:
+    """Replaces the clock and the random sources from `enter` until the patch is undone."""
+
+    def __init__(self) -> None:
+        self.world: World | None = None
+        self._slept_us = 0
+
+    def enter(self, world: World, patch: Patch) -> None:
+        self.world, self._slept_us = world, 0
+        replace_clocks(patch, self._read_us, self._sleep)
+        # In a real process, stdin carries the protocol, so user code cannot read it.
+        patch.set(sys, "stdin", io.StringIO())
+        replace_entropy(patch, Random(world.seed).randbytes)
+        seed_global_generators(world.seed)
+
+    def slept_us(self) -> int:
+        """Return how long the program has slept since the last call."""
+        slept, self._slept_us = self._slept_us, 0
+        return slept
+
+    def _read_us(self) -> int:
+        assert self.world is not None
+        self._slept_us += 1  # Advance the clock, so that a busy wait ends.
+        return self.world.now_us + self._slept_us
+
+    def _sleep(self, seconds: float) -> None:
+        self._slept_us += int(seconds * SECOND_US)

@@ -2,6 +2,6 @@
 
 - `source` recognizes such a script without running it.
 - `folder_copy` gives each run a fresh copy of the script's directory, and finds the files that the run has changed.
-- `file_contents` reads those files, and `outputs` compares what two runs have produced.
-- `trial` does the runs, and `advice` suggests why they differ.
+- `outputs` compares what two runs have produced.
+- `trial` does the runs and reads those files, and `advice` suggests why they differ.
 """
