@@ -40,13 +40,19 @@ copybutton_prompt_text = r"[a-e]?\$ "
 copybutton_prompt_is_regexp = True
 
 
-def add_unlisted_pages(app, page, source):
-    """Add the pages that the index does not list to a final section of the menu."""
-    if page == root_doc:
-        named = {posixpath.normpath(f"docs/{line}") for line in source[0].splitlines()}
-        others = sorted(each for each in app.env.found_docs if each != root_doc and each not in named)
-        lines = ["", "```{toctree}", ":hidden:", ":caption: More", "", *(f"/{each}" for each in others), "```", ""]
-        source[0] += "\n".join(lines) if others else ""
+def add_menu(app, page, source):
+    """Build the menu from the table in the index. The pages that it does not list go into a final section."""
+    if page != root_doc:
+        return
+    _, *parts = re.split(r"^\| \*\*(.+)\*\* \|", source[0], flags=re.MULTILINE)
+    sections = {
+        caption: [posixpath.normpath(f"docs/{name}") for name in re.findall(r"\]\((\S+)\.md\)", rows)]
+        for caption, rows in zip(parts[::2], parts[1::2], strict=True)
+    }
+    sections["More"] = sorted(app.env.found_docs.difference([root_doc], *sections.values()))
+    for caption, pages in sections.items():
+        lines = ["", "```{toctree}", ":hidden:", f":caption: {caption}", "", *(f"/{each}" for each in pages), "```", ""]
+        source[0] += "\n".join(lines) if pages else ""
 
 
 def escape_markup(app, context, lines):
@@ -55,6 +61,6 @@ def escape_markup(app, context, lines):
 
 
 def setup(app):
-    app.connect("source-read", add_unlisted_pages)
+    app.connect("source-read", add_menu)
     for part in ("description", "options", "arguments"):
         app.connect(f"sphinx-click-process-{part}", escape_markup)

@@ -25,7 +25,7 @@ def succeeded(operations, *kinds):
 
 
 def is_documented(operation):
-    """Return whether a call failed because three machines died while they had it, as docs/python.md allows."""
+    """Return whether a call failed because three machines died while they had it, as docs/reliability.md says."""
     return bool(re.match(r"CallFailed: .*\b3 clients died while they had", operation.get("error", ""), re.DOTALL))
 
 

@@ -23,7 +23,7 @@ or `lines` raises ValueError with the piece's index, the reason and the offset.
 - `top()` returns the `top` (at most 10,000) most frequent (word, count) pairs so far, with ties in word order.
 
 Both classes release the GIL, and an instance must be used by one thread at a time. Without the compiled module,
-`COMPILED` is false and `pieces_plain` is used, which is about thirty times slower.
+`COMPILED` is false and `pieces_plain` is used, which is much slower.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Unix sockets for connections within one machine. They cannot be eavesdropped on, so they need no TLS.
 
-TLS would take 10 to 30% of the CPU time of a small task. A server on a TCP address therefore also listens on an
+TLS would add noticeably to the CPU time of a small task. A server on a TCP address therefore also listens on an
 abstract Unix socket that is named after the address, and a process that connects to a local address tries that socket
 first. Any local user can bind such a name, so the connecting side checks the listener's user id, and falls back to TCP
 with TLS unless it is the same user or root. The handshake authenticates the peer in both cases.

@@ -6,7 +6,7 @@ one leaf is a prefix of its SHA-256. The digest of a longer piece is the BLAKE2b
 need different functions. Otherwise a short piece that contained such a list of hashes would have the same digest as the
 long piece.
 
-A file also has a checksum, which is built in the same way from XXH3 and is twenty times faster to compute. The checksum
+A file also has a checksum, which is built in the same way from XXH3 and is much faster to compute. The checksum
 detects corruption on disk or in transit. It is not cryptographic, so it serves as the digest only on a temporary local
 cluster, where no other machine, user or run can rely on it.
 """

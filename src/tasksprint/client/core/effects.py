@@ -20,7 +20,7 @@ from tasksprint.wire.results import Piece, Result
 class BaseEffect(Struct, frozen=True, gc=False):
     """The base class of all effects.
 
-    Effects are msgspec Structs, which are ten times faster to create than frozen dataclasses.
+    Effects are msgspec Structs, which are much faster to create than frozen dataclasses.
     """
 
 

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 class CoordinatorEffect(Struct, frozen=True, gc=False):
     """The base class of effects, which are the I/O actions that the coordinator's state machine requests.
 
-    Effects are Structs because a Struct is created ten times faster than a frozen dataclass, and each step of a job
+    Effects are Structs because a Struct is created much faster than a frozen dataclass, and each step of a job
     creates about ten effects.
     """
 
