@@ -46,8 +46,7 @@ TABLES = {
     "graph-sizes": Table(comparisons.graph_sizes, 120, ("Dask",)),
     "large-data": Table(comparisons.large_data, 180, ("Dask", "distributed", "NumPy")),
     "mapreduce": Table(commands.mapreduce, 150, ("DuckDB",)),
-    "arrow-tables": Table(commands.arrow_tables, 150, ("DuckDB", "pyarrow")),
-    "dask-tables": Table(commands.dask_tables, 240, ("Dask", "pandas", "pyarrow")),
+    "dask-tables": Table(commands.dask_tables, 240, ("Dask", "pandas", "pyarrow", "DuckDB")),
     "job-sizes": Table(commands.job_sizes, 90),
     "large-clusters": Table(commands.large_clusters, 180),
 }

@@ -22,7 +22,7 @@ FAULTS = {
     "client-killed": "Client killed",
 }
 MAPREDUCE = {"count": "Word count in Python", "sort": "Sorting lines", "join": "Joining two tables"}
-TABLES = {"tables": "A sum per key", "table-join": "A join, and a sum per key"}
+TABLES = {"parquet": "CSV to Parquet", "table-join": "A join, and a sum per key"}
 
 
 def _bench(run: Run, *words: str) -> dict[str, Any]:
@@ -63,31 +63,17 @@ def mapreduce(run: Run) -> Rows:
     return rows
 
 
-def arrow_tables(run: Run) -> Rows:
-    rows = [["Workload", "CPU time", "Wall time", "DuckDB's CPU time", "DuckDB's wall time"]]
-    duckdb = ["--duckdb", sys.executable] if installed("duckdb") else []
-    for work, label in TABLES.items():
-        if not installed("pyarrow"):
-            rows.append([label, "not installed", "–", "–", "–"])
-            continue
-        found = _script(run, "mapreduce.py", work, "--mib", run.size(500, 2), "--rounds", run.size(3, 1), *duckdb)
-        costs = [found, found["baselines"].get("DuckDB")]
-        times = [duration(cost[name]) if cost else "–" for cost in costs for name in ("processor_s", "seconds")]
-        rows.append([label, *times])
-    return rows
-
-
 def dask_tables(run: Run) -> Rows:
-    baselines = ["Dask", "Dask distributed"]
-    rows = [["Workload", "TaskSprint", "TaskSprint's largest process", "Dask with threads", "Dask distributed"]]
+    baselines = ["Dask", "Dask distributed", "DuckDB"]
+    rows = [["Workload", "TaskSprint", "TaskSprint's largest process", "Dask with threads", *baselines[1:]]]
     if not all(map(installed, ("pyarrow", "pandas", "distributed"))):
-        return [*rows, ["not installed", "–", "–", "–", "–"]]
-    for work, label in {"parquet": "CSV to Parquet", "table-join": TABLES["table-join"]}.items():
+        return [*rows, ["not installed", "–", "–", "–", "–", "–"]]
+    peers = ["--dask", sys.executable, *(["--duckdb", sys.executable] if installed("duckdb") else [])]
+    for work, label in TABLES.items():
         for mib in (30, 300):
-            sizes = ["--mib", run.size(mib, 2), "--rounds", "1"]
-            found = _script(run, "mapreduce.py", work, *sizes, "--dask", sys.executable)
+            found = _script(run, "mapreduce.py", work, "--mib", run.size(mib, 2), "--rounds", "1", *peers)
             ours = [duration(found["processor_s"]), megabytes(found["memory_mib"] * 2**20)]
-            theirs = [duration(found["baselines"][name]["processor_s"]) for name in baselines]
+            theirs = [duration(cost["processor_s"]) if cost else "–" for cost in map(found["baselines"].get, baselines)]
             rows.append([f"{label}, {mib} MiB", *ours, *theirs])
     return rows
 
