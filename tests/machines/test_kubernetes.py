@@ -1,4 +1,8 @@
-"""Apply the manifests of `tasksprint up kubernetes` to a real API server, and run the resulting pods as processes."""
+"""Apply the manifests of `tasksprint up kubernetes` to a real API server, and run the resulting pods as processes.
+
+The API server and the StatefulSet controller enforce the `baseline` Pod Security Standard. The pods' command lines run
+in network namespaces, where they answer the probes, restart from their volumes and run a job.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """The option `--health`, with which a daemon answers the HTTP probes of Kubernetes or of a load balancer.
 
-`/live` succeeds whenever the daemon's event loop runs. `/ready` succeeds while the daemon does its part in the cluster.
+`/live` succeeds whenever the daemon's event loop runs, even without a quorum or disk space. `/ready` succeeds for a
+client once it has registered, and for a coordinator while it leads, or has caught up with a leader and votes.
 Probes are not authenticated, so the answers contain nothing but the status.
 """
 

@@ -1,7 +1,7 @@
 """The format and the columns of an input, which the submitter takes from one of its files (see `survey`).
 
 Each task compares the files that it reads with the shape of their input. It names a file that disagrees, and puts the
-columns of every row into the input's order.
+columns of every row into the input's order. Rows with other columns keep them, with the shared ones first.
 """
 
 from __future__ import annotations
