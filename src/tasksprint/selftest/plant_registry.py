@@ -15,7 +15,8 @@ from contextlib import contextmanager
 
 from tasksprint.sim.runtime.patch import Patch
 
-_PLANTS: dict[str, tuple[str, Callable[[Patch], None]]] = {}
+Plant = Callable[[Patch], None]
+_PLANTS: dict[str, Plant] = {}
 PLANTS: dict[str, str] = {}
 # For each planted bug, the faults and jobs that a run must include to find it (see `World.about`).
 ABOUT: dict[str, tuple[str, ...]] = {}
@@ -25,23 +26,25 @@ AGREEMENT, CLUSTER, EXECUTOR = "agreement", "cluster", "executor"
 _active: str | None = None
 
 
-def plant(name: str, description: str, *about: str) -> Callable[[Callable[[Patch], None]], Callable[[Patch], None]]:
-    """Return a decorator that registers a planted bug. `about` lists the faults and jobs needed to find it."""
+def plant(*about: str) -> Callable[[Plant], Plant]:
+    """Return a decorator that registers a planted bug. `about` lists the faults and jobs needed to find it.
 
-    def register(apply: Callable[[Patch], None]) -> Callable[[Patch], None]:
-        _PLANTS[name] = (description, apply)
-        PLANTS[name] = description
+    The bug has the name of the function, with hyphens, and the function's docstring describes it.
+    """
+
+    def register(apply: Plant) -> Plant:
+        name, sentence = apply.__name__.replace("_", "-"), apply.__doc__ or ""
+        _PLANTS[name] = apply
+        PLANTS[name] = sentence[:1].lower() + sentence[1:].removesuffix(".")
         ABOUT[name] = about or (CLUSTER,)
         return apply
 
     return register
 
 
-def paxos_plant(
-    name: str, description: str, *about: str
-) -> Callable[[Callable[[Patch], None]], Callable[[Patch], None]]:
+def paxos_plant(*about: str) -> Callable[[Plant], Plant]:
     """Return a decorator that registers a planted bug for the Paxos-only simulation."""
-    return plant(name, description, AGREEMENT, *about)
+    return plant(AGREEMENT, *about)
 
 
 @contextmanager
@@ -49,7 +52,7 @@ def planted(name: str | None) -> Iterator[None]:
     """Activate the named bug within this context. Raise KeyError for an unknown name."""
     with Patch() as patch:
         if name is not None:
-            _PLANTS[name][1](patch)
+            _PLANTS[name](patch)
             patch.set(sys.modules[__name__], "_active", name)
         yield
 

@@ -245,9 +245,12 @@ class Machine:
     def job_number(self, job_id: str) -> int | None:
         return self.world.numbers.get(job_id)
 
+    def find_job(self, job_id: str) -> JobState | None:
+        return self.world.jobs.get(self.world.numbers.get(job_id, 0))
+
     def why_no_message(self, job_id: str, number: int) -> str:
         """Return why the message that was just logged did not reach the job's scheduler, or "" if it did."""
-        job = self.world.jobs.get(self.world.numbers.get(job_id, 0))
+        job = self.find_job(job_id)
         return "" if job is None or not job_messages.is_new(job, number) else job_messages.refusal_reason(job)
 
     def called_job(self, job_id: str, spec: JobSpec) -> JobState | None:

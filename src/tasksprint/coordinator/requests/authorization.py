@@ -136,5 +136,4 @@ def _job_of(message: wire.ToCoordinator, machine: Machine) -> JobState | None:
         job_id = query.job_id if isinstance(query := message.query, queries.RecentActivity) else ""
     else:
         job_id = getattr(message, "job_id", "")
-    number = machine.job_number(job_id)
-    return None if number is None else machine.job(number)
+    return machine.find_job(job_id)

@@ -113,8 +113,7 @@ def job_update(machine: Machine, request: int, job_id: str, first: int = 0, publ
 
     `published` is the number of the scheduler's published values that the submitter already has. These are left out.
     """
-    number = machine.job_number(job_id)
-    state = machine.job(number) if number is not None else None
+    state = machine.find_job(job_id)
     if state is None:
         return JobUpdate(request, job_id, 0, "unknown", "", 0, 0, 0, 0, 0, b"", [], False)
     return update_of(machine, request, state, first, first + OUTPUTS_PER_UPDATE, published)
@@ -529,8 +528,7 @@ def _status_answer(
         case queries.DrainProgress():
             answer = machine.drained(query.client)
         case queries.JobQuery():
-            number = machine.job_number(query.job_id)
-            job = machine.job(number) if number is not None else None
+            job = machine.find_job(query.job_id)
             if job is None:
                 return unknown(query.job_id), b""
             if error := not_yours(query.job_id, job.spec.owner, user):

@@ -25,8 +25,7 @@ class SideEffectChecker(Checker):
         self._running: dict[TaskName, RunningNode] = {}
 
     def task_started(self, machine: Machine, name: TaskName, node: RunningNode) -> None:
-        number = machine.job_number(name[0])
-        job = machine.job(number) if number is not None else None
+        job = machine.find_job(name[0])
         task = job.tasks.get(name[1]) if job is not None else None
         if task is None or not task.spec.side_effects:
             return

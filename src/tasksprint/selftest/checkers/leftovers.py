@@ -24,8 +24,7 @@ def leftovers(cluster: Any) -> list[str]:
                 "memory as used"
             )
         for job_id in client.jobs():
-            number = cluster.shadow.job_number(job_id)
-            job = None if number is None else cluster.shadow.job(number)
+            job = cluster.shadow.find_job(job_id)
             if job is None or job.state not in ("running", "finishing"):
                 found.append(f"{client.name} still stores results of job {job_id}")
     return found

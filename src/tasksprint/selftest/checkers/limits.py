@@ -38,7 +38,7 @@ class LimitChecker(Checker):
 
 
 def _find(machine: Machine, name: TaskName) -> Task | None:
-    job = machine.job(machine.job_number(name[0]) or 0)
+    job = machine.find_job(name[0])
     return None if job is None else job.tasks.get(name[1])
 
 

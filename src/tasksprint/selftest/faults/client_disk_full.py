@@ -12,9 +12,10 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from tasksprint.sim.faults.program_faults import Behaviour
+from tasksprint.sim.participants.clients import SimulatedClient
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.world import World
 
@@ -38,20 +39,10 @@ def _audit_hook(event: str, arguments: tuple[Any, ...]) -> None:
         _listener(os.fspath(arguments[CREATES_PATH[event]]))
 
 
-class DiskOwner(Protocol):
-    name: str
-
-    @property
-    def is_up(self) -> bool:
-        """Whether the client has started. Earlier writes to its directory come from the simulator's setup and must not
-        fail.
-        """
-
-
 class FullDisks:
     """Makes some file operations fail on the clients that `behaviour` marks as out of disk space."""
 
-    def __init__(self, world: World, behaviour: Behaviour, clients: Sequence[DiskOwner]) -> None:
+    def __init__(self, world: World, behaviour: Behaviour, clients: Sequence[SimulatedClient]) -> None:
         self.world, self.behaviour, self.clients = world, behaviour, clients
         self.rng = World(world.seed ^ STREAM)  # A separate generator, so other random draws are unaffected.
         self.happen = world.has("clients' disks full", self.rng.chance(300))

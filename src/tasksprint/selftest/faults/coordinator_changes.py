@@ -6,33 +6,24 @@ membership table, because in production it learns its id only then.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
-from typing import Protocol
 
 from tasksprint.basics.members import Member, Members
-from tasksprint.sim.faults.faults import Faults
-from tasksprint.sim.participants.coordinators import PORT, CoordinatorContext, SimulatedCoordinator
+from tasksprint.sim.participants.coordinators import PORT, SimulatedCoordinator
 from tasksprint.sim.runtime.world import MS_US, World
-from tasksprint.view import Machine
+from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.wire.messages import ChangeMembers
 
 MEMBERS_MAX = 6
 POLL_US = 100 * MS_US
 
 
-class OpenCluster(CoordinatorContext, Protocol):
-    coordinators: dict[int, SimulatedCoordinator]
-    faults: Faults
-    shadow: Machine
-
-    def admit(self, host: SimulatedCoordinator) -> None: ...
-
-
 class CoordinatorChanges:
     """Requests random membership changes, and starts the coordinators that they add."""
 
-    def __init__(self, cluster: OpenCluster) -> None:
-        self.cluster, self.world = cluster, cluster.world
+    def __init__(self, cluster: SimulatedCluster, admit: Callable[[SimulatedCoordinator], None]) -> None:
+        self.cluster, self.world, self._admit = cluster, cluster.world, admit
         self.rng = World(cluster.world.seed ^ 0xC0)  # A separate generator, so other random draws are unaffected.
         self.happen = False  # Whether this run has membership changes.
         # The disk ids of the new coordinators that the leader was asked to add, and that have not started yet.
@@ -50,12 +41,12 @@ class CoordinatorChanges:
     def _ask_leader(self) -> None:
         leaders = [host for host in self.cluster.coordinators.values() if host.leads]
         if leaders:
-            host = leaders[self.rng.between(0, len(leaders) - 1)]
+            host = self.rng.pick(leaders)
             host.loop.outside(self._change, host)
 
     def _change(self, leader: SimulatedCoordinator) -> None:
         members = leader.replica.membership.last
-        some = members.table[self.rng.between(0, len(members.table) - 1)]
+        some = self.rng.pick(members.table)
         kind = self.rng.between(0, 2)
         if kind == 0:
             message = ChangeMembers(0, 0, remove=some.id)
@@ -91,4 +82,4 @@ class CoordinatorChanges:
     def _start(self, member: Member, members: Members) -> None:
         self.world.counters.hit("coordinator joined")
         host = SimulatedCoordinator(self.cluster, member.id, Path("coordinators", str(member.id)), members)
-        self.cluster.admit(host)
+        self._admit(host)

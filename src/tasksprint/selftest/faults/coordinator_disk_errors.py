@@ -28,9 +28,9 @@ class DiskErrors:
         self.world, self.faults, self.hosts = world, faults, list(hosts)
         self.rng = World(~world.seed)  # A separate generator, so other random draws are unaffected.
         self.per_mille = 150  # The probability, in thousandths, that a given kind of disk error is enabled in a run.
-        self.kinds: dict[str, Callable[[SimulatedCoordinator], None]] = {
+        self.kinds: dict[str, Callable[[SimulatedCoordinator], object]] = {
             "disk full": self.fill,
-            "sync fails": self.fail_sync,
+            "sync fails": lambda host: host.disk.fail_sync(),
             "disk hangs": self.hang,
         }
 
@@ -44,10 +44,10 @@ class DiskErrors:
             if self.world.has(name, self.rng.chance(self.per_mille)):
                 self.world.injector.repeat(name, partial(self._hit, act), self.rng.between(1_000, 8_000) * MS_US)
 
-    def _hit(self, act: Callable[[SimulatedCoordinator], None]) -> None:
+    def _hit(self, act: Callable[[SimulatedCoordinator], object]) -> None:
         leaders = [host for host in self.hosts if host.leads]
         hosts = leaders if leaders and self.world.chance(500) else self.hosts
-        host = hosts[self.world.between(0, len(hosts) - 1)]
+        host = self.world.pick(hosts)
         self.world.note(f"disk error on {host.name}")
         act(host)
 
@@ -71,13 +71,7 @@ class DiskErrors:
 
     def fill(self, host: SimulatedCoordinator) -> None:
         if host.disk.fill():
-            self.world.after(self.world.between(100, 4_000) * MS_US, self._free, host)
-
-    def _free(self, host: SimulatedCoordinator) -> None:
-        host.disk.free()
-
-    def fail_sync(self, host: SimulatedCoordinator) -> None:
-        host.disk.fail_sync()
+            self.world.after(self.world.between(100, 4_000) * MS_US, host.disk.free)
 
     def hang(self, host: SimulatedCoordinator) -> None:
         if host.disk.hang(self.world.between(200, 10_000) * MS_US):

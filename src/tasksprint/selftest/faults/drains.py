@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Protocol
-
-from tasksprint.sim.faults.faults import Faults
-from tasksprint.sim.faults.program_faults import Behaviour
-from tasksprint.sim.participants.clients import SimulatedClient
 from tasksprint.sim.participants.coordinators import SimulatedCoordinator
 from tasksprint.sim.runtime.world import MS_US, World
+from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.view.tasks.vote_tally import is_distrusted
 from tasksprint.wire.messages import DrainClient
 
@@ -16,20 +12,12 @@ STREAM = 0xD7CD
 POLL_US = 200 * MS_US
 
 
-class DrainContext(Protocol):
-    world: World
-    faults: Faults
-    behaviour: Behaviour
-    coordinators: dict[int, SimulatedCoordinator]
-    clients: list[SimulatedClient]
-
-
 class Drains:
     """Starts and cancels the draining of random clients."""
 
     per_mille = 250  # The probability, in thousandths, that a run drains clients.
 
-    def __init__(self, cluster: DrainContext) -> None:
+    def __init__(self, cluster: SimulatedCluster) -> None:
         self.cluster, self.world = cluster, cluster.world
         # A separate random generator, so that drains do not change the run's other random numbers.
         self.rng = World(self.world.seed ^ STREAM)
@@ -57,7 +45,7 @@ class Drains:
 
     def _drain(self) -> None:
         leader = self._leader()
-        client = self.cluster.clients[self.world.between(0, len(self.cluster.clients) - 1)]
+        client = self.world.pick(self.cluster.clients)
         if leader is not None and client.running and self.cluster.behaviour.may_depart(client.name):
             self.world.note(f"drain {client.name}")
             leader.loop.outside(self._ask, leader, client.name, self.world.chance(700))

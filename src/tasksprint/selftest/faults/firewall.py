@@ -37,15 +37,12 @@ class Firewall:
         def make_try(send: Method) -> Method:
             return lambda it: None if self._drops(it.own.host, it.target[0]) else send(it)
 
-        def make_transport(create: Method) -> Method:
-            def created(transport: RelayTransport, outer: Link, *rest: Any) -> None:
-                create(transport, outer, *rest)
-                self._opened(running_host(), host_of(outer.address))
-
-            return created
+        @patch.around(RelayTransport, "__init__")
+        def created(create: Method, transport: RelayTransport, outer: Link, *rest: Any) -> None:
+            create(transport, outer, *rest)
+            self._opened(running_host(), host_of(outer.address))
 
         patch.wrap(ConnectAttempt, "_try", make_try)
-        patch.wrap(RelayTransport, "__init__", make_transport)
 
     def _drops(self, source: str, target: str) -> bool:
         coordinators = [host.name for host in self._cluster.coordinators.values()]

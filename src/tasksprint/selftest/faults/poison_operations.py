@@ -8,6 +8,7 @@ especially the one that compares state digests.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from types import ModuleType
 from typing import Any
 
@@ -41,31 +42,18 @@ class PoisonOperations:
 
     def enter(self, patch: Patch) -> None:
         if self.place < len(POISONED_FUNCTIONS):
-            patch.wrap(*POISONED_FUNCTIONS[self.place], self._on_all)
+            patch.around(*POISONED_FUNCTIONS[self.place])(partial(self._strike, 1))
         else:
-            patch.wrap(SchedulerInstances, "_next_decide", self._on_one)
-
-    def _on_all(self, old: Callable[..., Any]) -> Callable[..., Any]:
-        def poisoned(world: Any, job: JobState, *arguments: Any, **named: Any) -> Any:
-            self._strike(job)
-            return old(world, job, *arguments, **named)
-
-        return poisoned
-
-    def _on_one(self, old: Callable[..., Any]) -> Callable[..., Any]:
-        """Wrap the function that asks a scheduler instance for a decision, which only the leader calls."""
-
-        def poisoned(schedulers: SchedulerInstances, instance: Any, job: JobState, *arguments: Any) -> Any:
-            self._strike(job)
-            return old(schedulers, instance, job, *arguments)
-
-        return poisoned
+            # Only the leader asks a scheduler instance for a decision.
+            patch.around(SchedulerInstances, "_next_decide")(partial(self._strike, 2))
 
     # Do not rename this method: its name appears in the error text of the failed job.
-    def _strike(self, job: JobState) -> None:
+    def _strike(self, job_index: int, old: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+        job: JobState = arguments[job_index]
         if job.spec.name == CURSED and job.done:
             self.world.counters.hit("operation raises")
             raise InjectedError("an operation about this job")
+        return old(*arguments, **named)
 
     def verify(self, submitters: Iterable[SimulatedSubmitter]) -> None:
         """Check that each job into which an exception was injected has failed because of that exception."""

@@ -26,8 +26,7 @@ def describe(
 
 
 def describe_job(submitter: SimulatedSubmitter, shadow: Machine) -> str:
-    number = shadow.job_number(submitter.plan.job_id)
-    job = shadow.job(number) if number is not None else None
+    job = shadow.find_job(submitter.plan.job_id)
     if job is None:
         return f"{submitter.name}: not submitted"
     return (

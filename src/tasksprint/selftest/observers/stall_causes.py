@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Protocol
-
 from tasksprint.limits import RETURN_MS
 from tasksprint.paxos.rejoin import BALLOTS_BEYOND
-from tasksprint.sim.faults.faults import Faults
 from tasksprint.sim.observers.exemptions import Exemption
-from tasksprint.sim.observers.ground_truth import GroundTruth
-from tasksprint.sim.participants.coordinators import SimulatedCoordinator
-from tasksprint.sim.runtime.network import Network
 from tasksprint.sim.runtime.processes import Process
-from tasksprint.sim.runtime.world import MS_US, World
-from tasksprint.view import JobState, Machine
+from tasksprint.sim.runtime.world import MS_US
+from tasksprint.sim.scenarios.cluster import SimulatedCluster
+from tasksprint.view import JobState
 from tasksprint.view.actors.saved_states import absent_holders
 from tasksprint.view.placement import backoff
 from tasksprint.view.placement.capacity import eligible
@@ -25,21 +19,10 @@ from tasksprint.view.state.cluster_state import ClusterState
 POLL_US = 50 * MS_US  # The interval between progress checks.
 
 
-class StallContext(Protocol):
-    world: World
-    network: Network
-    truth: GroundTruth
-    faults: Faults
-    shadow: Machine
-
-    @property
-    def coordinators(self) -> Mapping[int, SimulatedCoordinator]: ...
-
-
 class StallCauses:
     """Tracks the conditions under which the cluster, or one job, is allowed to stall."""
 
-    def __init__(self, cluster: StallContext) -> None:
+    def __init__(self, cluster: SimulatedCluster) -> None:
         self._cluster = cluster
         # The scheduler instances that have stopped answering, as (job id, process).
         self._hanging: list[tuple[str, Process]] = []

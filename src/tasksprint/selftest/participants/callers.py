@@ -7,21 +7,16 @@ caller receives the outcome of every call that was not released. Otherwise the j
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from tasksprint.basics import codec
 from tasksprint.limits import CACHE_CHARS, CHUNK_BYTES, CORES_MAX, LABELS_MAX, NAME_CHARS, RETRIES_MAX
+from tasksprint.selftest.participants.submitters import SimulatedUser
 from tasksprint.selftest.workloads.scripts import text, work
-from tasksprint.sim.participants.coordinators import NAME, SECRET
-from tasksprint.sim.runtime.hosts import Host
-from tasksprint.sim.runtime.network import Network
-from tasksprint.sim.runtime.world import MS_US, World
+from tasksprint.sim.runtime.world import MS_US
+from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.submitter.caller_job import CallerJob, End
-from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
-from tasksprint.transport import Identity
-from tasksprint.view import JobState, Machine
 from tasksprint.view.operations import WITHDRAWN, JobSpec, StartTask, pack
 
 AT_ONCE = 8  # The maximum number of calls in flight.
@@ -43,22 +38,13 @@ def _function(task: int) -> str:
     return "filed" if task % 2 else "square"
 
 
-class CallerContext(Protocol):
-    world: World
-    network: Network
-    addresses: dict[int, str]
-    patience_ms: int
-    shadow: Machine
-
-
-class SimulatedCaller(Host):
+class SimulatedCaller(SimulatedUser):
     """A machine that runs one caller (a process that submits function calls). It keeps the expected results across the
     caller's restarts.
     """
 
-    def __init__(self, cluster: CallerContext, name: str, folder: Path, *, stays: bool) -> None:
-        super().__init__(cluster.world, cluster.network, name, folder)
-        self.cluster = cluster
+    def __init__(self, cluster: SimulatedCluster, name: str, *, stays: bool) -> None:
+        super().__init__(cluster, name)
         self.stays = stays  # Whether the job has a name, and therefore outlives its caller.
         self.count = self.world.between(5, 60)
         self.seed = self.world.between(0, 1 << 60)
@@ -95,10 +81,7 @@ class SimulatedCaller(Host):
             self.over = self.is_dead = True
 
     async def _call(self) -> None:
-        identity = Identity(SECRET, NAME, "command")
-        connection = ClusterConnection(
-            list(self.cluster.addresses.values()), identity, patience_ms=self.cluster.patience_ms
-        )
+        connection = self.connect()
         spec = JobSpec(self.name, [], ["node"], b"{}", self.seed)
         try:
             calls = await CallerJob.open(connection, spec, self.name if self.stays else "", grace_s=GRACE_S)
@@ -198,7 +181,7 @@ class SimulatedCaller(Host):
         self.shared.pop(task, None)
         if self.world.chance(60):
             self.invalid.add(task)
-            invalid = INVALID_OPTIONS[self.world.between(0, len(INVALID_OPTIONS) - 1)]
+            invalid = self.world.pick(INVALID_OPTIONS)
             calls.start(StartTask(task, **{"name": "square", "args": b"1", **invalid}))
             return
         given = [one for one in self.data if one not in self.released and self.world.chance(300)]
@@ -262,7 +245,7 @@ class SimulatedCaller(Host):
 
     def has_ended(self) -> bool:
         """Return whether the caller has finished and, unless its job has a name, that job has ended too."""
-        jobs = (self._job(job_id) for job_id in self.job_ids)
+        jobs = map(self.cluster.shadow.find_job, self.job_ids)
         return self.over and (self.stays or not any(job is not None and job.state == "running" for job in jobs))
 
     def verify(self) -> None:
@@ -271,7 +254,3 @@ class SimulatedCaller(Host):
                 "calls",
                 f"{self.name} received the outcomes of only {len(self.known)} of {self.count} calls: {self.error}",
             )
-
-    def _job(self, job_id: str) -> JobState | None:
-        number = self.cluster.shadow.job_number(job_id)
-        return None if number is None else self.cluster.shadow.job(number)

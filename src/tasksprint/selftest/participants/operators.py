@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 from tasksprint.basics.members import Member
@@ -11,10 +9,11 @@ from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.coordinator.shell import backups
 from tasksprint.limits import ELECTION_MS
 from tasksprint.selftest.participants.submitters import SimulatedSubmitter
-from tasksprint.selftest.participants.visitors import Visitor, VisitorContext
+from tasksprint.selftest.participants.visitors import PATIENCE_MS, Visitor
 from tasksprint.sim.participants.coordinators import NAME, SECRET
 from tasksprint.sim.runtime.virtual_disk import VirtualDisk
 from tasksprint.sim.runtime.world import SECOND_US
+from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.storage import Journal
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
@@ -39,8 +38,8 @@ RECORD_KINDS = (
 class Operator(Visitor):
     """A simulated administrator that runs random administrative commands and checks their results."""
 
-    def __init__(self, cluster: VisitorContext, name: str, folder: Path, over: Callable[[], bool]) -> None:
-        super().__init__(cluster, name, folder, over)
+    def __init__(self, cluster: SimulatedCluster, name: str, submitters: list[SimulatedSubmitter]) -> None:
+        super().__init__(cluster, name, submitters)
         self._visits = (
             self._ask, self._back_up, self._admit, self._admit, self._inspect, self._read_records,
             self._try_invalid_token, self._manage,
@@ -48,8 +47,8 @@ class Operator(Visitor):
 
     async def _back_up(self) -> None:
         """Take a backup, restore it, and check that it contains every job acknowledged before it was taken."""
-        acknowledged = [one.plan.job_id for one in self.cluster.submitters if _is_acknowledged(one)]
-        connection, data, first = self._connect(), b"", None
+        acknowledged = [one.plan.job_id for one in self._submitters if _is_acknowledged(one)]
+        connection, data, first = self.connect(PATIENCE_MS), b"", None
         try:
             while first is None or len(data) < first.size:
                 offset = len(data)
@@ -142,7 +141,7 @@ class Operator(Visitor):
             (make_token(SECRET, NAME, Claims("view", VIEWER, 0), addresses), SUBMITTER),
             (make_token(b"another secret", NAME, Claims("other", SUBMITTER, 0), addresses), SUBMITTER),
         )
-        token, role = invalid[self.world.between(0, len(invalid) - 1)]
+        token, role = self.world.pick(invalid)
         if self.world.now_us < 2 * SECOND_US:
             return  # The token that should be expired is still valid this early in the run.
         try:
@@ -154,7 +153,7 @@ class Operator(Visitor):
 
     async def _change(self, **what: Any) -> None:
         """Request a change as `tasksprint members` or `tasksprint token --revoke` does."""
-        connection, seen = self._connect(), what.pop("seen", 0)
+        connection, seen = self.connect(PATIENCE_MS), what.pop("seen", 0)
         try:
             await change(connection, lambda request: wire.ChangeMembers(request, seen, **what))
         except ClusterError as error:
@@ -176,11 +175,11 @@ class Operator(Visitor):
             {"member": Member(0, "a name", "coordinator-9:1")},
             {"election_ms": 1},
         )
-        await self._change(**changes[self.world.between(0, len(changes) - 1)])
+        await self._change(**self.world.pick(changes))
 
     async def _inspect(self) -> None:
         questions = ("members", f"ended:{1 << 40}", "drain:nobody", f"held:{self._any_job()}:1")
-        connection = self._connect()
+        connection = self.connect(PATIENCE_MS)
         recent = f"recent:{self._any_job()}"
         await connection.one(self._any_address(), lambda request: wire.StatusRequest(request, recent))
         for question in questions:
@@ -194,7 +193,7 @@ class Operator(Visitor):
         """Request each kind of log record for a random job from a random client."""
         if not self._clients:
             await self._ask()
-        connection = self._connect()
+        connection = self.connect(PATIENCE_MS)
         for what in RECORD_KINDS if self._clients else ():
             try:
                 await kept(connection, self._any_client(), self._any_job(), what)

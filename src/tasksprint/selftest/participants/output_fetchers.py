@@ -4,21 +4,15 @@ and then all outputs are removed.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from pathlib import Path
+from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter, SubmitterContext
-from tasksprint.sim.participants.clients import SimulatedClient
-from tasksprint.sim.participants.coordinators import NAME, SECRET
-from tasksprint.sim.runtime.hosts import Host
+from tasksprint.selftest.participants.submitters import Plan, SimulatedSubmitter, SimulatedUser
 from tasksprint.sim.runtime.world import SECOND_US, World
-from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.submitter.job_follower import follow
 from tasksprint.transfer.fetch import Fetcher
-from tasksprint.transport import Identity
-from tasksprint.view import Machine
 from tasksprint.wire import messages as wire
 
 FETCHED_US = 300 * SECOND_US
@@ -28,8 +22,8 @@ class LaterFetcher(SimulatedSubmitter):
     """Fetches a job's outputs long after it has ended, as `tasksprint fetch` does."""
 
     async def _submit(self) -> None:
-        connection, identity = self._session()
-        fetcher = Fetcher(identity)
+        connection = self.connect()
+        fetcher = Fetcher(connection.identity)
         outcome = await follow(connection, self.plan.job_id, self.folder, fetcher, self)
         self.files = [path.read_bytes() for _, path in outcome.files]
         self.outcome, self.ended_us = outcome, self.world.now_us
@@ -37,22 +31,19 @@ class LaterFetcher(SimulatedSubmitter):
         await connection.close()
 
 
-class JobRemover(Host):
+class JobRemover(SimulatedUser):
     """Sets a tiny retention limit, and then removes the given jobs (id, number) as `tasksprint remove` does."""
 
-    def __init__(self, cluster: SubmitterContext, name: str, folder: Path, jobs: list[tuple[str, int]]) -> None:
-        super().__init__(cluster.world, cluster.network, name, folder)
-        self.cluster, self.jobs = cluster, jobs
+    def __init__(self, cluster: SimulatedCluster, name: str, jobs: list[tuple[str, int]]) -> None:
+        super().__init__(cluster, name)
+        self.jobs = jobs
         self.is_done = False
 
     def begin(self) -> None:
         self.spawn(self._remove())
 
     async def _remove(self) -> None:
-        identity = Identity(SECRET, NAME, "command")
-        connection = ClusterConnection(
-            list(self.cluster.addresses.values()), identity, patience_ms=self.cluster.patience_ms
-        )
+        connection = self.connect()
         # Limit the retained outputs to a size of one byte, or to an age of one millisecond.
         rule = (1, 0) if self.world.seed // 8 % 2 else (0, 1)
         await connection.answer(lambda request: wire.KeepRuleRequest(request, *rule))
@@ -60,6 +51,9 @@ class JobRemover(Host):
             await connection.answer(lambda request: wire.RemoveRequest(request, job_id, number))  # noqa: B023
         self.is_done = True
         await connection.close()
+
+
+Until = Callable[[Callable[[], bool], int, str], None]  # Waits for a condition, or fails the run with a complaint.
 
 
 class OutputRetention:
@@ -72,31 +66,24 @@ class OutputRetention:
         if self.happens:
             plan.spec = replace(plan.spec, keep=True)
 
-    def restart_keepers(self, clients: Sequence[SimulatedClient], shadow: Machine) -> None:
+    def restart_keepers(self, cluster: SimulatedCluster) -> None:
         """Restart the clients that hold a job's outputs if all of them are down, so that the outputs can be fetched."""
-        for row in shadow.world.kept.values():
-            holders = [client for client in clients if row.copies.get(client.name)]
+        for row in cluster.shadow.world.kept.values():
+            holders = [client for client in cluster.clients if row.copies.get(client.name)]
             if not any(client.running for client in holders):
                 for client in holders:
                     client.start()
 
-    def fetch_again(
-        self,
-        cluster: SubmitterContext,
-        submitters: Iterable[SimulatedSubmitter],
-        clients: Sequence[SimulatedClient],
-        shadow: Machine,
-        until: Callable[[Callable[[], bool], int, str], None],
-    ) -> None:
+    def fetch_again(self, cluster: SimulatedCluster, submitters: Iterable[SimulatedSubmitter], until: Until) -> None:
         """Fetch all fully retained outputs and compare them with the originals. `until` advances the simulation."""
-        kept = {row.job_id for row in shadow.world.kept.values() if row.is_whole}
-        self.restart_keepers(clients, shadow)
+        kept = {row.job_id for row in cluster.shadow.world.kept.values() if row.is_whole}
+        self.restart_keepers(cluster)
         for submitter in submitters:
             if submitter.plan.job_id not in kept:
                 continue
             name = f"{submitter.name}-again"
             plan = Plan(submitter.plan.spec, submitter.plan.job_id, None)
-            again = LaterFetcher(cluster, name, plan, submitter.folder.with_name(name), submitter.proof)
+            again = LaterFetcher(cluster, name, plan, cluster.folder / name, submitter.proof)
             again.start()
             until(lambda: again.outcome is not None, FETCHED_US, "retained outputs cannot be fetched")  # noqa: B023
             cluster.world.counters.hit("retained outputs fetched")
@@ -106,34 +93,29 @@ class OutputRetention:
                 )
             again.kill()
 
-    def remove_all(
-        self,
-        cluster: SubmitterContext,
-        clients: Sequence[SimulatedClient],
-        shadow: Callable[[], Machine],
-        until: Callable[[Callable[[], bool], int, str], None],
-    ) -> None:
+    def remove_all(self, cluster: SimulatedCluster, until: Until) -> None:
         """Remove all ended jobs, and check that nothing of them remains in the state or on a client's disk."""
         # Outputs are not retained while a coordinator runs an older release.
-        if not self.happens or not shadow().keeps_outputs:
+        if not self.happens or not cluster.shadow.keeps_outputs:
             return
-        whole = lambda: all(row.is_whole for row in shadow().world.kept.values())  # noqa: E731
+        whole = lambda: all(row.is_whole for row in cluster.shadow.world.kept.values())  # noqa: E731
         until(whole, FETCHED_US, "the outputs to be retained are never fully copied")
-        jobs = [(job.job_id, job.number) for job in shadow().world.jobs.values() if job.number in shadow().world.ended]
-        remover = JobRemover(cluster, "tidier", clients[0].folder.with_name("tidier"), jobs)
+        state = cluster.shadow.world
+        jobs = [(job.job_id, job.number) for job in state.jobs.values() if job.number in state.ended]
+        remover = JobRemover(cluster, "tidier", jobs)
         remover.start()
         until(lambda: remover.is_done, FETCHED_US, "ended jobs cannot be removed")
         until(
-            lambda: not shadow().world.kept,
+            lambda: not cluster.shadow.world.kept,
             FETCHED_US,
             "retained outputs are not removed although they exceed the quota",
         )
         until(
-            lambda: not any(client.outputs() for client in clients),
+            lambda: not any(client.outputs() for client in cluster.clients),
             FETCHED_US,
             "removed outputs remain on a client's disk",
         )
-        if left := [job_id for job_id, _ in jobs if shadow().job_number(job_id) is not None]:
+        if left := [job_id for job_id, _ in jobs if cluster.shadow.job_number(job_id) is not None]:
             cluster.world.violate("kept", f"jobs {left} were removed, but still exist")
         cluster.world.counters.hit("jobs removed", len(jobs))
         remover.kill()

@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 import msgspec
 
@@ -15,8 +15,7 @@ from tasksprint.selftest.workloads.scripts import ALL_SCRIPTS, JobAnswer, text, 
 from tasksprint.sim.observers.exemptions import Exemption
 from tasksprint.sim.participants.coordinators import NAME, SECRET
 from tasksprint.sim.runtime.hosts import Host
-from tasksprint.sim.runtime.network import Network
-from tasksprint.sim.runtime.world import World
+from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError, NotHeld
 from tasksprint.submitter.job_follower import Outcome, follow, submit
@@ -30,15 +29,16 @@ from tasksprint.wire import queries
 MISSING = "0" * 64  # The hash of a program that does not exist.
 
 
-class SubmitterContext(Protocol):
-    """The interface between a simulated submitter and the simulated cluster around it."""
+class SimulatedUser(Host):
+    """A machine whose process uses the cluster as a command does. `proof` is the cluster's secret or a credential."""
 
-    world: World
-    network: Network
-    addresses: dict[int, str]
-    patience_ms: int
+    def __init__(self, cluster: SimulatedCluster, name: str, proof: bytes = SECRET, folder: Path | None = None) -> None:
+        super().__init__(cluster.world, cluster.network, name, folder or cluster.folder / name)
+        self.cluster, self.proof = cluster, proof
 
-    def submitted(self, submitter: SimulatedSubmitter) -> None: ...
+    def connect(self, patience_ms: int = 0) -> ClusterConnection:
+        addresses, identity = list(self.cluster.addresses.values()), Identity(self.proof, NAME, "command")
+        return ClusterConnection(addresses, identity, patience_ms=patience_ms or self.cluster.patience_ms)
 
 
 @dataclass(slots=True)
@@ -61,14 +61,13 @@ class Plan:
         return cls(spec, job_id, expected, cancel_us, program)
 
 
-class SimulatedSubmitter(Host):
+class SimulatedSubmitter(SimulatedUser):
     """Submits one job and follows it to its end. The result is in `outcome` and `files`."""
 
-    def __init__(self, cluster: SubmitterContext, name: str, plan: Plan, folder: Path, proof: bytes = SECRET) -> None:
-        super().__init__(cluster.world, cluster.network, name, folder)
-        self.cluster = cluster
+    def __init__(self, cluster: SimulatedCluster, name: str, plan: Plan, folder: Path, proof: bytes = SECRET) -> None:
+        super().__init__(cluster, name, proof, folder)
         self.plan = plan
-        self.proof = proof  # The cluster secret or a credential.
+        self.is_logged: Callable[[str], bool] = lambda job_id: True
         self.outcome: Outcome | None = None
         self.began_us = self.ended_us = 0
         self.files: list[bytes] = []  # The contents of the outputs, in the order in which the scheduler listed them.
@@ -98,21 +97,18 @@ class SimulatedSubmitter(Host):
         if self.plan.cancel_us:
             self.spawn(self._cancel())
 
-    def _session(self) -> tuple[ClusterConnection, Identity]:
-        identity = Identity(self.proof, NAME, "command")
-        addresses = list(self.cluster.addresses.values())
-        return ClusterConnection(addresses, identity, patience_ms=self.cluster.patience_ms), identity
-
     async def _submit(self) -> None:
-        connection, identity = self._session()
-        fetcher = Fetcher(identity)
+        connection = self.connect()
+        fetcher = Fetcher(connection.identity)
         plan = self.plan
         if plan.program and self.world.chance(300):
             self.spawn(self._submit_without_program())
         await submit(connection, plan.job_id, plan.spec, plan.program)
         self.submitted.set()
         self.world.after(0, self.when_submitted)
-        self.cluster.submitted(self)
+        if not self.is_logged(plan.job_id):
+            detail = f"{self.name}: the submission was acknowledged, but the job is not in the log"
+            self.world.violate("acknowledged", detail)
         self.spawn(self._check_visible())
         outcome = await self._follow(connection, fetcher)
         self.files = [path.read_bytes() for _, path in outcome.files]
@@ -140,7 +136,7 @@ class SimulatedSubmitter(Host):
 
         The cleanup after the failed job must not delete the partly uploaded program.
         """
-        connection, _ = self._session()
+        connection = self.connect()
         spec = msgspec.structs.replace(self.plan.spec, program=MISSING)
         await submit(connection, f"{self.world.between(0, 1 << 60):032x}", spec)
         self.world.counters.hit("job without its program")
@@ -150,7 +146,7 @@ class SimulatedSubmitter(Host):
         """Cancel the job after the planned delay."""
         await asyncio.sleep(self.plan.cancel_us / 1_000_000)
         self.cancelled = True
-        connection, _ = self._session()
+        connection = self.connect()
         await self.submitted.wait()
         try:
             await connection.answer(lambda request: wire.CancelRequest(request, self.plan.job_id))
@@ -161,7 +157,7 @@ class SimulatedSubmitter(Host):
 
     async def _check_visible(self) -> None:
         """Check that a status query sees the job once its submission has been acknowledged."""
-        connection, _ = self._session()
+        connection = self.connect()
         try:
             await connection.query(queries.JobStatus(self.plan.job_id))
         except ClusterError as error:

@@ -9,25 +9,20 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Sequence
-from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 import msgspec
 
 from tasksprint import limits
 from tasksprint.limits import PROGRAM_CHUNK_BYTES
 from tasksprint.selftest.participants.roles import invalid_credentials
-from tasksprint.selftest.participants.submitters import SimulatedSubmitter
+from tasksprint.selftest.participants.submitters import SimulatedSubmitter, SimulatedUser
 from tasksprint.sim.participants.coordinators import NAME, SECRET
-from tasksprint.sim.runtime.hosts import Host
-from tasksprint.sim.runtime.network import Network
-from tasksprint.sim.runtime.world import World
-from tasksprint.submitter.connection import ClusterConnection
+from tasksprint.sim.scenarios.cluster import SimulatedCluster
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import client_log, scheduler_log
 from tasksprint.transport import Handlers, Identity, LinkError, connect_once
 from tasksprint.transport.server import parse_address
-from tasksprint.view import Machine
 from tasksprint.view.operations import JobSpec
 from tasksprint.wire import messages as wire
 
@@ -38,16 +33,6 @@ IDLE_CONNECTIONS = 8
 SPEC = JobSpec("mistake", ["sequence"], ["node"], b"{}", 1)
 
 Make = Callable[[int], wire.ToCoordinator]
-
-
-class VisitorContext(Protocol):
-    """The parts of a simulated cluster that a `Visitor` (a simulated user) needs."""
-
-    world: World
-    network: Network
-    addresses: dict[int, str]
-    submitters: list[SimulatedSubmitter]
-    shadow: Machine
 
 
 def _job(**invalid: Any) -> Make:
@@ -83,12 +68,12 @@ INVALID_REQUESTS: dict[str, Make] = {
 }
 
 
-class Visitor(Host):
+class Visitor(SimulatedUser):
     """Performs random actions against the cluster until the faults end."""
 
-    def __init__(self, cluster: VisitorContext, name: str, folder: Path, over: Callable[[], bool]) -> None:
-        super().__init__(cluster.world, cluster.network, name, folder)
-        self.cluster, self._over = cluster, over
+    def __init__(self, cluster: SimulatedCluster, name: str, submitters: list[SimulatedSubmitter]) -> None:
+        super().__init__(cluster, name)
+        self._submitters = submitters
         self._clients: list[str] = []  # The clients' addresses, from the last status query.
         self._visits: Sequence[Callable[[], Awaitable[None]]] = (
             self._ask, self._ask, self._read_logs, self._send_invalid_request, self._send_invalid_request,
@@ -99,24 +84,18 @@ class Visitor(Host):
         self.spawn(self._visit_repeatedly())
 
     async def _visit_repeatedly(self) -> None:
-        while not self._over():
+        while not self.cluster.faults.over:
             await asyncio.sleep(self.world.between(*PAUSE_MS) / 1_000)
-            await self._visits[self.world.between(0, len(self._visits) - 1)]()
+            await self.world.pick(self._visits)()
 
     def _any_address(self) -> str:
-        addresses = list(self.cluster.addresses.values())
-        return addresses[self.world.between(0, len(addresses) - 1)]
+        return self.world.pick(list(self.cluster.addresses.values()))
 
     def _any_client(self) -> str:
-        return self._clients[self.world.between(0, len(self._clients) - 1)]
+        return self.world.pick(self._clients)
 
     def _any_job(self) -> str:
-        submitters = self.cluster.submitters
-        return submitters[self.world.between(0, len(submitters) - 1)].plan.job_id if submitters else "none"
-
-    def _connect(self) -> ClusterConnection:
-        identity = Identity(SECRET, NAME, "command")
-        return ClusterConnection(list(self.cluster.addresses.values()), identity, patience_ms=PATIENCE_MS)
+        return self.world.pick(self._submitters).plan.job_id if self._submitters else "none"
 
     # --- authorized requests --------------------------------------------------------------------------------
 
@@ -124,7 +103,7 @@ class Visitor(Host):
         """Send the queries of `tasksprint status` and `tasksprint why`."""
         job = self._any_job()
         questions = ("cluster", "jobs", f"job:{job}", f"why:{job}", f"why:{job}:{self.world.between(1, 30)}")
-        connection = self._connect()
+        connection = self.connect(PATIENCE_MS)
         for question in questions:
             try:
                 answer = await connection.answer(lambda request: wire.StatusRequest(request, question))  # noqa: B023
@@ -139,7 +118,7 @@ class Visitor(Host):
 
     async def _read_logs(self) -> None:
         """Read logs as `tasksprint logs` does."""
-        connection, job = self._connect(), self._any_job()
+        connection, job = self.connect(PATIENCE_MS), self._any_job()
         await scheduler_log(connection, self._any_address(), job)
         if self._clients:
             await client_log(connection, self._any_client(), job)
@@ -148,7 +127,7 @@ class Visitor(Host):
     async def _send_invalid_request(self) -> None:
         """Send an invalid request, and check that it is rejected with a proper error message."""
         name = list(INVALID_REQUESTS)[self.world.between(0, len(INVALID_REQUESTS) - 1)]
-        connection = self._connect()
+        connection = self.connect(PATIENCE_MS)
         try:
             await connection.answer(INVALID_REQUESTS[name])
         except ClusterError as error:

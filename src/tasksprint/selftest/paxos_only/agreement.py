@@ -8,6 +8,7 @@ their faults on messages, and force elections without waiting for timeouts.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 
 from tasksprint import limits
@@ -183,7 +184,7 @@ class PaxosSimulation:
         if len({host.replica.ballot for host in leaders if host.leads}) > 1:
             world.counters.hit("two leaders")
         if leaders:
-            host = leaders[world.between(0, len(leaders) - 1)]
+            host = world.pick(leaders)
             is_burst = world.chance(10 if self._is_aimed else 100)
             host.happen(host.life, self._propose_at, (host, 40 if is_burst else world.between(1, 3)))
         world.after(world.exponential(self._mean_us), self._propose)
@@ -205,7 +206,7 @@ class PaxosSimulation:
         # A paused leader handles the read when it resumes.
         leaders = [host for host in self.hosts.values() if host.leads]
         if leaders:
-            host = leaders[self.world.between(0, len(leaders) - 1)]
+            host = self.world.pick(leaders)
             self._token += 1
             self.watch.notify("read_asked", host, self._token)
             host.happen(host.life, self._read_at, (host, self._token))
@@ -257,8 +258,7 @@ class PaxosSimulation:
             host.applied_index == chosen and not host.replica.in_flight for host in hosts if host.voter in voters
         )
 
-    def _until(self, done: object, complaint: str, more_us: int = 0) -> None:
-        assert callable(done)
+    def _until(self, done: Callable[[], bool], complaint: str, more_us: int = 0) -> None:
         deadline_us = self.world.now_us + self.converge_us + more_us
         while not done():
             if self.world.now_us >= deadline_us:

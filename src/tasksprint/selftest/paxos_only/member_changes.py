@@ -50,7 +50,7 @@ class MemberChanges:
     def _ask_leader(self) -> None:
         leaders = [host for host in self.simulation.hosts.values() if host.leads]
         if leaders:
-            host = leaders[self.rng.between(0, len(leaders) - 1)]
+            host = self.rng.pick(leaders)
             host.happen(host.life, self._ask, (host,))
 
     def elected(self, leader: ReplicaHost) -> None:
@@ -96,7 +96,7 @@ class MemberChanges:
 
     def _ask(self, leader: ReplicaHost) -> None:
         members = leader.replica.membership.last
-        some = members.table[self.rng.between(0, len(members.table) - 1)]
+        some = self.rng.pick(members.table)
         kind = 2 if self._grows and members.next_id <= 3 else self.rng.between(0, 2)
         if kind == 0:
             self._propose(leader, removal_step(members, some.id))

@@ -85,7 +85,7 @@ class ReplicaHost(PausableProcess):
         self.peers: dict[int, ReplicaHost] = {}
         self._receivers: dict[int, _Receiver] = {}
         self.members = self.decided = members
-        self._replica: Replica
+        self.replica: Replica
         self.ledger = Ledger(members)
         self.pending: dict[int, bytes] = {}
         self._held: deque[tuple[int, int, AnyPeerMessage]] = deque()
@@ -94,10 +94,6 @@ class ReplicaHost(PausableProcess):
         # True if the replica has started as the only voter from an old disk. Until it meets a peer, it writes a history
         # of its own, which the checkers do not see. They do see any effect that it has on other replicas.
         self.is_astray = False
-
-    @property
-    def replica(self) -> Replica:
-        return self._replica
 
     @property
     def leads(self) -> bool:
@@ -121,7 +117,7 @@ class ReplicaHost(PausableProcess):
         first = first_table(self.members, self.decided, is_original=contents.trusted and bool(contents.records))
         self.ledger = Ledger.restore(contents.snapshot[1]) if contents.snapshot else Ledger(first)
         self._compacted = self.ledger.index
-        self._replica = Replica(
+        self.replica = Replica(
             self.voter,
             self.ledger.members,
             Timing(limits.HEARTBEAT_MS, limits.ELECTION_MS),
@@ -208,7 +204,7 @@ class ReplicaHost(PausableProcess):
         index, state = self.ledger.index, self.ledger.snapshot()
         records = self.replica.compact(index, state)
         self._compacted = index
-        self.reset_journal_model(records)
+        self.asked = JournalModel(records)
         self.disk.rotate(index, state, [encode_record(record) for record in records])
 
     # --- the disk -------------------------------------------------------------------------------------------
@@ -217,14 +213,10 @@ class ReplicaHost(PausableProcess):
         """Return the durable records, as a restarted coordinator would read them."""
         contents = self.disk.contents
         records = [decode_record(record) for record in contents.records]
-        self.reset_journal_model(records)
+        self.asked = JournalModel(records)
         if contents.snapshot:
             self.asked.apply(Snapshotted(contents.snapshot[0]))
         return records
-
-    def reset_journal_model(self, records: list[AnyRecord]) -> None:
-        """Reset the model of the journal to these records."""
-        self.asked = JournalModel(records)
 
     def _stored(self, write: DiskWrite) -> None:
         if self.is_astray:

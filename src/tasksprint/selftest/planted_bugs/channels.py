@@ -16,35 +16,33 @@ from tasksprint.wire import letters
 Method = Callable[..., Any]
 
 
-@plant("relay-reorders", "a relay passes on the payloads that arrive together in reverse order", FIREWALL)
+@plant(FIREWALL)
 def relay_reorders(patch: Patch) -> None:
+    """A relay passes on the payloads that arrive together in reverse order."""
     patch.wrap(Splice, "received", lambda old: lambda self, link, payloads: old(self, link, payloads[::-1]))
 
 
-@plant("relay-death-is-hang-up", "the death of a relaying coordinator looks as if the peer had hung up", FIREWALL)
+@plant(FIREWALL)
 def relay_death_is_hang_up(patch: Patch) -> None:
+    """The death of a relaying coordinator looks as if the peer had hung up."""
     patch.wrap(RelayTransport, "__init__", lambda old: lambda self, outer, inner, _: old(self, outer, inner, True))
 
 
-@plant("letter-made-twice", "a letter that arrives again is taken for a new call", EXECUTOR, "handles", "letters cut")
+@plant(EXECUTOR, "handles", "letters cut")
 def letter_made_twice(patch: Patch) -> None:
-    def make(receive: Method) -> Method:
-        def forgetful(self: Letters, letter: Any, reply: Any) -> Any:
-            self._records.pop((letter.sender, letter.position), None)
-            return receive(self, letter, reply)
+    """A letter that arrives again is taken for a new call."""
 
-        return forgetful
-
-    patch.wrap(Letters, "receive", make)
+    @patch.around(Letters, "receive")
+    def forgetful(receive: Method, self: Letters, letter: Any, reply: Any) -> Any:
+        self._records.pop((letter.sender, letter.position), None)
+        return receive(self, letter, reply)
 
 
-@plant("answer-sent-once", "an answer whose request has failed is not sent again", EXECUTOR, "handles", "letters cut")
+@plant(EXECUTOR, "handles", "letters cut")
 def answer_sent_once(patch: Patch) -> None:
-    def make(ask: Method) -> Method:
-        async def trusting(self: PostOffice, route: Any, files: Any, what: str) -> Any:
-            found = await ask(self, route, files, what)
-            return {} if what == letters.DELIVER else found
+    """An answer whose request has failed is not sent again."""
 
-        return trusting
-
-    patch.wrap(PostOffice, "_ask", make)
+    @patch.around(PostOffice, "_ask")
+    async def trusting(ask: Method, self: PostOffice, route: Any, files: Any, what: str) -> Any:
+        found = await ask(self, route, files, what)
+        return {} if what == letters.DELIVER else found

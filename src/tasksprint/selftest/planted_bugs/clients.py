@@ -9,24 +9,14 @@ from tasksprint.sim.runtime.patch import Patch
 from tasksprint.view.jobs import retained_outputs
 
 
-@plant(
-    "full-disk-costs-a-try",
-    "a write that fails on a client's full disk uses up one of the task's retries",
-    "single_try",
-    "clients' disks full",
-    "client sick",
-)
+@plant("single_try", "clients' disks full", "client sick")
 def full_disk_costs_a_try(patch: Patch) -> None:
+    """A write that fails on a client's full disk uses up one of the task's retries."""
     patch.set(effect_errors, "_kind", lambda error: "protocol")
     patch.set(machine_faults, "of_client_error", lambda error, otherwise: otherwise)
 
 
-@plant(
-    "removed-outputs-stay",
-    "clients are not notified when their retained outputs are removed",
-    CLUSTER,
-    "keeping",
-    "shuffle",
-)
+@plant(CLUSTER, "keeping", "shuffle")
 def removed_outputs_stay(patch: Patch) -> None:
+    """Clients are not notified when their retained outputs are removed."""
     patch.set(retained_outputs, "drop_copy", lambda world, client, number: client.keeps.pop(number, None))

@@ -17,56 +17,47 @@ from tasksprint.storage import Journal, recovery, snapshots
 from tasksprint.storage.blocks import Chain
 
 
-@plant(
-    "damage-taken-for-torn",
-    "a corrupted record is mistaken for a torn write, and the journal is truncated there",
-    "disks forget",
-)
+@plant("disks forget")
 def damage_taken_for_torn(patch: Patch) -> None:
+    """A corrupted record is mistaken for a torn write, and the journal is truncated there."""
     patch.set(Chain, "is_later_block_in", lambda self, data, offset: False)
 
 
-@plant(
-    "install-forgets-promise",
-    "after installing a peer's snapshot, the new journal has no record except that of the snapshot",
-    "snapshots",
-)
+@plant("snapshots")
 def install_forgets_promise(patch: Patch) -> None:
-    def make(old: Callable[..., None]) -> Callable[..., None]:
-        def do_rotate(self: CoordinatorServer, effect: Rotate) -> None:
-            if not effect.write or self.journal.rotating:
-                old(self, effect)
-                return
-            self._append_writes()
-            self.journal.rotate(effect.index, effect.snapshot, effect.records[:1], write=effect.write)
+    """After installing a peer's snapshot, the new journal has no record except that of the snapshot."""
 
-        return do_rotate
-
-    patch.wrap(CoordinatorServer, "_do_rotate", make)
+    @patch.around(CoordinatorServer, "_do_rotate")
+    def do_rotate(old: Callable[..., None], self: CoordinatorServer, effect: Rotate) -> None:
+        if not effect.write or self.journal.rotating:
+            old(self, effect)
+            return
+        self._append_writes()
+        self.journal.rotate(effect.index, effect.snapshot, effect.records[:1], write=effect.write)
 
 
-@plant("copied-folder-trusted", "a coordinator does not notice that its data directory is an old copy")
+@plant()
 def copied_folder_trusted(patch: Patch) -> None:
+    """A coordinator does not notice that its data directory is an old copy."""
     patch.set(VirtualDisk, "is_stamped", lambda self, path: True)
 
 
-@plant(
-    "leader-digest-counts",
-    "a coordinator halts whenever its digest differs from the leader's, even if the leader is wrong",
-    "wrong memory",
-)
+@plant("wrong memory")
 def leader_digest_counts(patch: Patch) -> None:
+    """A coordinator halts whenever its digest differs from the leader's, even if the leader is wrong."""
     # With a quorum of 1, the first digest to arrive counts as correct, and that is the leader's.
     patch.set(Divergence, "quorum", 1)
 
 
-@plant("full-disk-taken-for-success", "the journal ignores a write that failed because the disk is full", "disk full")
+@plant("disk full")
 def full_disk_taken_for_success(patch: Patch) -> None:
+    """The journal ignores a write that failed because the disk is full."""
     patch.wrap(Journal, "_fail", lambda old: _unless(old, errno.ENOSPC))
 
 
-@plant("failed-sync-forgotten", "the journal ignores a failed sync, and reports the next write as durable")
+@plant()
 def failed_sync_forgotten(patch: Patch) -> None:
+    """The journal ignores a failed sync, and reports the next write as durable."""
     patch.wrap(Journal, "_fail", lambda old: _unless(old, errno.EIO))
 
 
@@ -78,47 +69,35 @@ def _unless(old: Callable[..., None], number: int) -> Callable[..., None]:
     return fail
 
 
-@plant(
-    "short-journal-trusted",
-    "recovery does not notice that a journal was truncated",
-    "disks forget",
-    "short journals",
-)
+@plant("disks forget", "short journals")
 def short_journal_trusted(patch: Patch) -> None:
+    """Recovery does not notice that a journal was truncated."""
     patch.set(recovery, "_distrust_if_truncated", lambda disk, folder, path: None)
 
 
-@plant(
-    "damaged-snapshot-used",
-    "a coordinator starts from a snapshot whose checksum is wrong",
-    "disks forget",
-    "damaged snapshots",
-    "snapshots",
-)
+@plant("disks forget", "damaged snapshots", "snapshots")
 def damaged_snapshot_used(patch: Patch) -> None:
+    """A coordinator starts from a snapshot whose checksum is wrong."""
     patch.set(snapshots, "is_whole", lambda piece, size, digest: True)
 
 
-@plant(
-    "shared-snapshot-removed", "older snapshot files are deleted although the newest snapshot still uses chunks in them"
-)
+@plant()
 def shared_snapshot_removed(patch: Patch) -> None:
+    """Older snapshot files are deleted although the newest snapshot still uses chunks in them."""
+
     def make(old: Callable[..., None]) -> Callable[..., None]:
         return lambda disk, folder, index, table: old(disk, folder, index, None)
 
     patch.wrap(snapshots, "remove_others", make)
 
 
-@plant("hanging-leader-leads", "a leader whose disk hangs does not resign", "disk hangs")
+@plant("disk hangs")
 def hanging_leader_leads(patch: Patch) -> None:
+    """A leader whose disk hangs does not resign."""
     patch.set(Coordinator, "slow_disk", lambda self, now_ms: None)
 
 
-@plant(
-    "damaged-input-used",
-    "a client does not verify the result files that it reads from its disk",
-    "result damaged",
-    "shuffle",
-)
+@plant("result damaged", "shuffle")
 def damaged_input_used(patch: Patch) -> None:
+    """A client does not verify the result files that it reads from its disk."""
     patch.set(IntegrityChecker, "check", lambda self, files, told, **how: told([]))

@@ -18,15 +18,16 @@ from tasksprint.wire import node_protocol
 from tasksprint.worker.map import range_journal
 
 
-@plant("range-seeds-shifted", "an item of a map gets another seed in a range than alone", EXECUTOR, "maps")
+@plant(EXECUTOR, "maps")
 def range_seeds_shifted(patch: Patch) -> None:
+    """An item of a map gets another seed in a range than alone."""
     patch.wrap(range_calls, "seed_of", lambda seed_of: lambda seed, number: seed_of(seed, number + 1))
 
 
-@plant(
-    "slow-item-gets-first-result", "a range that was split delivers its results to the wrong items", EXECUTOR, "maps"
-)
+@plant(EXECUTOR, "maps")
 def slow_item_gets_first_result(patch: Patch) -> None:
+    """A range that was split delivers its results to the wrong items."""
+
     def make(split: Callable[..., None]) -> Callable[..., None]:
         def forgetful(self: RangeSender, ranges: dict[str, Any], journal: str, found: list[Any]) -> None:
             split(self, ranges, journal, found)
@@ -37,21 +38,26 @@ def slow_item_gets_first_result(patch: Patch) -> None:
     patch.wrap(RangeSender, "_split_off_slow_item", make)
 
 
-@plant("crashed-range-forgotten", "the items of a crashed range are not sent again", EXECUTOR, "crashes")
+@plant(EXECUTOR, "crashes")
 def crashed_range_forgotten(patch: Patch) -> None:
+    """The items of a crashed range are not sent again."""
+
     async def forget(self: RangeSender, call: Any, error: str) -> None:
         self._close_task(call, [])
 
     patch.set(RangeSender, "_recover", forget)
 
 
-@plant("journal-read-backwards", "a range's journal yields its outcomes in reverse order", EXECUTOR, "crashes")
+@plant(EXECUTOR, "crashes")
 def journal_read_backwards(patch: Patch) -> None:
+    """A range's journal yields its outcomes in reverse order."""
     patch.wrap(range_journal, "read", lambda read: lambda *a, **k: (found := read(*a, **k)) and found[::-1])
 
 
-@plant("started-call-cancelled", "cancel() succeeds although a client already has the call", EXECUTOR, "cancellations")
+@plant(EXECUTOR, "cancellations")
 def started_call_cancelled(patch: Patch) -> None:
+    """cancel() succeeds although a client already has the call."""
+
     async def withdraw_all(self: Cancellation, calls: Sequence[Any]) -> None:
         for call in calls:
             self.mark_withdrawn(call)
@@ -59,35 +65,32 @@ def started_call_cancelled(patch: Patch) -> None:
     patch.set(Cancellation, "_withdraw", withdraw_all)
 
 
-@plant(
-    "nested-groups-dropped", "a restarted call gets the results of only one group of nested calls", EXECUTOR, "nested"
-)
+@plant(EXECUTOR, "nested")
 def nested_groups_dropped(patch: Patch) -> None:
+    """A restarted call gets the results of only one group of nested calls."""
+
     def make(restart_task: Callable[..., Any]) -> Callable[..., Any]:
         return lambda start, rounds: restart_task(start, [(left, groups[:1] * len(groups)) for left, groups in rounds])
 
     patch.wrap(nested_calls, "restart_task", make)
 
 
-@plant(
-    "resent-argument-overlooked",
-    "a call fails because the call of its argument is waiting to be sent again",
-    EXECUTOR,
-    "nested",
-)
+@plant(EXECUTOR, "nested")
 def resent_argument_overlooked(patch: Patch) -> None:
+    """A call fails because the call of its argument is waiting to be sent again."""
     patch.set(CallRunner, "_has_obsolete_task", lambda self, call: call in self._nested.suspended)
 
 
-@plant(
-    "rerun-hands-over", "a recomputed call may send its nested calls to the cluster", EXECUTOR, "nested", "client crash"
-)
+@plant(EXECUTOR, "nested", "client crash")
 def rerun_hands_over(patch: Patch) -> None:
+    """A recomputed call may send its nested calls to the cluster."""
     patch.wrap(node_protocol, "run", lambda run: lambda *fields, **named: run(*fields, **named | {"is_rerun": False}))
 
 
-@plant("fetch-not-repeated", "a large result is not fetched again after its client has died", EXECUTOR, "calls")
+@plant(EXECUTOR, "calls")
 def fetch_not_repeated(patch: Patch) -> None:
+    """A large result is not fetched again after its client has died."""
+
     async def give_up(*_: Any) -> None:
         raise ClusterError("the client does not answer")
 

@@ -84,17 +84,12 @@ class CheckedCluster(SimulatedCluster):
         self.senders: list[SimulatedSender] = []
         self.visitors: list[Visitor] = []
         self.disk_errors = DiskErrors(world, self.faults, list(self.coordinators.values()))
-        self.coordinator_changes = CoordinatorChanges(self)
+        self.coordinator_changes = CoordinatorChanges(self, self.admit)
         self.drains = Drains(self)
         self.full_disks = FullDisks(world, self.behaviour, self.clients)
         self.causes = StallCauses(self)
-        self.roles, self.retention, self.poison_operations = (
-            Roles(world),
-            OutputRetention(world),
-            PoisonOperations(world),
-        )
-        # The probability, in thousandths, that the simulator takes a snapshot of its own copy of the state machine
-        # after a log entry.
+        self.roles, self.retention = Roles(world), OutputRetention(world)
+        self.poison_operations = PoisonOperations(world)
         self.shadow_snapshots = world.between(0, 100)
         # The ids of all jobs whose submission is in the log. They are kept here because the replicated state forgets
         # old jobs.
@@ -137,10 +132,10 @@ class CheckedCluster(SimulatedCluster):
         for plan in protocol_violators(world):
             self.add_submitter(plan, within_ms=8_000)
         if world.has("visitors", world.chance(400)):
-            self.visitors.append(Visitor(self, "visitor", self.folder / "visitor", lambda: self.faults.over))
+            self.visitors.append(Visitor(self, "visitor", self.submitters))
             self.visitors[0].start()
         if self.roles.apply:
-            self.visitors.append(Operator(self, "operator", self.folder / "operator", lambda: self.faults.over))
+            self.visitors.append(Operator(self, "operator", self.submitters))
             self.visitors[-1].start()
         if world.has("callers", world.seed % 7 == 6):
             self._add_callers()
@@ -149,7 +144,7 @@ class CheckedCluster(SimulatedCluster):
         world = self.world
         for number in range(world.between(1, 2)):
             name = f"caller-{number}"
-            caller = SimulatedCaller(self, name, self.folder / name, stays=world.chance(600))
+            caller = SimulatedCaller(self, name, stays=world.chance(600))
             self.callers.append(caller)
             self.faults.names.append(name)
             world.after(world.between(0, 4_000) * MS_US, caller.start)
@@ -161,7 +156,7 @@ class CheckedCluster(SimulatedCluster):
         count = self.world.between(1, 20)
         self.add_submitter(listening(f"{self.world.between(0, 1 << 60):032x}", count), within_ms=4_000)
         listener = self.submitters[-1]
-        sender = SimulatedSender(self, "sender", self.folder / "sender", listener, count)
+        sender = SimulatedSender(self, "sender", listener, count)
         self.senders.append(sender)
         self.faults.names.append(sender.name)
         listener.when_submitted = sender.start
@@ -220,8 +215,8 @@ class CheckedCluster(SimulatedCluster):
         self._run_fault_phase()
         healed = self._heal()
         self._await_ends()
-        self.retention.fetch_again(self, self.submitters, self.clients, self.shadow, self._until)
-        self.retention.remove_all(self, self.clients, lambda: self.shadow, self._until)
+        self.retention.fetch_again(self, self.submitters, self._until)
+        self.retention.remove_all(self, self._until)
         self._until(lambda: self._converged(healed), self.converge_us, "the healed coordinators do not converge")
         self._until(
             lambda: not self.coordinator_changes.staying(), self.converge_us, "a removed coordinator is still running"
@@ -264,7 +259,8 @@ class CheckedCluster(SimulatedCluster):
         name = f"command-{len(self.submitters)}"
         self.retention.plan(plan)
         submitter = SimulatedSubmitter(self, name, plan, self.folder / name, self.roles.proof(SUBMITTER, name))
-        submitter.restart_keepers = lambda: self.retention.restart_keepers(self.clients, self.shadow)
+        submitter.is_logged = lambda job_id: job_id in self.logged
+        submitter.restart_keepers = lambda: self.retention.restart_keepers(self)
         self.submitters.append(submitter)
         self.faults.names.append(submitter.name)
         self.world.after(self.world.between(0, within_ms) * MS_US, submitter.start)
@@ -334,15 +330,9 @@ class CheckedCluster(SimulatedCluster):
         if any(job.next_part for job in self.shadow.world.jobs.values()) and self.world.chance(100):
             self.world.after(0, self.faults.crash_leader)
 
-    def submitted(self, submitter: SimulatedSubmitter) -> None:
-        if submitter.plan.job_id not in self.logged:
-            detail = f"{submitter.name}: the submission was acknowledged, but the job is not in the log"
-            self.world.violate("acknowledged", detail)
-
     def allows_crash(self, job_id: str, task: int) -> bool:
         """Return whether the task has a retry left for another injected crash. If it has, count that crash."""
-        number = self.shadow.job_number(job_id)
-        job = self.shadow.job(number) if number is not None else None
+        job = self.shadow.find_job(job_id)
         known = job.tasks.get(task) if job is not None else None
         if known is None or self._crashed[job_id, task] >= known.spec.retries:
             return False

@@ -81,8 +81,7 @@ class OneJob(CheckedCluster):
 
     def _describe(self) -> str:
         """Describe the job's state for its author, without details of the coordinators."""
-        number = self.shadow.job_number(self.submitter.plan.job_id)
-        job = self.shadow.job(number) if number is not None else None
+        job = self.shadow.find_job(self.submitter.plan.job_id)
         described = describe_job(self.submitter, self.shadow).rstrip("; ")
         if job is not None and job.state == "running" and not job.open and job.decided == job.last_event:
             return f"{described}; no task is open, and the scheduler has neither finished nor failed the job"
@@ -105,8 +104,7 @@ class OneJob(CheckedCluster):
                 )
 
     def _progress(self) -> tuple[object, ...]:
-        number = self.shadow.job_number(self.submitter.plan.job_id)
-        job = self.shadow.job(number) if number is not None else None
+        job = self.shadow.find_job(self.submitter.plan.job_id)
         return () if job is None else (job.state, job.started, job.done, job.failed, job.decided)
 
 

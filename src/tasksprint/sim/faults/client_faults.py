@@ -88,7 +88,7 @@ class ClientFaults:
 
     def _any(self) -> SimulatedClient:
         clients = self.cluster.clients
-        return clients[self.world.between(0, len(clients) - 1)]
+        return self.world.pick(clients)
 
     def crash(self, client: SimulatedClient | None = None, away_us: int = 0) -> None:
         client = client or self._any()
@@ -154,7 +154,7 @@ class ClientFaults:
         start.
         """
         behaviour, hosts = self.cluster.behaviour, list(self.cluster.coordinators.values())
-        name, least_us = hosts[self.world.between(0, len(hosts) - 1)].name, 0
+        name, least_us = self.world.pick(hosts).name, 0
         if "scheduler sick" in self.world.about:
             name, least_us = next((host.name for host in hosts if host.leads), name), 2_000 * MS_US
         if self.cluster.changes_members:

@@ -143,7 +143,7 @@ class DataDirFaults(DiskFaults):
         return True
 
     def _flip(self) -> None:
-        host = self.hosts[self.rng.between(0, len(self.hosts) - 1)]
+        host = self.rng.pick(self.hosts)
         if host.is_recovered and host.core.machine.index and self.is_harmless(host):
             self.world.note(f"memory corrupted {host.name}")
             self.world.counters.hit("memory corrupted")

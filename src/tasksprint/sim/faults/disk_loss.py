@@ -53,7 +53,7 @@ class DiskFaults:
             self.world.injector.repeat("disk forgets", self._fire, self.rng.between(*self.mean_ms) * MS_US)
 
     def _fire(self) -> None:
-        host = self.hosts[self.rng.between(0, len(self.hosts) - 1)]
+        host = self.rng.pick(self.hosts)
         if host.voter not in self._tables or self.rng.chance(300):
             self.save_copy(host)
         elif self.is_harmless(host):

@@ -126,11 +126,11 @@ class Faults:
         return length_ms * MS_US // self.speedup
 
     def _any(self) -> FaultTarget:
-        return self.targets[self.world.between(0, len(self.targets) - 1)]
+        return self.world.pick(self.targets)
 
     def _leader(self) -> FaultTarget | None:
         leaders = [target for target in self.targets if target.running and target.leads]
-        return leaders[self.world.between(0, len(leaders) - 1)] if leaders else None
+        return self.world.pick(leaders) if leaders else None
 
     # --- processes ------------------------------------------------------------------------------------------
 

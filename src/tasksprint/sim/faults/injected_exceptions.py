@@ -36,26 +36,19 @@ def inject_into_client_core(behaviour: Behaviour, patch: Patch) -> None:
             behaviour.world.counters.hit("unexpected exception in a core")
             raise InjectedError(f"at task {task}")
 
-    def changing(old: Callable[..., None]) -> Callable[..., None]:
-        def change(client: ClientCore, what: Any) -> None:
-            if isinstance(what, Assign) and what.job in client.jobs:
-                strike(client.jobs[what.job].info.job_id, what.task)
-            old(client, what)
+    @patch.around(ClientCore, "_change")
+    def change(old: Callable[..., None], client: ClientCore, what: Any) -> None:
+        if isinstance(what, Assign) and what.job in client.jobs:
+            strike(client.jobs[what.job].info.job_id, what.task)
+        old(client, what)
 
-        return change
-
-    def beginning(old: Callable[..., bool]) -> Callable[..., bool]:
-        def may_begin(slots: Slots, attempt: AttemptRecord, now_ms: int) -> bool:
-            job = slots._jobs[attempt.id[0]]
-            # Raise only for the first ready attempt, because the client attributes any error here to that attempt.
-            if attempt is (job.ready or job.ready_without_slot)[0]:
-                strike(job.info.job_id, attempt.id[1])
-            return old(slots, attempt, now_ms)
-
-        return may_begin
-
-    patch.wrap(ClientCore, "_change", changing)
-    patch.wrap(Slots, "_may_begin", beginning)
+    @patch.around(Slots, "_may_begin")
+    def may_begin(old: Callable[..., bool], slots: Slots, attempt: AttemptRecord, now_ms: int) -> bool:
+        job = slots._jobs[attempt.id[0]]
+        # Raise only for the first ready attempt, because the client attributes any error here to that attempt.
+        if attempt is (job.ready or job.ready_without_slot)[0]:
+            strike(job.info.job_id, attempt.id[1])
+        return old(slots, attempt, now_ms)
 
 
 def inject_into_effects(

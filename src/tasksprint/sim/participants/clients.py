@@ -290,4 +290,4 @@ class SimulatedClient(Host):
             for piece in kept.result.pieces.values()
             if piece.path is not None and piece.path.exists()
         ]
-        return [files[self.world.between(0, len(files) - 1)]] if files else []
+        return [self.world.pick(files)] if files else []

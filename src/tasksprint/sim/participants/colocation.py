@@ -17,12 +17,8 @@ def colocate(world: World, patch: Patch) -> None:
     if not world.has("neighbours", rng.chance(100) or world.seed % 32 == 13):
         return
 
-    def make(old: Callable[..., Any]) -> Callable[..., Any]:
-        def go_up(link: Link) -> Any:
-            peer = link._handshake.peer
-            link.near = peer is not None and peer.kind == "fetch"
-            return old(link)
-
-        return go_up
-
-    patch.wrap(Link, "_go_up", make)
+    @patch.around(Link, "_go_up")
+    def go_up(old: Callable[..., Any], link: Link) -> Any:
+        peer = link._handshake.peer
+        link.near = peer is not None and peer.kind == "fetch"
+        return old(link)

@@ -157,7 +157,7 @@ class Network:
         """Reset a random connection, possibly in the middle of a message. Return False if there is none."""
         connections = list(self.connections)
         if connections:
-            connections[self.world.between(0, len(connections) - 1)].reset(None, within_us=within_us)
+            self.world.pick(connections).reset(None, within_us=within_us)
         return bool(connections)
 
     def break_connections_of(self, host: str, within_us: int) -> None:

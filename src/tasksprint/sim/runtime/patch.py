@@ -27,6 +27,10 @@ class Patch:
         """Replace `owner.name` by `make(old)`."""
         self.set(owner, name, make(owner.__dict__[name]))
 
+    def around(self, owner: Any, name: str) -> Callable[[Callable[..., Any]], None]:
+        """Return a decorator whose function replaces `owner.name`, and gets the old one as its first argument."""
+        return lambda new: self.wrap(owner, name, lambda old: lambda *args, **named: new(old, *args, **named))
+
     def set(self, owner: Any, name: str, value: Any) -> None:
         self._undo.append((setattr, owner, name, owner.__dict__[name]))
         setattr(owner, name, value)

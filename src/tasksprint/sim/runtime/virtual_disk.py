@@ -402,7 +402,7 @@ class VirtualDisk(Disk):
             for path, file in self._files.items()
             if path.name.startswith(prefix) and path.suffix != TEMPORARY and path.parent.parent not in self._folders
         ]
-        return bool(files) and damage(files[self.world.between(0, len(files) - 1)])
+        return bool(files) and damage(self.world.pick(files))
 
     def _flip(self, file: VirtualFile) -> bool:
         size = min(file.settled_bytes, len(file.data))  # The file may have been truncated since it was synced.

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from heapq import heappop, heappush
 from random import Random
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeVar
 
 from tasksprint.sim.counters import Counters
 from tasksprint.sim.observers.exemptions import Exemption
@@ -21,6 +21,7 @@ from tasksprint.sim.runtime.fault_injector import Injector
 
 SECOND_US = 1_000_000
 MS_US = 1_000
+_Option = TypeVar("_Option")
 
 
 class BeyondTolerance(Exception):
@@ -59,11 +60,11 @@ class World:
         # The maximum amount by which a machine's clock runs fast or slow, in parts per thousand.
         self.drift = self.between(150, 250) if self.chance(250) else 30
         self.events = 0
-        self._heap: list[tuple[int, int, Callable[..., None], tuple[Any, ...]]] = []
+        self._heap: list[tuple[int, int, Callable[..., object], tuple[Any, ...]]] = []
         self._order = 0
         self._hash = hashlib.blake2b(digest_size=16)
 
-    def after(self, delay_us: int, action: Callable[..., None], *arguments: Any) -> None:
+    def after(self, delay_us: int, action: Callable[..., object], *arguments: Any) -> None:
         """Call `action(*arguments)` when `delay_us` of virtual time have passed."""
         assert delay_us >= 0, "an event cannot be scheduled in the past"
         self._order += 1
@@ -114,6 +115,10 @@ class World:
     def between(self, low: int, high: int) -> int:
         """Return a random integer from `low` to `high`, inclusive."""
         return low + int(self.random.random() * (high - low + 1))
+
+    def pick(self, options: Sequence[_Option]) -> _Option:
+        """Return one of the options at random."""
+        return options[self.between(0, len(options) - 1)]
 
     def chance(self, per_mille: int) -> bool:
         return per_mille > 0 and self.random.random() * 1000 < per_mille

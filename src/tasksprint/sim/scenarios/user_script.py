@@ -161,7 +161,7 @@ class UserScriptCluster(ScriptCluster):
     def _task_started(self, task: tuple[str, int], node: Any) -> None:
         self.runs[task] += 1
         self._started_us[task] = self.world.now_us
-        job = self.shadow.job(self.shadow.job_number(task[0]) or 0)
+        job = self.shadow.find_job(task[0])
         if job is not None and (known := job.tasks.get(task[1])) is not None:
             self.names[task] = known.spec.name
             self._has_resumed |= task[1] in job.checkpoints
