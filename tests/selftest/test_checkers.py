@@ -109,7 +109,7 @@ def test_only_chosen_entries_may_be_applied() -> None:
 def test_a_client_may_hold_results_only_of_running_jobs() -> None:
     """The checker also rejects unreported results, and used space without any results."""
     state = SimpleNamespace(state="running")
-    shadow = SimpleNamespace(job={1: state}.get, job_number={"one": 1}.get)
+    shadow = SimpleNamespace(find_job={"one": state}.get)
     held = ["one"]
     agent = SimpleNamespace(result_store=SimpleNamespace(disk=7, memory=0))
     client = SimpleNamespace(name="client a", jobs=lambda: held, has_reported_all=True, running=True, agent=agent)
