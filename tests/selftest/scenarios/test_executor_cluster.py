@@ -7,6 +7,7 @@ from tests.selftest.seeds import find
 from tasksprint.selftest.campaign import run_seed
 from tasksprint.selftest.executor_programs.generator import KINDS, NAMED
 from tasksprint.selftest.plant_registry import EXECUTOR
+from tasksprint.selftest.scenarios.executor_cluster import ExecutorCluster
 from tasksprint.sim.lockstep.guest_process import SERVER
 
 
@@ -16,6 +17,13 @@ def test_a_program_of_each_kind_gives_the_outcomes_of_plain_python(kind):
     outcome = run_seed(3, about=(EXECUTOR, kind))
     assert outcome.ok, outcome.failure
     assert outcome.counters["attempt started"] > 5
+
+
+@pytest.mark.integration
+def test_a_script_uploads_its_data_although_the_clients_have_a_firewall():
+    outcome = run_seed(3, build=ExecutorCluster)  # This seed has a firewall.
+    assert outcome.ok, outcome.failure
+    assert outcome.counters["connection relayed"]
 
 
 @pytest.mark.slow  # It searches for a seed, like the other tests of planted bugs.

@@ -47,6 +47,8 @@ class Firewall:
     def _drops(self, source: str, target: str) -> bool:
         coordinators = [host.name for host in self._cluster.coordinators.values()]
         clients = [client.name for client in self._cluster.clients]
+        if source == "script":  # It runs in a real process, whose end of a relay `RelayChecker` cannot see.
+            return False
         if target in clients:
             return source != target and Random(f"{self._world.seed} closed {target}").random() < 0.8
         return target in coordinators[1:] and source not in (*coordinators, *clients) and not self._cluster.faults.over
