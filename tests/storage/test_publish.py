@@ -134,7 +134,7 @@ def test_the_marker_is_durable_before_any_other_file_is_written(
     def synced(path: Path) -> None:
         seen.append((path.name, sorted(each.name for each in (tmp_path / ".out.new").iterdir())))
 
-    monkeypatch.setattr("tasksprint.storage.publish._sync", synced)
+    monkeypatch.setattr("tasksprint.storage.publish.sync_path", synced)
     publish(tmp_path / "out", {"a": b"1"})
     assert seen == [(MARKER, [MARKER]), ("a", [MARKER, "a"])]
 

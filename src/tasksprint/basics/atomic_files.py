@@ -50,3 +50,12 @@ def rewriting(path: Path, *, durable: bool = True) -> Iterator[Path]:
         yield new
         if is_file:
             shutil.copymode(path, new)
+
+
+def sync_path(path: Path) -> None:
+    """Wait until a file, or the entries of a directory, are on the disk."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

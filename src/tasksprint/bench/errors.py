@@ -1,9 +1,7 @@
 """The exceptions of the benchmarks."""
 
+from tasksprint.basics.exit_codes import CommandError
 
-class BenchmarkError(Exception):
+
+class BenchmarkError(CommandError):
     """A benchmark could not produce a measurement. The message says why."""
-
-
-class UnknownKernel(BenchmarkError):
-    """The requested hashing kernel does not exist, or this CPU cannot run it."""

@@ -37,7 +37,7 @@ import psutil
 from tasksprint.api.jobs.miner import MinerCluster, miner_spec
 from tasksprint.apps.miner.command import LABEL, defaults
 from tasksprint.apps.miner.rpc import VARIABLE
-from tasksprint.bench.errors import BenchmarkError, UnknownKernel
+from tasksprint.bench.errors import BenchmarkError
 from tasksprint.bench.fake_bitcoin_node import ADDRESS, FakeBitcoinNode
 from tasksprint.client.host.processor import processor_kind
 from tasksprint.coordinator.shell.job_files import printed
@@ -309,7 +309,9 @@ def measure(kernel: str, everything: bool, seconds: float, rounds: int, peer: st
 
     names = nonce.kernels()
     if kernel and kernel not in names:
-        raise UnknownKernel(f"kernel {kernel!r} is not available on this machine; choose one of: {', '.join(names)}")
+        raise BenchmarkError(
+            f"kernel {kernel!r} is not available on this machine; choose one of: {', '.join(names)}", 2
+        )
     chosen = kernel or nonce.choose().kernel
     if kernel:
         os.environ[nonce.VARIABLE] = kernel

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 import click
 
 from tasksprint.api.errors import InvalidJob, MissingDependency
+from tasksprint.basics.exit_codes import CommandError
 from tasksprint.basics.names import plain
-from tasksprint.local.errors import LocalError
 from tasksprint.native import installation
 from tasksprint.submitter.errors import ClusterError
 
@@ -87,12 +87,8 @@ WITH_OPTIONS = {
 }
 
 
-class Failure(Exception):
+class Failure(CommandError):
     """An error that ends the command with a one-line message on stderr and the given exit code."""
-
-    def __init__(self, message: str, code: int = 1) -> None:
-        super().__init__(message)
-        self.code = code
 
 
 class Group(click.Group):
@@ -210,7 +206,7 @@ def _run() -> tuple[int, str]:
     """Run the command, and return its exit code and its error message, which is empty if there is nothing to print."""
     try:
         code = program.main(prog_name="tasksprint", standalone_mode=False)
-    except (Failure, LocalError) as error:
+    except CommandError as error:
         return error.code, str(error)
     except (ClusterError, MissingDependency) as error:
         return 1, str(error)

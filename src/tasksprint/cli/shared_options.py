@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from functools import reduce
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -14,7 +15,7 @@ from tasksprint.limits import ALIVE_MS, CLIENT_TIMEOUT_MAX_MS, CLIENT_TIMEOUT_MI
 from tasksprint.submitter.login import default_cluster_name, default_secret_file, home, read_login
 
 HOME = home()
-_Command = TypeVar("_Command", bound=Callable[..., Any])
+Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
 class PathArgument(click.Path):
@@ -32,45 +33,33 @@ class PathArgument(click.Path):
         return super().convert(value, parameter, context)
 
 
-def folder_option(text: str) -> Callable[[_Command], _Command]:
+def stacked(*options: Decorator) -> Decorator:
+    """Return a decorator that applies these in turn, so that the help lists the last one first."""
+    return lambda command: reduce(lambda decorated, option: option(decorated), options, command)
+
+
+def folder_option(text: str) -> Decorator:
     """Return a decorator that adds a daemon's `--data-dir` option, and its hidden alias `--folder`."""
-
-    def add(command: _Command) -> _Command:
-        other = click.option("--folder", "data_dir", type=PathArgument(file_okay=False), hidden=True)
-        return click.option("--data-dir", type=PathArgument(file_okay=False), help=text)(other(command))
-
-    return add
+    alias = click.option("--folder", "data_dir", type=PathArgument(file_okay=False), hidden=True)
+    return stacked(alias, click.option("--data-dir", type=PathArgument(file_okay=False), help=text))
 
 
-def secret_option(command: _Command) -> _Command:
-    return click.option(
-        "--secret-file",
-        type=PathArgument(),
-        default=default_secret_file,
-        envvar="TASKSPRINT_SECRET_FILE",
-        help="The file with the cluster's secret (mode 0600).  [default: from `tasksprint login`, or "
-        "~/.tasksprint/secret]",
-    )(command)
+secret_option = click.option(
+    "--secret-file",
+    type=PathArgument(),
+    default=default_secret_file,
+    envvar="TASKSPRINT_SECRET_FILE",
+    help="The file with the cluster's secret (mode 0600).  [default: from `tasksprint login`, or "
+    "~/.tasksprint/secret]",
+)
 
 
-def cluster_option(command: _Command) -> _Command:
-    return click.option(
-        "--cluster",
-        default=default_cluster_name,
-        envvar="TASKSPRINT_CLUSTER",
-        help="The cluster's name.  [default: from `tasksprint login`, or tasksprint]",
-    )(command)
-
-
-def client_timeout_option(command: _Command) -> _Command:
-    return click.option(
-        "--client-timeout",
-        type=float,
-        metavar="SECONDS",
-        callback=_check_client_timeout,
-        help="Declare a client dead after this long without a heartbeat, and reassign its tasks.  [default: "
-        f"unchanged, initially {CLIENT_TIMEOUT_MS / 1000:g}]",
-    )(command)
+cluster_option = click.option(
+    "--cluster",
+    default=default_cluster_name,
+    envvar="TASKSPRINT_CLUSTER",
+    help="The cluster's name.  [default: from `tasksprint login`, or tasksprint]",
+)
 
 
 def _check_client_timeout(context: click.Context, option: click.Parameter, seconds: float | None) -> int:
@@ -90,6 +79,16 @@ def _check_client_timeout(context: click.Context, option: click.Parameter, secon
     return round(seconds * 1000)
 
 
+client_timeout_option = click.option(
+    "--client-timeout",
+    type=float,
+    metavar="SECONDS",
+    callback=_check_client_timeout,
+    help="Declare a client dead after this long without a heartbeat, and reassign its tasks.  [default: "
+    f"unchanged, initially {CLIENT_TIMEOUT_MS / 1000:g}]",
+)
+
+
 def login_coordinators(alternative: str) -> str:
     """Return the coordinator addresses saved by `tasksprint login`.
 
@@ -103,16 +102,17 @@ def login_coordinators(alternative: str) -> str:
     return ",".join(login.coordinators)
 
 
-def coordinators_option(command: _Command) -> _Command:
+def addresses_option(text: str, **options: Any) -> Decorator:
+    """Return a decorator that adds `--coordinators`, with this help text."""
     return click.option(
-        "--coordinators",
-        envvar="TASKSPRINT_COORDINATORS",
-        metavar="HOST:PORT,...",
-        help="Addresses of the coordinators.  [default: from `tasksprint login`]",
-    )(command)
+        "--coordinators", envvar="TASKSPRINT_COORDINATORS", metavar="HOST:PORT,...", help=text, **options
+    )
 
 
-def timeout_option(default_s: float) -> Callable[[_Command], _Command]:
+coordinators_option = addresses_option("Addresses of the coordinators.  [default: from `tasksprint login`]")
+
+
+def timeout_option(default_s: float) -> Decorator:
     return click.option(
         "--timeout",
         "timeout_s",

@@ -19,6 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
+from tasksprint.basics.atomic_files import sync_path
 from tasksprint.basics.names import MARKER, NEW_OUTPUT, OLD_OUTPUT
 from tasksprint.storage import disk
 from tasksprint.storage.errors import ForeignData, StorageError
@@ -118,7 +119,7 @@ def _tidy(target: Path) -> None:
 def _fill(folder: Path, files: Mapping[str, Path | bytes]) -> None:
     folder.mkdir()
     (folder / MARKER).write_bytes(b"\0".join([_MARK, *(os.fsencode(name) for name in files)]))
-    _sync(folder / MARKER)
+    sync_path(folder / MARKER)
     disk.sync_folder(folder)
     folders = {folder}
     for name, source in files.items():
@@ -135,7 +136,7 @@ def _fill(folder: Path, files: Mapping[str, Path | bytes]) -> None:
             except OSError:  # The source is on another file system, or hard links are not supported.
                 shutil.copyfile(source, path)
     with ThreadPoolExecutor(SYNCS_AT_ONCE) as threads:  # The file system can combine concurrent syncs.
-        for _ in threads.map(_sync, (folder / name for name in files)):
+        for _ in threads.map(sync_path, (folder / name for name in files)):
             pass  # Iterating re-raises any error from the threads.
     for each in folders:
         disk.sync_folder(each)
@@ -149,14 +150,6 @@ def _checked(name: str) -> str:
     if name == MARKER:
         raise StorageError(f"an output cannot be named {name!r}: that name is reserved for TaskSprint's marker file")
     return name
-
-
-def _sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _is_published(path: Path) -> bool:

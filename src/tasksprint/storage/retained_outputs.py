@@ -8,14 +8,13 @@ The format is versioned together with the client's data directory (`client.data_
 from __future__ import annotations
 
 import contextlib
-import os
 import secrets
 from pathlib import Path
 
 import msgspec
 from msgspec import Struct
 
-from tasksprint.basics.atomic_files import replacing
+from tasksprint.basics.atomic_files import replacing, sync_path
 from tasksprint.basics.names import folder_name, is_id
 from tasksprint.storage.unreadable import set_aside
 
@@ -60,10 +59,10 @@ class RetainedOutputStore:
         """Sync `files`, which must be in the job's directory, and write the manifest. Blocks, and raises OSError."""
         folder = self.folder(job_id)
         for file in files:
-            _sync(folder / file.name)
+            sync_path(folder / file.name)
         with replacing(folder / MANIFEST) as new:
             new.write_bytes(_encode(files))
-        _sync(folder)
+        sync_path(folder)
 
     def size(self, job_id: str) -> int | None:
         """Return the total size of the job's outputs, or None if any are missing.
@@ -130,11 +129,3 @@ class RetainedOutputStore:
                 return None
             self._manifests[job_id] = {(file.task, file.key): file for file in files}
         return self._manifests[job_id]
-
-
-def _sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

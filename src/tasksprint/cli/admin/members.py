@@ -16,7 +16,7 @@ from tasksprint.api.status import Row
 from tasksprint.basics.units import counted
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.daemons.join_options import read_token
-from tasksprint.cli.shared_options import parse_addresses
+from tasksprint.cli.shared_options import addresses_option, parse_addresses
 from tasksprint.limits import ELECTION_MAX_MS, ELECTION_MS
 
 
@@ -113,12 +113,7 @@ def election_time(cluster: ClusterOptions, seconds: float) -> None:
 
 @click.command()
 @click.argument("token", metavar="TOKEN")
-@click.option(
-    "--coordinators",
-    envvar="TASKSPRINT_COORDINATORS",
-    metavar="HOST:PORT,...",
-    help="Addresses to try before those in the token, such as the local end of an SSH tunnel.",
-)
+@addresses_option("Addresses to try before those in the token, such as the local end of an SSH tunnel.")
 def login(token: str, coordinators: str | None) -> None:
     """Make the cluster that issued TOKEN the default for your commands.
 

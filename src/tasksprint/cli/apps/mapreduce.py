@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +25,7 @@ from tasksprint.cli.jobs.run import cluster_options, run_and_show, trace_option
 from tasksprint.cli.jobs.run_dashboard import dashboard_option
 from tasksprint.cli.jobs.store_variables import use_store_variables
 from tasksprint.cli.jobs.submit import shared_options, submit_and_show
-from tasksprint.cli.shared_options import PathArgument, variable
+from tasksprint.cli.shared_options import PathArgument, stacked, variable
 
 FORMATS = ("lines", "jsonl", "csv", "tsv", "json", "msgpack", "parquet")
 OUTPUTS = ("text", "jsonl", "csv", "msgpack", "parquet")
@@ -36,114 +35,111 @@ FORWARDED_OPTIONS = (  # The options that are passed to `mapreduce_job` unchange
 )  # fmt: skip
 
 
-def job_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options that define a MapReduce job's input, processing and output."""
-    for option in (
-        click.argument("words", nargs=-1, metavar="JOB INPUT..."),
-        click.option(
-            "--mapper",
-            default="",
-            metavar="CMD",
-            help="A command to use instead of JOB. It reads lines and writes key TAB value.",
-        ),
-        click.option(
-            "--reducer", default="", metavar="CMD", help="A command that reads the output of --mapper, sorted by key."
-        ),
-        click.option(
-            "--files",
-            type=PathArgument(exists=True, file_okay=False),
-            help="A directory with JOB, or with files that the commands need.",
-        ),
-        click.option(
-            "--set",
-            "settings",
-            multiple=True,
-            metavar="NAME=VALUE",
-            help="Set an option of JOB. The value is JSON or plain text.",
-        ),
-        click.option(
-            "--set-as-json",
-            is_flag=True,
-            help="Parse every --set value as JSON if possible, even grep's pattern, which is otherwise literal.",
-        ),
-        click.option(
-            "--env",
-            "variables",
-            multiple=True,
-            metavar="NAME=VALUE",
-            help="Set an environment variable for all processes of the job. NAME alone passes on its current value.",
-        ),
-        click.option(
-            "--output",
-            type=OutputArgument(),
-            help="Directory for the output files, or a URL such as s3://bucket/result.  [default: ./JOB-out]",
-        ),
-        click.option(
-            "--input-format",
-            type=click.Choice(FORMATS),
-            help="The format of the input.  [default: detected from each file's name]",
-        ),
-        encoding_option,
-        include_hidden_option,
-        click.option(
-            "--delimiter",
-            "--separator",
-            metavar="CHAR",
-            help="The column separator of CSV input, such as ';' or tab.  [default: detected]",
-        ),
-        click.option(
-            "--quoting",
-            type=click.Choice(["double", "backslash", "none"]),
-            help="How CSV input escapes a quote inside quotes. With none, quotes are ordinary text.  [default: "
-            "detected]",
-        ),
-        click.option(
-            "--header", metavar="LINE|none", help="The line of CSV input that names the columns.  [default: detected]"
-        ),
-        click.option(
-            "--missing",
-            metavar="WORD",
-            multiple=True,
-            help="A word for a missing number, date or boolean in the tables of map_table. It may be repeated.",
-        ),
-        click.option(
-            "--no-output-header", "output_header", flag_value=False, default=True, help="Write CSV without a header."
-        ),
-        click.option(
-            "--escape-formulas", is_flag=True, help="Write CSV so that spreadsheets show cells like =1+2 as text."
-        ),
-        click.option(
-            "--output-format",
-            type=click.Choice(OUTPUTS),
-            default="text",
-            show_default=True,
-            help="The format of the output files.",
-        ),
-        click.option("--compress", type=click.Choice(["gz", "bz2", "xz", "zst"]), help="Compress the output files."),
-        click.option(
-            "--parts",
-            type=click.IntRange(1, 10_000),
-            help="Number of output files.  [default: one per 64 MiB of input]",
-        ),
-        click.option("--split", type=click.IntRange(1), metavar="MIB", help="Amount of input per map task."),
-        click.option(
-            "--memory",
-            type=click.IntRange(1, 1 << 20),
-            default=64,
-            metavar="MIB",
-            help="Memory that each task uses to buffer records.  [default: 64]",
-        ),
-        click.option(
-            "--skip-bad-records",
-            "skip",
-            type=click.IntRange(0),
-            default=0,
-            metavar="N",
-            help="Skip up to N records per task that cannot be read or that make map fail.",
-        ),
-    ):
-        command = option(command)
-    return command
+# The options that define a MapReduce job's input, processing and output.
+job_options = stacked(
+    click.argument("words", nargs=-1, metavar="JOB INPUT..."),
+    click.option(
+        "--mapper",
+        default="",
+        metavar="CMD",
+        help="A command to use instead of JOB. It reads lines and writes key TAB value.",
+    ),
+    click.option(
+        "--reducer", default="", metavar="CMD", help="A command that reads the output of --mapper, sorted by key."
+    ),
+    click.option(
+        "--files",
+        type=PathArgument(exists=True, file_okay=False),
+        help="A directory with JOB, or with files that the commands need.",
+    ),
+    click.option(
+        "--set",
+        "settings",
+        multiple=True,
+        metavar="NAME=VALUE",
+        help="Set an option of JOB. The value is JSON or plain text.",
+    ),
+    click.option(
+        "--set-as-json",
+        is_flag=True,
+        help="Parse every --set value as JSON if possible, even grep's pattern, which is otherwise literal.",
+    ),
+    click.option(
+        "--env",
+        "variables",
+        multiple=True,
+        metavar="NAME=VALUE",
+        help="Set an environment variable for all processes of the job. NAME alone passes on its current value.",
+    ),
+    click.option(
+        "--output",
+        type=OutputArgument(),
+        help="Directory for the output files, or a URL such as s3://bucket/result.  [default: ./JOB-out]",
+    ),
+    click.option(
+        "--input-format",
+        type=click.Choice(FORMATS),
+        help="The format of the input.  [default: detected from each file's name]",
+    ),
+    encoding_option,
+    include_hidden_option,
+    click.option(
+        "--delimiter",
+        "--separator",
+        metavar="CHAR",
+        help="The column separator of CSV input, such as ';' or tab.  [default: detected]",
+    ),
+    click.option(
+        "--quoting",
+        type=click.Choice(["double", "backslash", "none"]),
+        help="How CSV input escapes a quote inside quotes. With none, quotes are ordinary text.  [default: "
+        "detected]",
+    ),
+    click.option(
+        "--header", metavar="LINE|none", help="The line of CSV input that names the columns.  [default: detected]"
+    ),
+    click.option(
+        "--missing",
+        metavar="WORD",
+        multiple=True,
+        help="A word for a missing number, date or boolean in the tables of map_table. It may be repeated.",
+    ),
+    click.option(
+        "--no-output-header", "output_header", flag_value=False, default=True, help="Write CSV without a header."
+    ),
+    click.option(
+        "--escape-formulas", is_flag=True, help="Write CSV so that spreadsheets show cells like =1+2 as text."
+    ),
+    click.option(
+        "--output-format",
+        type=click.Choice(OUTPUTS),
+        default="text",
+        show_default=True,
+        help="The format of the output files.",
+    ),
+    click.option("--compress", type=click.Choice(["gz", "bz2", "xz", "zst"]), help="Compress the output files."),
+    click.option(
+        "--parts",
+        type=click.IntRange(1, 10_000),
+        help="Number of output files.  [default: one per 64 MiB of input]",
+    ),
+    click.option("--split", type=click.IntRange(1), metavar="MIB", help="Amount of input per map task."),
+    click.option(
+        "--memory",
+        type=click.IntRange(1, 1 << 20),
+        default=64,
+        metavar="MIB",
+        help="Memory that each task uses to buffer records.  [default: 64]",
+    ),
+    click.option(
+        "--skip-bad-records",
+        "skip",
+        type=click.IntRange(0),
+        default=0,
+        metavar="N",
+        help="Skip up to N records per task that cannot be read or that make map fail.",
+    ),
+)
 
 
 def parse_mapreduce_job(
@@ -219,9 +215,6 @@ def run(
 @job_options
 @on_cluster(30.0)
 @shared_options
-@click.option(
-    "--detach", is_flag=True, help="Print the job's id and exit. Follow the job later with `submit --job ID`."
-)
 def submit(
     words: tuple[str, ...],
     settings: tuple[str, ...],

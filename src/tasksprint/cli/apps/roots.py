@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import functools
 import importlib.util
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +22,7 @@ from tasksprint.cli.commands import Failure
 from tasksprint.cli.jobs.run import cluster_options, run_job, trace_option
 from tasksprint.cli.jobs.run_dashboard import dashboard_option
 from tasksprint.cli.progress_display import ProgressDisplay
-from tasksprint.cli.shared_options import PathArgument
+from tasksprint.cli.shared_options import PathArgument, stacked
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.job_follower import Outcome
 
@@ -31,83 +30,80 @@ POLL_INTERVAL_S = 0.2
 FILE = PathArgument(dir_okay=False)
 
 
-def search_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options of the search. An option that is not given comes from the TOML file, or has the app's default."""
-    for option in (
-        click.argument("formulas", nargs=-1, metavar="FORMULA... | FILE.toml"),
-        click.option(
-            "--box",
-            type=float,
-            nargs=2,
-            multiple=True,
-            metavar="LOW HIGH",
-            help="The search range. Give it once per unknown, or once for all.",
-        ),
-        click.option(
-            "--budget", type=int, metavar="N", help="Number of function evaluations.  [default: 25000 per unknown]"
-        ),
-        click.option("--time", "time_s", type=float, metavar="SECONDS", help="Start no new round after this time."),
-        click.option(
-            "--seed", type=int, metavar="N", help="The random seed. The same seed gives the same roots.  [default: 0]"
-        ),
-        click.option("--no-polish", is_flag=True, help="Use only the genetic operators, without local refinement."),
-        click.option("--bits", type=int, metavar="32|64", help="Bits per coordinate.  [default: 32]"),
-        click.option(
-            "--epsilon",
-            type=float,
-            metavar="E",
-            help="The largest |f| accepted at a root without polishing.  [default: 0.0003]",
-        ),
-        click.option(
-            "--closeness",
-            type=float,
-            metavar="D",
-            help="Merge clusters of points that are closer than this.  [default: 0.01]",
-        ),
-        click.option("--population", type=int, metavar="N", help="Maximum number of parents per task.  [default: 64]"),
-        click.option(
-            "--crossover", type=float, metavar="P", help="Fraction of children that have two parents.  [default: 1]"
-        ),
-        click.option(
-            "--mutation", type=float, metavar="N", help="Average number of bits flipped in a child.  [default: 1.25]"
-        ),
-        click.option(
-            "--width",
-            type=int,
-            metavar="N",
-            help="Number of cells to divide the box into, with one task each.  [default: from the budget]",
-        ),
-        click.option(
-            "--rounds",
-            type=int,
-            metavar="N",
-            help="Number of rounds to spread the budget over.  [default: from the budget]",
-        ),
-        click.option(
-            "--last-round", type=int, metavar="N", help="Stop after this round, to reproduce a run that --time ended."
-        ),
-        click.option(
-            "--starts", metavar="HOW", help="Where to draw new samples: unsearched or uniform.  [default: unsearched]"
-        ),
-        click.option(
-            "--callable",
-            metavar="MODULE:FUNCTION",
-            help="Use a Python function instead of formulas, if the clients allow it.",
-        ),
-        click.option(
-            "--equations", type=int, metavar="N", help="Number of values that --callable returns.  [default: 1]"
-        ),
-        click.option(
-            "--dimensions",
-            type=int,
-            metavar="N",
-            help="Number of unknowns of --callable.  [default: the number of --box ranges]",
-        ),
-        click.option("--output", type=FILE, help="Write the result to this file, as JSON."),
-        click.option("--plot", type=FILE, help="Write a plot to this file: .png, .svg or .pdf."),
-    ):
-        command = option(command)
-    return command
+# The options of the search. An option that is not given comes from the TOML file, or has the app's default.
+search_options = stacked(
+    click.argument("formulas", nargs=-1, metavar="FORMULA... | FILE.toml"),
+    click.option(
+        "--box",
+        type=float,
+        nargs=2,
+        multiple=True,
+        metavar="LOW HIGH",
+        help="The search range. Give it once per unknown, or once for all.",
+    ),
+    click.option(
+        "--budget", type=int, metavar="N", help="Number of function evaluations.  [default: 25000 per unknown]"
+    ),
+    click.option("--time", "time_s", type=float, metavar="SECONDS", help="Start no new round after this time."),
+    click.option(
+        "--seed", type=int, metavar="N", help="The random seed. The same seed gives the same roots.  [default: 0]"
+    ),
+    click.option("--no-polish", is_flag=True, help="Use only the genetic operators, without local refinement."),
+    click.option("--bits", type=int, metavar="32|64", help="Bits per coordinate.  [default: 32]"),
+    click.option(
+        "--epsilon",
+        type=float,
+        metavar="E",
+        help="The largest |f| accepted at a root without polishing.  [default: 0.0003]",
+    ),
+    click.option(
+        "--closeness",
+        type=float,
+        metavar="D",
+        help="Merge clusters of points that are closer than this.  [default: 0.01]",
+    ),
+    click.option("--population", type=int, metavar="N", help="Maximum number of parents per task.  [default: 64]"),
+    click.option(
+        "--crossover", type=float, metavar="P", help="Fraction of children that have two parents.  [default: 1]"
+    ),
+    click.option(
+        "--mutation", type=float, metavar="N", help="Average number of bits flipped in a child.  [default: 1.25]"
+    ),
+    click.option(
+        "--width",
+        type=int,
+        metavar="N",
+        help="Number of cells to divide the box into, with one task each.  [default: from the budget]",
+    ),
+    click.option(
+        "--rounds",
+        type=int,
+        metavar="N",
+        help="Number of rounds to spread the budget over.  [default: from the budget]",
+    ),
+    click.option(
+        "--last-round", type=int, metavar="N", help="Stop after this round, to reproduce a run that --time ended."
+    ),
+    click.option(
+        "--starts", metavar="HOW", help="Where to draw new samples: unsearched or uniform.  [default: unsearched]"
+    ),
+    click.option(
+        "--callable",
+        metavar="MODULE:FUNCTION",
+        help="Use a Python function instead of formulas, if the clients allow it.",
+    ),
+    click.option(
+        "--equations", type=int, metavar="N", help="Number of values that --callable returns.  [default: 1]"
+    ),
+    click.option(
+        "--dimensions",
+        type=int,
+        metavar="N",
+        help="Number of unknowns of --callable.  [default: the number of --box ranges]",
+    ),
+    click.option("--output", type=FILE, help="Write the result to this file, as JSON."),
+    click.option("--plot", type=FILE, help="Write a plot to this file: .png, .svg or .pdf."),
+)
 
 
 @click.command(name="run roots", context_settings={"ignore_unknown_options": True, "help_option_names": ["--help"]})

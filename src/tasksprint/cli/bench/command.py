@@ -9,48 +9,38 @@ from typing import Any
 
 import click
 
-from tasksprint.bench.errors import BenchmarkError, UnknownKernel
-from tasksprint.cli.commands import Failure, Group
-from tasksprint.cli.shared_options import PathArgument
+from tasksprint.cli.commands import Group
+from tasksprint.cli.shared_options import Decorator, PathArgument
 from tasksprint.limits import MIB
 
 
-class BenchGroup(Group):
-    """A command group that reports a BenchmarkError as a one-line message and an exit code."""
-
-    def invoke(self, context: click.Context) -> Any:
-        try:
-            return super().invoke(context)
-        except BenchmarkError as error:
-            raise Failure(str(error), 2 if isinstance(error, UnknownKernel) else 1) from None
+def _number(name: str, bounds: click.IntRange | click.FloatRange, default: float, text: str) -> Decorator:
+    return click.option(name, type=bounds, default=default, show_default=True, help=text)
 
 
-@click.group(cls=BenchGroup)
+rounds_option = _number(
+    "--rounds", click.IntRange(1, 100), 3, "How many times to repeat each measurement. Medians are reported."
+)
+folder_option = click.option(
+    "--folder",
+    type=PathArgument(file_okay=False),
+    help="The directory for the journals, which should be on a real disk.  [default: the current one]",
+)
+json_option = click.option("--json", "as_json", is_flag=True, help="Print the results as one line of JSON.")
+
+
+@click.group(cls=Group)
 def bench() -> None:
     """Run benchmarks on this machine, and compare TaskSprint with baselines measured in the same run."""
 
 
 @bench.command()
-@click.option(
-    "--rounds",
-    type=click.IntRange(1, 100),
-    default=3,
-    show_default=True,
-    help="How many times to repeat each measurement. Medians are reported.",
+@rounds_option
+@folder_option
+@_number(
+    "--scale", click.FloatRange(0.001, 100), 1.0, "A factor for the number of tasks. Use a small one for a quick run."
 )
-@click.option(
-    "--folder",
-    type=PathArgument(file_okay=False),
-    help="The directory for the journals, which should be on a real disk.  [default: the current one]",
-)
-@click.option(
-    "--scale",
-    type=click.FloatRange(0.001, 100),
-    default=1.0,
-    show_default=True,
-    help="A factor for the number of tasks. Use a small one for a quick run.",
-)
-@click.option("--json", "as_json", is_flag=True, help="Print the results as one line of JSON.")
+@json_option
 def tasks(rounds: int, folder: Path | None, scale: float, as_json: bool) -> None:
     """Compare no-op tasks on three durable coordinators with a multiprocessing.Pool."""
     from tasksprint.bench.tasks import measure, table
@@ -61,20 +51,8 @@ def tasks(rounds: int, folder: Path | None, scale: float, as_json: bool) -> None
 @bench.command()
 @click.option("--kernel", default="", metavar="NAME", help="Measure this kernel instead of the fastest.")
 @click.option("--all", "everything", is_flag=True, help="With --kernel, also measure the other kernels.")
-@click.option(
-    "--seconds",
-    type=click.FloatRange(0.1, 3600),
-    default=4.0,
-    show_default=True,
-    help="The duration of each measurement.",
-)
-@click.option(
-    "--rounds",
-    type=click.IntRange(1, 100),
-    default=3,
-    show_default=True,
-    help="How many times to repeat each measurement. Medians are reported.",
-)
+@_number("--seconds", click.FloatRange(0.1, 3600), 4.0, "The duration of each measurement.")
+@rounds_option
 @click.option(
     "--peer",
     default="",
@@ -82,7 +60,7 @@ def tasks(rounds: int, folder: Path | None, scale: float, as_json: bool) -> None
     help="A command that runs another miner's benchmark on one core, for comparison.",
 )
 @click.option("--bare", is_flag=True, help="Measure only the kernels and --peer, without a cluster.")
-@click.option("--json", "as_json", is_flag=True, help="Print the results as one line of JSON.")
+@json_option
 def miner(kernel: str, everything: bool, seconds: float, rounds: int, peer: str, bare: bool, as_json: bool) -> None:
     """Measure the hash rate on one core, on all cores and in a cluster, and how soon work on an old block stops."""
     from tasksprint.bench.miner import measure, table
@@ -91,31 +69,11 @@ def miner(kernel: str, everything: bool, seconds: float, rounds: int, peer: str,
 
 
 @bench.command()
-@click.option(
-    "--size", type=click.IntRange(2, 10**7), default=10_000, show_default=True, help="The number of individuals."
-)
-@click.option(
-    "--probability",
-    type=click.FloatRange(0, 0.5),
-    default=0.01,
-    show_default=True,
-    help="The probability that each bit is flipped.",
-)
-@click.option(
-    "--seconds",
-    type=click.FloatRange(0.01, 600),
-    default=0.5,
-    show_default=True,
-    help="The total measuring time for each figure in the table.",
-)
-@click.option(
-    "--rounds",
-    type=click.IntRange(1, 100),
-    default=3,
-    show_default=True,
-    help="The number of rounds over which --seconds is spread.",
-)
-@click.option("--json", "as_json", is_flag=True, help="Print the results as one line of JSON.")
+@_number("--size", click.IntRange(2, 10**7), 10_000, "The number of individuals.")
+@_number("--probability", click.FloatRange(0, 0.5), 0.01, "The probability that each bit is flipped.")
+@_number("--seconds", click.FloatRange(0.01, 600), 0.5, "The total measuring time for each figure in the table.")
+@_number("--rounds", click.IntRange(1, 100), 3, "The number of rounds over which --seconds is spread.")
+@json_option
 def genome(size: int, probability: float, seconds: float, rounds: int, as_json: bool) -> None:
     """Compare the genetic operators with a vectorised numpy version, and with DEAP if it is installed."""
     try:
@@ -127,25 +85,15 @@ def genome(size: int, probability: float, seconds: float, rounds: int, as_json: 
 
 
 @bench.command()
-@click.option(
-    "--trials",
-    type=click.IntRange(1, 10_000),
-    default=30,
-    show_default=True,
-    help="How many times each fault is injected.",
-)
+@_number("--trials", click.IntRange(1, 10_000), 30, "How many times each fault is injected.")
 @click.option(
     "--only",
     type=click.Choice(["leader-killed", "leader-stopped", "follower-killed", "client-killed", "network-away"]),
     multiple=True,
     help="Inject only this fault. Can be repeated.  [default: all]",
 )
-@click.option(
-    "--folder",
-    type=PathArgument(file_okay=False),
-    help="The directory for the journals, which should be on a real disk.  [default: the current one]",
-)
-@click.option("--json", "as_json", is_flag=True, help="Print the results as one line of JSON.")
+@folder_option
+@json_option
 # When the benchmark reruns itself in a private network namespace, --outside identifies the original namespace.
 @click.option("--outside", default="", hidden=True)
 def faults(trials: int, only: tuple[str, ...], folder: Path | None, as_json: bool, outside: str) -> None:
@@ -160,36 +108,14 @@ def faults(trials: int, only: tuple[str, ...], folder: Path | None, as_json: boo
 
 
 @bench.command()
-@click.option(
-    "--rounds",
-    type=click.IntRange(1, 100),
-    default=3,
-    show_default=True,
-    help="How many times to repeat each measurement. Medians are reported.",
-)
-@click.option(
-    "--calls",
-    type=click.IntRange(100, 10**7),
-    default=10_000,
-    show_default=True,
-    help="The number of calls in the `map` that measures throughput.",
-)
-@click.option(
-    "--trips",
-    type=click.IntRange(10, 10**6),
-    default=300,
-    show_default=True,
-    help="The number of sequential calls that measure latency.",
-)
-@click.option(
-    "--folder",
-    type=PathArgument(file_okay=False),
-    help="The directory for the journals, which should be on a real disk.  [default: the current one]",
-)
+@rounds_option
+@_number("--calls", click.IntRange(100, 10**7), 10_000, "The number of calls in the `map` that measures throughput.")
+@_number("--trips", click.IntRange(10, 10**6), 300, "The number of sequential calls that measure latency.")
+@folder_option
 @click.option("--ray", default="", metavar="PYTHON", help="A Python interpreter that has Ray, if this one does not.")
 @click.option("--sizes", is_flag=True, help="Instead, measure calls with arguments and results of 100 B to 100 MB.")
 @click.option("--plot", type=PathArgument(dir_okay=False), help="With --sizes: draw the times into this image file.")
-@click.option("--json", "as_json", is_flag=True, help="Print the results as one line of JSON.")
+@json_option
 def python(
     rounds: int, calls: int, trips: int, folder: Path | None, ray: str, sizes: bool, plot: Path | None, as_json: bool
 ) -> None:
@@ -211,26 +137,14 @@ def python(
 
 
 @bench.command()
-@click.option(
-    "--rounds",
-    type=click.IntRange(1, 100),
-    default=3,
-    show_default=True,
-    help="How many times to repeat each measurement. Medians are reported.",
-)
-@click.option(
-    "--mib",
-    type=click.IntRange(1, 10**5),
-    default=1_024,
-    show_default=True,
-    help="The size of the largest transfer, in MiB.",
-)
+@rounds_option
+@_number("--mib", click.IntRange(1, 10**5), 1_024, "The size of the largest transfer, in MiB.")
 @click.option(
     "--folder",
     type=PathArgument(file_okay=False),
     help="The directory for the temporary files.  [default: the current one]",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print the results as one line of JSON.")
+@json_option
 def links(rounds: int, mib: int, folder: Path | None, as_json: bool) -> None:
     """Compare file transfers between two clients with plain sockets."""
     from tasksprint.bench.links import measure, table

@@ -37,6 +37,7 @@ from tasksprint.cli.daemons.variable_options import pass_env_option, pass_variab
 from tasksprint.cli.process_exit import exit_on_unexpected_errors, raise_files_limit, run_until_exit
 from tasksprint.cli.shared_options import (
     PathArgument,
+    addresses_option,
     cluster_option,
     folder_option,
     load_secret,
@@ -311,12 +312,7 @@ def size_of(option: str, text: str | None) -> int:
 
 @click.command()
 @join_option("client")
-@click.option(
-    "--coordinators",
-    envvar="TASKSPRINT_COORDINATORS",
-    metavar="HOST:PORT,...",
-    help="Use only these coordinator addresses.  [default: those that the cluster reports]",
-)
+@addresses_option("Use only these coordinator addresses.  [default: those that the cluster reports]")
 @click.option(
     "--slots",
     type=click.IntRange(0, 1024),

@@ -5,43 +5,27 @@ from __future__ import annotations
 import logging
 import re
 import sys
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from tasksprint.basics.names import host_of, is_loopback, is_unspecified
 from tasksprint.cli.commands import Failure
+from tasksprint.cli.shared_options import Decorator, stacked
 from tasksprint.deploy.systemd import is_service
 from tasksprint.limits import COORDINATOR_PORT
 
 _logger = logging.getLogger(__name__)
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 
 
-def join_option(role: str) -> Callable[[_Command], _Command]:
+def join_option(role: str) -> Decorator:
     return click.option(
         "--join",
         metavar="TOKEN",
         help=f"Join the token's cluster as a {role}. Give the token, a file that contains it, or - to read it from "
         "standard input. Only needed on the first start.",
     )
-
-
-def address_options(command: _Command) -> _Command:
-    listen = click.option(
-        "--listen",
-        metavar="HOST:PORT",
-        help="The address to listen on.  [default: the local address that has a route to the cluster]",
-    )
-    advertise = click.option(
-        "--advertise",
-        metavar="HOST:PORT",
-        help="The address that other machines should connect to, if it differs from --listen, as behind NAT or a "
-        "proxy.",
-    )
-    return listen(interface_option(ports_option(advertise(command))))
 
 
 def parse_ports(text: str) -> range:
@@ -68,6 +52,21 @@ interface_option = click.option(
 )
 ports_option = click.option(
     "--ports", metavar="LOW-HIGH", callback=_checked_ports, help="Listen on a free port in this range."
+)
+address_options = stacked(
+    click.option(
+        "--advertise",
+        metavar="HOST:PORT",
+        help="The address that other machines should connect to, if it differs from --listen, as behind NAT or a "
+        "proxy.",
+    ),
+    ports_option,
+    interface_option,
+    click.option(
+        "--listen",
+        metavar="HOST:PORT",
+        help="The address to listen on.  [default: the local address that has a route to the cluster]",
+    ),
 )
 
 

@@ -11,7 +11,7 @@ import logging
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -23,26 +23,23 @@ from tasksprint.submitter.login import home
 
 _logger = logging.getLogger(__name__)
 DEFAULT_USER = "tasksprint"  # A client that is started as root switches to this user, if it exists.
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 
 
-def sandbox_option(command: _Command) -> _Command:
-    return click.option(
-        "--sandbox",
-        type=click.Choice(KINDS),
-        envvar="TASKSPRINT_SANDBOX",
-        help="Run users' programs in bubblewrap. With `keys`, they cannot read this process's keys. With `bwrap`, "
-        "they can also write only to their job's directories.  [default: keys, if bubblewrap works]",
-    )(command)
+sandbox_option = click.option(
+    "--sandbox",
+    type=click.Choice(KINDS),
+    envvar="TASKSPRINT_SANDBOX",
+    help="Run users' programs in bubblewrap. With `keys`, they cannot read this process's keys. With `bwrap`, "
+    "they can also write only to their job's directories.  [default: keys, if bubblewrap works]",
+)
 
 
-def run_as_option(command: _Command) -> _Command:
-    return click.option(
-        "--run-as",
-        metavar="USER",
-        help=f"If started as root, run the client and its nodes as this user.  [default: {DEFAULT_USER} if that "
-        "user exists, or else root]",
-    )(command)
+run_as_option = click.option(
+    "--run-as",
+    metavar="USER",
+    help=f"If started as root, run the client and its nodes as this user.  [default: {DEFAULT_USER} if that "
+    "user exists, or else root]",
+)
 
 
 def confine(

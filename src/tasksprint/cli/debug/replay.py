@@ -17,15 +17,14 @@ import click
 from click.core import ParameterSource
 
 from tasksprint.cli.cluster_options import DEFAULT_TIMEOUT_S, ClusterOptions, job_id_of, selected
-from tasksprint.cli.commands import Failure
 from tasksprint.cli.shared_options import (
     PathArgument,
     cluster_option,
     coordinators_option,
     secret_option,
+    stacked,
     timeout_option,
 )
-from tasksprint.replay.errors import ReplayError
 
 if TYPE_CHECKING:
     from tasksprint.replay.task_history import JobHistory
@@ -48,12 +47,9 @@ def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
         options = ClusterOptions(coordinators or "", cluster, secret_file, timeout_s)
         if data_dir is None:
             options = selected(coordinators or None, cluster, secret_file, timeout_s, or_own=True, advice=NO_CLUSTER)
-        try:
-            return command(data_dir=data_dir, cluster=options, **others)
-        except ReplayError as error:
-            raise Failure(str(error), error.code) from None
+        return command(data_dir=data_dir, cluster=options, **others)
 
-    for option in (
+    return stacked(
         timeout_option(DEFAULT_TIMEOUT_S),
         secret_option,
         cluster_option,
@@ -63,9 +59,7 @@ def source_options(command: Callable[..., Any]) -> Callable[..., Any]:
             type=PathArgument(exists=True, file_okay=False),
             help="Read jobs from this directory of `run --data-dir`. The job name `last` means the latest job.",
         ),
-    ):
-        wrapper = option(wrapper)
-    return wrapper
+    )(wrapper)
 
 
 def with_jobs(

@@ -129,7 +129,10 @@ def sim(
             return
         if minutes or shrink or faults is not None:
             raise click.UsageError("--minutes, --shrink and --faults do not work with a job: leave the job out")
-        run_job(JobOptions(what, words, **options), seeds, from_seed, trace)
+        if from_seed is not None and seeds is None:
+            replay_job(JobOptions(what, words, **options), from_seed, trace=trace)
+        else:
+            simulate_job(JobOptions(what, words, **options), from_seed or 0, seeds or 100)
         return
     if any(options.values()):
         raise click.UsageError(
@@ -187,13 +190,6 @@ def run_one_seed(
         needed = shlex.quote(",".join(fault.label for fault in outcome.faults))
         click.echo(f"  replay: tasksprint sim --from-seed {seed}{extra_options} --faults {needed}")
     raise Failure(f"seed {seed} fails ({outcome.checker}): {outcome.failure}")
-
-
-def run_job(job_options: JobOptions, seeds: int | None, from_seed: int | None, trace: bool) -> None:
-    if from_seed is not None and seeds is None:
-        replay_job(job_options, from_seed, trace=trace)
-    else:
-        simulate_job(job_options, from_seed or 0, seeds or 100)
 
 
 def run_campaign(start: int, count: int, plant: str | None, build: Any, extra_options: str, *, cpu_s: float) -> None:

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from collections.abc import Iterable
+from typing import Any
 
 import click
 
+from tasksprint.cli.shared_options import Decorator, stacked
 from tasksprint.deploy.deployment import (
     Deployment,
     open_deployment,
 )
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 print_option = click.option("--print", "only_print", is_flag=True, help="Print what would be done, without doing it.")
 
 
@@ -27,27 +27,21 @@ def launcher_options(
     default_name: str,
     slots_help: str = "Node processes per machine.  [default: one per core]",
     cluster_help: str = "The cluster's name, which you pass to `tasksprint down`.",
-) -> Callable[[_Command], _Command]:
+) -> Decorator:
     """Return a decorator that adds the options which all `up` commands share."""
-
-    def add(command: _Command) -> _Command:
-        for option in (
-            click.option("--slots", type=click.IntRange(1, 1024), help=slots_help),
-            click.option("--memory", metavar="SIZE", help="Total memory for the tasks of one machine, such as 8G."),
-            click.option("--labels", metavar="A,B", help="Labels of the clients, which tasks can require."),
-            print_option,
-            click.option(
-                "--cluster",
-                default=default_name,
-                show_default=True,
-                callback=_check_name,
-                help=cluster_help,
-            ),
-        ):
-            command = option(command)
-        return command
-
-    return add
+    return stacked(
+        click.option("--slots", type=click.IntRange(1, 1024), help=slots_help),
+        click.option("--memory", metavar="SIZE", help="Total memory for the tasks of one machine, such as 8G."),
+        click.option("--labels", metavar="A,B", help="Labels of the clients, which tasks can require."),
+        print_option,
+        click.option(
+            "--cluster",
+            default=default_name,
+            show_default=True,
+            callback=_check_name,
+            help=cluster_help,
+        ),
+    )
 
 
 def client_options(slots: int | None, memory: str | None, labels: str | None) -> dict[str, str]:

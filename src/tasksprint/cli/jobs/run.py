@@ -7,7 +7,7 @@ import functools
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 import uvloop
@@ -24,46 +24,40 @@ from tasksprint.cli.jobs.store_variables import use_store_variables
 from tasksprint.cli.process_exit import cancel_on_signal
 from tasksprint.cli.progress_display import ProgressDisplay, display
 from tasksprint.cli.setup.completion import files, jobs
-from tasksprint.cli.shared_options import PathArgument, client_timeout_option
+from tasksprint.cli.shared_options import PathArgument, client_timeout_option, stacked
 from tasksprint.data.inputs.stores import variables_for_nodes
 from tasksprint.local.cluster import LocalCluster
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.job_follower import Outcome
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
-
-
-def job_options(command: _Command) -> _Command:
-    """Add the arguments and options that `run` and `submit` share."""
-    for option in (
-        click.argument("words", nargs=-1, metavar="[ARGUMENTS...]", shell_complete=files),
-        click.argument("what", required=False, metavar="[APP|FILE.py|FOLDER]", shell_complete=jobs),
-        click.option("--scheduler", metavar="CMD", help="The command that starts the scheduler. Requires --node."),
-        click.option("--node", metavar="CMD", help="The command that starts a node. Requires --scheduler."),
-        click.option(
-            "--files",
-            type=PathArgument(exists=True, file_okay=False),
-            help="A directory with the files that the two commands need.",
-        ),
-        click.option("--args", metavar="JSON", help="The job's arguments as JSON, instead of name=value pairs."),
-        click.option(
-            "--seed",
-            type=click.IntRange(0, 2**64 - 1),
-            default=0,
-            show_default=True,
-            help="The random seed. The same seed gives the same result.",
-        ),
-        click.option(
-            "--env",
-            "variables",
-            multiple=True,
-            metavar="NAME=VALUE",
-            help="Set an environment variable for the scheduler and the nodes. NAME alone passes on its current value.",
-        ),
-        click.option("--output", type=OutputArgument(), help="Directory for the output files.  [default: ./NAME-out]"),
-    ):
-        command = option(command)
-    return command
+# The arguments and options that `run` and `submit` share.
+job_options = stacked(
+    click.argument("words", nargs=-1, metavar="[ARGUMENTS...]", shell_complete=files),
+    click.argument("what", required=False, metavar="[APP|FILE.py|FOLDER]", shell_complete=jobs),
+    click.option("--scheduler", metavar="CMD", help="The command that starts the scheduler. Requires --node."),
+    click.option("--node", metavar="CMD", help="The command that starts a node. Requires --scheduler."),
+    click.option(
+        "--files",
+        type=PathArgument(exists=True, file_okay=False),
+        help="A directory with the files that the two commands need.",
+    ),
+    click.option("--args", metavar="JSON", help="The job's arguments as JSON, instead of name=value pairs."),
+    click.option(
+        "--seed",
+        type=click.IntRange(0, 2**64 - 1),
+        default=0,
+        show_default=True,
+        help="The random seed. The same seed gives the same result.",
+    ),
+    click.option(
+        "--env",
+        "variables",
+        multiple=True,
+        metavar="NAME=VALUE",
+        help="Set an environment variable for the scheduler and the nodes. NAME alone passes on its current value.",
+    ),
+    click.option("--output", type=OutputArgument(), help="Directory for the output files.  [default: ./NAME-out]"),
+)
 
 
 trace_option = click.option(
@@ -83,7 +77,7 @@ def cluster_options(command: Callable[..., None]) -> Callable[..., None]:
         cluster = {"replicas": int(replicas), "clients": clients, "slots": slots, "data_dir": data_dir}
         command(cluster={**cluster, "client_timeout_ms": client_timeout}, **kwargs)
 
-    for option in (
+    return stacked(
         client_timeout_option,
         click.option(
             "--data-dir", type=PathArgument(file_okay=False), help="Keep journals, logs and results in this directory."
@@ -103,9 +97,7 @@ def cluster_options(command: Callable[..., None]) -> Callable[..., None]:
             show_default=True,
             help="Number of coordinators.",
         ),
-    ):
-        wrapper = option(wrapper)
-    return wrapper
+    )(wrapper)
 
 
 @click.command()
@@ -114,18 +106,7 @@ def cluster_options(command: Callable[..., None]) -> Callable[..., None]:
 @dashboard_option
 @cluster_options
 def run(
-    what: str | None,
-    words: tuple[str, ...],
-    scheduler: str | None,
-    node: str | None,
-    files: Path | None,
-    args: str | None,
-    seed: int,
-    variables: tuple[str, ...],
-    output: Path | str | None,
-    trace: Path | None,
-    dashboard: bool,
-    cluster: dict[str, Any],
+    output: Path | str | None, trace: Path | None, dashboard: bool, cluster: dict[str, Any], **definition: Any
 ) -> None:
     """Run a job on a temporary cluster on this machine.
 
@@ -137,9 +118,8 @@ def run(
     tasksprint run FOLDER_WITH_TASKSPRINT_TOML
     tasksprint run --scheduler CMD --node CMD
     """
-    use_store_variables(variables, is_local=True)
-    program: dict[str, Any] = {"scheduler": scheduler, "node": node, "files": files}
-    job = parse_job(what, words, args=args, seed=seed, variables=variables, output=output, **program)
+    use_store_variables(definition["variables"], is_local=True)
+    job = parse_job(output=output, **definition)
     run_and_show(job, output, {**cluster, "trace": trace}, dashboard=dashboard)
 
 

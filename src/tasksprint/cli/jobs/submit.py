@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import tempfile
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -25,26 +25,24 @@ from tasksprint.cli.jobs.job_result import output_folder, show_result, with_outp
 from tasksprint.cli.jobs.run import job_options
 from tasksprint.cli.jobs.store_variables import use_store_variables
 from tasksprint.cli.progress_display import display
+from tasksprint.cli.shared_options import stacked
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.job_follower import Outcome
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
-
-
-def shared_options(command: _Command) -> _Command:
-    """Add --priority and --name, the options of a job on a shared cluster."""
-    for option in (
-        click.option(
-            "--priority",
-            type=click.IntRange(-100, 100),
-            default=0,
-            show_default=True,
-            help="Priority among your own jobs. Higher values run first.",
-        ),
-        click.option("--name", metavar="TEXT", help="The job's name.  [default: derived from the app or program]"),
-    ):
-        command = option(command)
-    return command
+# Add --priority and --name, the options of a job on a shared cluster.
+shared_options = stacked(
+    click.option(
+        "--detach", is_flag=True, help="Print the job's id and exit. Follow the job later with `submit --job ID`."
+    ),
+    click.option(
+        "--priority",
+        type=click.IntRange(-100, 100),
+        default=0,
+        show_default=True,
+        help="Priority among your own jobs. Higher values run first.",
+    ),
+    click.option("--name", metavar="TEXT", help="The job's name.  [default: derived from the app or program]"),
+)
 
 
 @click.command()
@@ -52,26 +50,10 @@ def shared_options(command: _Command) -> _Command:
 @on_cluster(30.0)
 @shared_options
 @click.option(
-    "--detach", is_flag=True, help="Print the job's id and exit. Follow the job later with `submit --job ID`."
-)
-@click.option(
     "--job", "job_id", metavar="ID", help="Follow this job and download its outputs, instead of submitting a new one."
 )
 def submit(
-    what: str | None,
-    words: tuple[str, ...],
-    scheduler: str | None,
-    node: str | None,
-    files: Path | None,
-    args: str | None,
-    seed: int,
-    variables: tuple[str, ...],
-    output: Path | str | None,
-    cluster: ClusterOptions,
-    name: str | None,
-    priority: int,
-    detach: bool,
-    job_id: str | None,
+    output: Path | str | None, cluster: ClusterOptions, priority: int, detach: bool, job_id: str | None, **given: Any
 ) -> None:
     """Submit a job, show its progress, and download its output files.
 
@@ -79,16 +61,15 @@ def submit(
     is given.
     """
     if job_id is not None:
-        if what or words or scheduler or node or files or args or variables or name or detach:
+        if detach or any(value for name, value in given.items() if name != "seed"):
             raise click.UsageError(
                 "--job follows a job that was submitted before: it cannot be combined with a job definition or --detach"
             )
         cluster.run(lambda connection: follow_existing(connection, job_id, output))
         return
-    use_store_variables(variables, is_local=False)
-    program: dict[str, Any] = {"scheduler": scheduler, "node": node, "files": files}
-    job = parse_job(what, words, args=args, seed=seed, variables=variables, output=output, name=name, **program)
-    submit_and_show(cluster, job.with_command_files().retained(name, priority), output, detach)
+    use_store_variables(given["variables"], is_local=False)
+    job = parse_job(output=output, **given)
+    submit_and_show(cluster, job.with_command_files().retained(given["name"], priority), output, detach)
 
 
 def submit_and_show(cluster: ClusterOptions, job: JobDefinition, output: Path | str | None, detach: bool) -> None:

@@ -17,6 +17,7 @@ from tasksprint.basics.names import login_name
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.process_exit import cancel_on_signal
 from tasksprint.cli.shared_options import (
+    addresses_option,
     cluster_option,
     load_secret,
     login_coordinators,
@@ -26,7 +27,6 @@ from tasksprint.cli.shared_options import (
 )
 from tasksprint.shell_map import option_values as parse
 from tasksprint.shell_map import parent_process
-from tasksprint.shell_map.errors import MapError
 from tasksprint.shell_map.halt import HaltPolicy
 from tasksprint.shell_map.map_run import MapRun
 from tasksprint.shell_map.output.printer import warn
@@ -167,13 +167,10 @@ class MapCommand(click.Command):
 @flag("--bar", "--eta", "--progress", help="Show progress and the time left, also outside a terminal.")
 @flag(*NO_CITATION, "--gnu", "--group", "--plain", expose_value=False, help="Accepted for compatibility, and ignored.")
 # Where commands run
-@click.option(
-    "--coordinators",
-    envvar="TASKSPRINT_COORDINATORS",
-    default="",
-    metavar="HOST:PORT,...",
-    help="Run the commands on this cluster, or with `login` on the one chosen by `tasksprint login`.  [default: on "
+@addresses_option(
+    "Run the commands on this cluster, or with `login` on the one chosen by `tasksprint login`.  [default: on "
     "this machine]",
+    default="",
 )
 @flag("--local", help="Run the commands on this machine, whatever cluster is configured.")
 @cluster_option
@@ -207,8 +204,6 @@ def map_command(words: tuple[str, ...], **options: Any) -> int:
         runner = run.create_runner()
         uvloop.run(cancel_on_signal(runner.run)(backend))
         return runner.exit_code
-    except MapError as error:
-        raise Failure(str(error), error.code) from None
     except (Unsupported, BadArgument) as error:
         raise Failure(str(error), 2) from None
 

@@ -11,19 +11,14 @@ from tasksprint.basics.names import BROWSER, ONLY, host_of
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.daemons.daemon_log import log_options
 from tasksprint.cli.daemons.join_options import join_option, read_token
-from tasksprint.cli.shared_options import cluster_option, load_secret, parse_addresses, secret_option
+from tasksprint.cli.shared_options import addresses_option, cluster_option, load_secret, parse_addresses, secret_option
 
 DEFAULT_ADDRESS = "127.0.0.1:8651"
 
 
 @click.command()
 @join_option("client")
-@click.option(
-    "--coordinators",
-    envvar="TASKSPRINT_COORDINATORS",
-    metavar="HOST:PORT,...",
-    help="Addresses of the coordinators, as an alternative to --join.",
-)
+@addresses_option("Addresses of the coordinators, as an alternative to --join.")
 @cluster_option
 @secret_option
 @click.option(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -12,13 +12,12 @@ from tasksprint.basics.atomic_files import rewriting
 from tasksprint.cli.cluster_options import ClusterOptions, job_id_of
 from tasksprint.cli.commands import Failure
 from tasksprint.cli.debug.replay import source_options
-from tasksprint.cli.shared_options import PathArgument
+from tasksprint.cli.shared_options import Decorator, PathArgument
 
-_Command = TypeVar("_Command", bound=Callable[..., Any])
 RETENTION_HINT = "clients keep timings only of recent jobs, and only until they leave the cluster"
 
 
-def output_option(help: str) -> Callable[[_Command], _Command]:
+def output_option(help: str) -> Decorator:
     return click.option("-o", "--output", type=PathArgument(dir_okay=False), required=True, metavar="FILE", help=help)
 
 
