@@ -7,8 +7,9 @@ from tests.compat import logs
 from tests.compat.releases import GOLDEN, RELEASES
 
 from tasksprint.basics.snapshot_chunks import as_chunks
-from tasksprint.view import Corrupt, Machine
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import Begin, pack_entry
+from tasksprint.view.state.cluster_state import Corrupt
 
 NEW_LEADER = pack_entry([Begin((1_000_000, 1))])
 CHANGED = "a change to the behaviour of `apply` needs a new version of the rules (view/rules.py)"

@@ -14,9 +14,10 @@ from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.paxos import AnyRecord
 from tasksprint.paxos.messages import AnyMessage
-from tasksprint.view import RULES, Event, Rulebook
 from tasksprint.view.client_changes import AnyChange
 from tasksprint.view.operations import AnyAction, AnyReport, JobSpec
+from tasksprint.view.rules import RULES, Rulebook
+from tasksprint.view.state.records import Event
 from tasksprint.wire import messages as wire
 
 JOB_ID = "j" * 32

@@ -6,7 +6,7 @@ from tasksprint import limits
 from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.schedulers.scheduler_instance import SchedulerInstance
 from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInstances
-from tasksprint.view import JobState, Machine
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import (
     AnyAction,
     AnyOperation,
@@ -20,6 +20,7 @@ from tasksprint.view.operations import (
     pack_actions,
     pack_entry,
 )
+from tasksprint.view.state.records import JobState
 
 JOB = 1
 BALLOT: Ballot = (1, 1)

@@ -7,8 +7,9 @@ import msgspec
 from tasksprint.basics.members import founders
 from tasksprint.coordinator.core import effects
 from tasksprint.coordinator.core.coordinator import Coordinator
-from tasksprint.view import Event, Machine
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import AnyAction, SetTimer, StartTask
+from tasksprint.view.state.records import Event
 from tasksprint.wire import messages as wire
 
 REQUESTS_PER_CLUSTER = (

@@ -19,8 +19,11 @@ from tasksprint.basics import names, snapshot_chunks
 from tasksprint.paxos import messages as paxos
 from tasksprint.sdk import plain
 from tasksprint.storage import blocks, programs, result_log
-from tasksprint.view import Corrupt, Machine, UnknownRules, operations
+from tasksprint.view import operations
+from tasksprint.view.machine import Machine
+from tasksprint.view.rules import UnknownRules
 from tasksprint.view.state import snapshot, task_pages
+from tasksprint.view.state.cluster_state import Corrupt
 from tasksprint.wire import frames, handshake, lines, node_protocol, scheduler_protocol
 from tasksprint.wire import messages as wire
 

@@ -14,8 +14,9 @@ from tests.fuzz.lines import LineCoverage
 from tests.fuzz.targets import TARGETS, Target
 
 from tasksprint.basics import snapshot_chunks
-from tasksprint.view import ClientState, Machine
+from tasksprint.view.machine import Machine
 from tasksprint.view.state import snapshot
+from tasksprint.view.state.records import Client as ClientState
 from tasksprint.wire import frames
 
 

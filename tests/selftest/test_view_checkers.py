@@ -19,8 +19,8 @@ from tasksprint.selftest.checkers.state import StateChecker
 from tasksprint.selftest.checkers.thrown_away import DiscardChecker
 from tasksprint.sim.observers.checker import Checker, CheckerSet
 from tasksprint.sim.runtime.world import SECOND_US, Violation, World
-from tasksprint.view import Event, Machine
 from tasksprint.view.client_changes import Assign
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import (
     AnyAction,
     AnyOperation,
@@ -38,7 +38,7 @@ from tasksprint.view.operations import (
     pack_actions,
     pack_entry,
 )
-from tasksprint.view.state.records import DONE, KILLED
+from tasksprint.view.state.records import DONE, KILLED, Event
 from tasksprint.wire.messages import View
 
 BALLOT = (3, 1)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
-from tasksprint.view import Event, JobState, Machine
 from tasksprint.view.client_changes import (
     Assign,
     Cancel,
@@ -22,6 +21,7 @@ from tasksprint.view.client_changes import (
     Supplier,
     Suppliers,
 )
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import (
     AnyAction,
     AnyOperation,
@@ -46,7 +46,7 @@ from tasksprint.view.operations import (
 )
 from tasksprint.view.rules import FIRST, RULES
 from tasksprint.view.state.cluster_state import ClusterState
-from tasksprint.view.state.records import QueueKey
+from tasksprint.view.state.records import Event, JobState, QueueKey
 
 
 def digest_of(text: str) -> bytes:

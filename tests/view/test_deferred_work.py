@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 from tests.view.stage import FakeClient, ViewHarness, go_on, task, waiting
 
-from tasksprint.view import Machine, is_idle
 from tasksprint.view.jobs import events, jobs
+from tasksprint.view.jobs.decisions import is_idle
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import Finish, Leave
 from tasksprint.view.placement import placement
 from tasksprint.view.tasks import tasks

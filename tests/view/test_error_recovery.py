@@ -7,11 +7,10 @@ from typing import Any
 import pytest
 from tests.view.stage import ViewHarness, task
 
-from tasksprint.view import ApplyError
 from tasksprint.view.clients import clients
 from tasksprint.view.operations import CancelJob
 from tasksprint.view.placement import placement
-from tasksprint.view.state.cluster_state import NO_JOB
+from tasksprint.view.state.cluster_state import NO_JOB, ApplyError
 from tasksprint.view.tasks import tasks
 
 

@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 from tests.view.stage import ViewHarness, task
 
-from tasksprint.view import RULES, Machine, Rulebook, UnknownRules
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import NewRules, pack_entry, unpack_entry
+from tasksprint.view.rules import RULES, Rulebook, UnknownRules
 
 
 def test_a_rule_changes_at_the_new_rules_entry() -> None:

@@ -165,5 +165,5 @@ class ClientInfo:
 
     @classmethod
     def from_departed_row(cls, row: dict[str, Any]) -> ClientInfo:
-        address = row.get("address", "")  # A leader of release 0.2 sends only a departed client's id.
+        address = row.get("address", "")  # Legacy: a leader of release 0.2 sends only a departed client's id.
         return cls(row["client"], address, row.get("slots", 0), 0, 0, (), False, host_of(address), "", is_alive=False)

@@ -137,7 +137,7 @@ class Members(Struct, array_like=True, frozen=True, gc=False, tag="members"):
     def revocations(self) -> list[str]:
         """The revoked tokens and users as one list of strings, which `is_revoked` interprets.
 
-        Release 0.2 reads the same list as a list of revoked token ids.
+        Legacy: release 0.2 reads the same list as a list of revoked token ids.
         """
         users = set(self.revoked_users)
         exceptions = [_STILL_VALID + token.id for token in self.tokens if token.user in users]

@@ -17,7 +17,7 @@ from tasksprint.wire import credentials
 from tasksprint.wire.credentials import Holder
 
 # The format version of the data directory. It covers the layout, the lists of retained outputs and the task logs.
-# Directories written by releases 0.1 and 0.2 have no version file.
+# Legacy: directories written by releases 0.1 and 0.2 have no version file.
 VERSION = 1
 
 
@@ -35,7 +35,7 @@ def make_private(folder: Path) -> None:
 
 
 def upgrade(folder: Path) -> None:
-    """Upgrade a data directory that an earlier release wrote.
+    """Legacy: upgrade a data directory that an earlier release wrote.
 
     Raises:
         ForeignData: A later release wrote the directory.
@@ -48,7 +48,7 @@ def upgrade(folder: Path) -> None:
     # Do not move files while another client is running in this directory.
     if text.isdigit() or holder(folder / "lock"):
         return
-    for log in folder.glob("jobs/*/log"):  # Release 0.1 stored the output of nodes in the job's directory.
+    for log in folder.glob("jobs/*/log"):  # Legacy: release 0.1 stored the output of nodes in the job's directory.
         new = folder / "logs" / log.parent.name / log.name
         if not new.exists():
             new.parent.mkdir(exist_ok=True)

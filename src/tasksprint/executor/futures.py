@@ -60,7 +60,7 @@ class CallRequest:
     # calls do not move to the cluster.
     has_pieces: bool = False
     identity: str = ""  # The cache key, or "" if the call is not cached.
-    identity_0_2: str = ""  # The cache key that the call had in release 0.2, or "" if it had none.
+    identity_0_2: str = ""  # Legacy: the cache key that the call had in release 0.2, or "" if it had none.
     short_s: float = 0.0  # The node reports the call's duration only if the call takes less than this many seconds.
     # If this request is a batch of `map` calls that run in one task (a *range*), the name of the file that records
     # their outcomes. `arguments` then holds the arguments of all the calls.

@@ -10,7 +10,7 @@ from functools import partial
 from types import FunctionType
 from typing import Any
 
-from tasksprint.executor.caching import cache_key, cache_key_0_2
+from tasksprint.executor.caching import cache_key, legacy_cache_key
 from tasksprint.executor.caller_code.context import ContextOwner, Contexts, Preparation, SentContext
 from tasksprint.executor.caller_code.script_globals import Checked, GlobalsTable, ScriptGlobals
 from tasksprint.executor.futures import CallRequest
@@ -81,7 +81,7 @@ class Requests:
             self._snapshots.look_for_changes()
             table, modules, context = self._needs([made], checked)
         key = cache_key.of_function(function, made, self._keyed(made, checked)) if options["cache"] else ""
-        key_0_2 = key and cache_key_0_2.of_function(function, key)
+        key_0_2 = key and legacy_cache_key.of_function(function, key)
         return Function(name, travelling(made, self._owner), table, checked, modules, key, key_0_2, context, modules)
 
     def _needs(self, pickles: list[Pickled], checked: Checked) -> tuple[GlobalsTable, set[str], SentContext]:
@@ -169,10 +169,11 @@ class Requests:
         version, quorum = options["cache"], options["quorum"]
         of_arguments = cache_key.digest(arguments, self._keyed(arguments, function.checked))
         key = cache_key.of_call(function.identity, version, of_arguments, self._preparation_key, quorum)
-        # An entry of release 0.2 does not say with which worker setup it was computed, so it might be wrong for ours.
+        # Legacy: an entry of release 0.2 does not say with which worker setup it was computed, so it might be wrong for
+        # ours.
         if not (key and function.identity_0_2) or self._preparation_key or quorum > 1:
             return key, ""
-        of_arguments = cache_key_0_2.of_arguments(values, arrays, arguments, of_arguments)
+        of_arguments = legacy_cache_key.of_arguments(values, arrays, arguments, of_arguments)
         return key, cache_key.of_call(function.identity_0_2, version, of_arguments)
 
 

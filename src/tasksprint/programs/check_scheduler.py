@@ -23,8 +23,8 @@ from tasksprint.basics import codec
 from tasksprint.programs.check_node import NodeProbe, content
 from tasksprint.programs.child import StartError
 from tasksprint.programs.protocol_probe import UNKNOWN_TYPE, CheckFailed, Finding, Probe, temporary_folder
-from tasksprint.view import Event
 from tasksprint.view.operations import AnyAction, Fail, Finish, KillTask, Publish, Release, SetTimer, StartTask
+from tasksprint.view.state.records import Event
 from tasksprint.wire import node_protocol, scheduler_protocol
 from tasksprint.wire.node_protocol import Failed, FilePiece, Input, InputFile, InputValue
 from tasksprint.wire.scheduler_protocol import Part, Ready, Saved, SchedulerError, SchedulerProtocol

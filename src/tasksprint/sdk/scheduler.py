@@ -403,8 +403,8 @@ def _options_json(name: str, options: dict[str, Any]) -> str:
     except (TypeError, ValueError) as error:
         raise type(error)(f"start_task({name!r}): {error}") from None
     # A long list of decisions is split into several lines by its size in bytes, and scheduler instances that run
-    # different releases must split it at the same places. The JSON text must therefore be as long as in release 0.2, so
-    # also write the options that release 0.2 writes even when they have their default values.
+    # different releases must split it at the same places. Legacy: the JSON text must therefore be as long as in release
+    # 0.2, so also write the options that release 0.2 writes even when they have their default values.
     written = list(changes)
     if not changes.keys().isdisjoint(("replicas", "retries", "cores", "timeout_s", "labels", "side_effects")):
         written += ["replicas", "retries", "cores"]

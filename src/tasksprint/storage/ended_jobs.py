@@ -29,7 +29,7 @@ ROW_BYTES = 100  # The fixed number of bytes that each job counts against the qu
 _DAY_S = 86_400
 _COLUMNS = "id TEXT PRIMARY KEY, number INTEGER, ended_s INTEGER, size INTEGER, record BLOB, log BLOB, row BLOB"
 _TABLE = f"CREATE TABLE IF NOT EXISTS jobs ({_COLUMNS})"
-_ADDED = "ALTER TABLE jobs ADD COLUMN row BLOB"  # Adds the column that databases from earlier releases lack.
+_ADDED = "ALTER TABLE jobs ADD COLUMN row BLOB"  # Legacy: databases from earlier releases lack this column.
 CACHE_KIB = 256  # The size of SQLite's page cache. It can be small, because the operating system caches the file too.
 # The database stores the number and total size of its jobs, so that opening it does not get slower as it grows.
 # Triggers keep these totals correct whichever release writes to the file.

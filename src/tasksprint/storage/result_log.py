@@ -8,7 +8,7 @@ file's size and mtime prove that it is intact. After a reboot they do not, and e
 is reported.
 
 The first entry holds the boot id, and has the format version in place of a task number. Version 2 stores paths relative
-to the client's data directory. Version 1 (release 0.2) has 0 as its version field and stores absolute paths.
+to the client's data directory. Legacy: version 1 (release 0.2) has 0 as its version field and stores absolute paths.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ older file. Files are created atomically and never modified. An older file is ke
 newest state. The live chunks of a mostly obsolete file are copied into the next file (`_files_to_compact`). The files
 therefore total at most about twice the size of the state, and an unchanged chunk is written only a few times.
 
-A version 1 file (release 0.1) has no table. Its header describes the whole state, which is read as one chunk.
+Legacy: a version 1 file (release 0.1) has no table. Its header describes the whole state, which is read as one chunk.
 """
 
 from __future__ import annotations

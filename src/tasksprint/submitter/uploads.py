@@ -40,7 +40,7 @@ class _Client:
     link: Link | None = None
     outgoing: Outgoing | None = None
     connecting: asyncio.Task[None] | None = None
-    takes_data: bool = True  # False once it has fetched data that an offer had brought, as release 0.3 does.
+    takes_data: bool = True  # Legacy: false once it has fetched data that an offer had brought, as release 0.3 does.
 
 
 class Uploads:

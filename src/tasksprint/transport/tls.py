@@ -24,7 +24,7 @@ from tasksprint.wire.frames import HEADER_BYTES
 # The size of one TLS record. `read` returns one record at a time, and a larger buffer makes it three times slower.
 READ_BYTES = 1 << 14
 RECORDS = (b"\x15", b"\x16")  # The TLS record types that a peer may start with: alert and handshake.
-PLAIN_HELLO = b"\x96\xa5hello"  # The start of release 0.1's first frame, after the length prefix.
+PLAIN_HELLO = b"\x96\xa5hello"  # Legacy: the start of release 0.1's first frame, after the length prefix.
 UPGRADE = "stop all processes of release 0.1, install this release there, and start them with the same data directories"
 
 
@@ -84,7 +84,7 @@ class Encryption:
 
     def explain_hang_up(self) -> str:
         """Return a hint about why the peer may have closed the connection, or ""."""
-        # A peer of release 0.1 mistakes the start of a TLS handshake for an oversized frame, and disconnects.
+        # Legacy: a peer of release 0.1 mistakes the start of a TLS handshake for an oversized frame, and disconnects.
         if self._dials and not self._begun:
             return f" before it answered the TLS handshake, as TaskSprint 0.1 does; if it is that release, {UPGRADE}"
         return ""

@@ -8,69 +8,21 @@ The package is deterministic and does no I/O. The cost of an entry depends on wh
 state. Strings that are produced while an entry is applied can enter the digest or the state, so they must not be
 reworded without a new version of the rules (see `rules`).
 
-Each name is imported when it is first used, because clients need only a few small modules of this package.
+`Machine` and `RULES` are imported when they are first used, because clients need only a few small modules.
 """
 
 from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from tasksprint.view.error_recovery import broken_sessions, recover
-    from tasksprint.view.jobs.decisions import chain_digest, is_idle
-    from tasksprint.view.jobs.events import event_digest
     from tasksprint.view.machine import Machine
-    from tasksprint.view.rules import RULES, Rulebook, UnknownRules
-    from tasksprint.view.state.cluster_state import ApplyError, Changed, Corrupt
-    from tasksprint.view.state.records import Client as ClientState
-    from tasksprint.view.state.records import Event, JobState
-    from tasksprint.view.state.snapshot import Writer
-    from tasksprint.view.tasks.reports import expected_event
-
-__all__ = [
-    "RULES",
-    "ApplyError",
-    "Changed",
-    "ClientState",
-    "Corrupt",
-    "Event",
-    "JobState",
-    "Machine",
-    "Rulebook",
-    "UnknownRules",
-    "Writer",
-    "broken_sessions",
-    "chain_digest",
-    "event_digest",
-    "expected_event",
-    "is_idle",
-    "recover",
-]  # fmt: skip
-
-_HOMES = {  # Where each name is defined.
-    "ApplyError": "state.cluster_state.ApplyError",
-    "Changed": "state.cluster_state.Changed",
-    "ClientState": "state.records.Client",
-    "Corrupt": "state.cluster_state.Corrupt",
-    "Event": "state.records.Event",
-    "JobState": "state.records.JobState",
-    "Machine": "machine.Machine",
-    "RULES": "rules.RULES",
-    "Rulebook": "rules.Rulebook",
-    "UnknownRules": "rules.UnknownRules",
-    "Writer": "state.snapshot.Writer",
-    "broken_sessions": "error_recovery.broken_sessions",
-    "chain_digest": "jobs.decisions.chain_digest",
-    "event_digest": "jobs.events.event_digest",
-    "expected_event": "tasks.reports.expected_event",
-    "is_idle": "jobs.decisions.is_idle",
-    "recover": "error_recovery.recover",
-}
-
-# Hide `__getattr__` from type checkers, which would otherwise accept any attribute of this package.
-if not TYPE_CHECKING:
+    from tasksprint.view.rules import RULES
+else:
 
     def __getattr__(name: str) -> object:
-        if name not in _HOMES:
+        if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        module, _, attribute = _HOMES[name].rpartition(".")
-        return getattr(import_module(f"{__name__}.{module}"), attribute)
+        return getattr(import_module(f"{__name__}.{name.lower()}"), name)
+
+
+__all__ = ["RULES", "Machine"]

@@ -14,7 +14,7 @@ from tasksprint.basics.members import Members
 from tasksprint.basics.names import CANCELLED_ON_REQUEST
 from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.limits import FINISHING_MS
-from tasksprint.view import deferred_work, invariants, legacy, release_0_1, status
+from tasksprint.view import deferred_work, invariants, legacy, legacy_0_1, status
 from tasksprint.view.actors import status as actor_status
 from tasksprint.view.actors import steps
 from tasksprint.view.client_changes import AnyChange
@@ -82,7 +82,7 @@ class Machine:
         # changes that they made.
         self._log_bytes = self._outcomes = 0
         self._ended_count = 0  # The number of ended jobs when the last snapshot was started.
-        self._is_release_0_1 = False  # Whether the latest leader in the log ran release 0.1.
+        self._is_release_0_1 = False  # Legacy: whether the latest leader in the log ran release 0.1.
 
     @property
     def index(self) -> int:
@@ -132,12 +132,12 @@ class Machine:
         self.seal()
         state = self.world
         assert index == state.index + 1, f"entry {index} cannot follow {state.index}"
-        if self._is_release_0_1 and release_0_1.begins_later_release(data):
-            state = self.world = release_0_1.upgrade(state)
+        if self._is_release_0_1 and legacy_0_1.begins_later_release(data):
+            state = self.world = legacy_0_1.upgrade(state)
             self._is_release_0_1 = False
-        elif self._is_release_0_1 or (state.ballot == (0, 0) and release_0_1.begins_release(data)):
+        elif self._is_release_0_1 or (state.ballot == (0, 0) and legacy_0_1.begins_release(data)):
             self._is_release_0_1 = True
-            release_0_1.apply(state, index, data)
+            legacy_0_1.apply(state, index, data)
             self._unsealed = data
             self._log_bytes += len(data)
             return
@@ -404,7 +404,7 @@ class Machine:
     @property
     def is_snapshot_due(self) -> bool:
         """Whether replaying the entries since the last snapshot would take long enough to justify a new one."""
-        # A snapshot cannot record that the following entries are in the format of release 0.1.
+        # Legacy: a snapshot cannot record that the following entries are in the format of release 0.1.
         return not self._is_release_0_1 and (
             self._log_bytes >= limits.SNAPSHOT_EVERY_BYTES
             or self._outcomes >= limits.SNAPSHOT_EVERY_OUTCOMES
@@ -436,8 +436,8 @@ class Machine:
             UnknownRules: If it was made under rules that this release does not support.
         """
         machine = cls(rulebook)
-        machine._is_release_0_1 = release_0_1.is_snapshot(pieces)
-        read = release_0_1.read_snapshot if machine._is_release_0_1 else snapshot.read
+        machine._is_release_0_1 = legacy_0_1.is_snapshot(pieces)
+        read = legacy_0_1.read_snapshot if machine._is_release_0_1 else snapshot.read
         machine.world = read(pieces, rulebook)
         machine._ended_count = machine.world.ended_count
         return machine

@@ -51,7 +51,7 @@ class StartTask(Action, tag="start", frozen=True, gc=False):
     # A name and a count: at most that many tasks with this name run at a time (see view/placement/permits.py).
     limit: tuple[str, int] | None = None
     actor: int = 0  # The number of the actor that this task is a step of, or 0 (see `DefineActor`).
-    # What `cache` was for the same call of an Executor in release 0.2, or "" if it was the same.
+    # Legacy: what `cache` was for the same call of an Executor in release 0.2, or "" if it was the same.
     former_cache: str = ""
 
 
@@ -177,7 +177,7 @@ LONG_BYTES = 1 << 16
 # The index of the prerequisites in an encoded StartTask, which begins with its tag.
 PREREQUISITES = 1 + StartTask.__struct_fields__.index("prerequisites")
 START, FINISH = pack("start"), pack("finish")
-# The number of fields that StartTask has in release 0.2, and the defaults of the fields after them.
+# Legacy: the number of fields that StartTask has in release 0.2, and the defaults of the fields after them.
 FIELDS_IN_0_2 = StartTask.__struct_fields__.index("limit")
 LATER_DEFAULTS = msgspec.structs.astuple(StartTask(0, "", b""))[FIELDS_IN_0_2:]
 
@@ -333,7 +333,7 @@ class NotCopied(Report, tag="not_copied", frozen=True, gc=False):
 
     error: str
     # "unreachable", "disk" if this client could not store the copy, or the kind of the holder's answer `wire.Gone`.
-    # Clients of release 0.4 leave it empty.
+    # Legacy: clients of release 0.4 leave it empty.
     kind: str = ""
 
 

@@ -89,7 +89,8 @@ class _CallArguments(msgspec.Struct):
 def label_arguments(label: str) -> dict[str, object]:
     """Return the arguments that record in a task which of an Executor's calls it runs, as in "call 7".
 
-    A node of release 0.4 refuses unknown arguments, but ignores this one, which otherwise only release 0.2 sends.
+    Legacy: a node of release 0.4 refuses unknown arguments, but ignores this one, which otherwise only release 0.2
+    sends.
     """
     return {"preparation": {"$calls": label}} if label else {}
 

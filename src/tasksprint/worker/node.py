@@ -70,7 +70,7 @@ class Calls(Node):
         given.is_node = True
         self._process = os.getpid()
         self._worker = Worker(self._sprint)
-        self._is_legacy = False  # True if the current call is in the format of release 0.2.
+        self._is_legacy = False  # Legacy: true if the current call is in the format of release 0.2.
         self._is_first_item = False
         self._invoke: Callable[..., Any] | None = None
 

@@ -58,8 +58,8 @@ class Worker:
         # Programs that a call starts must not inherit these variables.
         for name in (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS):
             os.environ.pop(name, None)
-        # The id of the Executor whose calls this process runs. It is None before the first call, and "" if the caller
-        # uses release 0.2.
+        # The id of the Executor whose calls this process runs. Legacy: it is None before the first call, and "" if the
+        # caller uses release 0.2.
         self._caller: str | None = None
         self._code = UserCode(self._folder)
         self._imported = ImportedModules(self._code, self._scripts_environment)
@@ -114,7 +114,7 @@ class Worker:
         self._restart(self._environment)
 
     def prepare_legacy(self, modules: int, preparation: Mapping[str, Any], authkey: str) -> None:
-        """Prepare the process for a call in the format of release 0.2. This may restart the process."""
+        """Legacy: prepare the process for a call in the format of release 0.2. This may restart the process."""
         from tasksprint.worker.pickling.legacy_modules import sent_modules
 
         if self._caller:
@@ -204,8 +204,8 @@ class Worker:
 
             reason = f"cannot be unpickled on {os.uname().nodename}: {type(error).__name__}: {error}"
             failure = BrokenProcessPool(f"the call's function or arguments {reason}")
-            # Mark the exception, so that the caller turns it into `CallFailed`. That class is not raised here, because
-            # a caller of release 0.2 could not unpickle it.
+            # Mark the exception, so that the caller turns it into `CallFailed`. Legacy: that class is not raised here,
+            # because a caller of release 0.2 could not unpickle it.
             vars(failure)[exceptions.FAILS_ONE_CALL] = True
             raise failure from error
         finally:

@@ -11,10 +11,11 @@ from tasksprint import limits
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.coordinator.requests import requests
 from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInstances
-from tasksprint.view import Event, JobState, Machine
 from tasksprint.view.client_changes import Assign
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import AnyAction, Done, Finish, StartTask
 from tasksprint.view.placement import placement
+from tasksprint.view.state.records import Event, JobState
 from tasksprint.view.tasks import tasks
 from tasksprint.wire import messages as wire
 

@@ -7,9 +7,9 @@ from tests.coordinator.harness import CLIENT, COMMAND, JOB_ID, SPEC, CoreHarness
 
 from tasksprint import limits
 from tasksprint.paxos import acceptor
-from tasksprint.view import Event
 from tasksprint.view.client_changes import Assign
 from tasksprint.view.operations import AnyAction, Done, Finish, SetTimer, StartTask
+from tasksprint.view.state.records import Event
 from tasksprint.wire import messages as wire
 
 MANY = 3_500

@@ -7,8 +7,9 @@ from tests.coordinator.harness import CoreHarness
 
 from tasksprint.basics.members import Member
 from tasksprint.coordinator.core.coordinator import Coordinator
-from tasksprint.view import Event, Rulebook
 from tasksprint.view.operations import AnyAction, StartTask
+from tasksprint.view.rules import Rulebook
+from tasksprint.view.state.records import Event
 from tasksprint.wire import messages as wire
 
 OLD = Rulebook({"window_per_slot": {1: 2}})

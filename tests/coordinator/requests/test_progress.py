@@ -11,8 +11,8 @@ from tests.coordinator.harness import COMMAND, JOB_ID, CoreHarness
 from tasksprint import limits
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.coordinator.requests.progress import Progress
-from tasksprint.view import Event
 from tasksprint.view.operations import AnyAction, Done, StartTask
+from tasksprint.view.state.records import Event
 from tasksprint.wire import messages as wire
 
 

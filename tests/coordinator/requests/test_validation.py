@@ -21,7 +21,6 @@ from tasksprint.limits import (
     PROGRAM_CHUNK_BYTES,
     SLOT_BYTES,
 )
-from tasksprint.view import Event
 from tasksprint.view.operations import (
     AnyAction,
     Done,
@@ -34,6 +33,7 @@ from tasksprint.view.operations import (
     pack_entry,
     unpack_entry,
 )
+from tasksprint.view.state.records import Event
 from tasksprint.wire import messages as wire
 
 

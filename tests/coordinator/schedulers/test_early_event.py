@@ -9,8 +9,9 @@ from msgspec.structs import replace
 from tests.coordinator.harness import CoreHarness
 
 from tasksprint.coordinator.schedulers import early_event
-from tasksprint.view import Event, expected_event
 from tasksprint.view.operations import AnyAction, Done, StartTask
+from tasksprint.view.state.records import Event
+from tasksprint.view.tasks.reports import expected_event
 
 
 class Chain:

@@ -7,8 +7,8 @@ from tests.coordinator.harness import COMMAND, JOB_ID, SPEC, CoreHarness
 
 from tasksprint.coordinator.core.coordinator import Coordinator
 from tasksprint.limits import HANDOVERS_MAX, PAUSE_MS, WARM_MS
-from tasksprint.view import Event
 from tasksprint.view.operations import AnyAction, Finish, SetTimer
+from tasksprint.view.state.records import Event
 from tasksprint.wire import messages as wire
 
 

@@ -7,7 +7,7 @@ from tests.selftest.seeds import run_until
 
 from tasksprint.selftest.campaign import run_seed, world_of
 from tasksprint.selftest.scenarios.upgrade import NEXT, UpgradedCluster
-from tasksprint.view import Rulebook
+from tasksprint.view.rules import Rulebook
 
 # Applies the new rule without waiting for all coordinators to upgrade.
 HASTY = Rulebook({**NEXT.changes, "window_per_slot": {1: 3, NEXT.newest: 3}})

@@ -7,10 +7,11 @@ from tests.view.stage import ViewHarness, spec, task
 
 from tasksprint import limits
 from tasksprint.basics.snapshot_chunks import SnapshotChunk, as_chunks
-from tasksprint.view import Corrupt, Machine
 from tasksprint.view.client_changes import Assign, JobInfo, Keep, Supplier, Suppliers
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import Finish, Lost, SetTimer, StartTask, Submit
 from tasksprint.view.results import result_locations
+from tasksprint.view.state.cluster_state import Corrupt
 from tasksprint.view.state.task_pages import TaskTable
 
 

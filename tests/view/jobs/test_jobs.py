@@ -9,8 +9,9 @@ from tests.view.stage import ViewHarness, spec, task
 
 from tasksprint import limits
 from tasksprint.basics import codec
-from tasksprint.view import Corrupt, Machine, chain_digest
 from tasksprint.view.jobs import jobs
+from tasksprint.view.jobs.decisions import chain_digest
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import (
     CancelJob,
     Collected,
@@ -29,6 +30,7 @@ from tasksprint.view.operations import (
     Submit,
     pack_actions,
 )
+from tasksprint.view.state.cluster_state import Corrupt
 
 
 def test_a_job_runs_from_submit_to_collected() -> None:

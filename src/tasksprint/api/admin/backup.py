@@ -22,7 +22,8 @@ from tasksprint.storage import Journal, StorageError
 from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.login import write_private
-from tasksprint.view import Corrupt, UnknownRules
+from tasksprint.view.rules import UnknownRules
+from tasksprint.view.state.cluster_state import Corrupt
 from tasksprint.wire import messages as wire
 
 DOWNLOAD_TRIES = 5  # The maximum number of tries to download a backup. Each change of leader restarts the download.

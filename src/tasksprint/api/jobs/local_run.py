@@ -1,7 +1,7 @@
 """Run one job on a local cluster, or resume the job if an earlier run in the same data directory was interrupted.
 
-An unfinished job is recognized by its programs, arguments and seed. Every release of the cluster stores these three, so
-a job that an earlier release submitted is also recognized.
+An unfinished job is recognized by its programs, arguments and seed. Every release of the cluster stores these
+three, so a job that an earlier release submitted is also recognized.
 """
 
 from __future__ import annotations
@@ -23,10 +23,11 @@ from tasksprint.view.operations import JobSpec
 from tasksprint.wire import queries
 
 UNFINISHED = ("running", "finishing")
-# The name of a job argument that `wordcount` and `mapreduce` have only since release 0.3. It is ignored when looking
-# for an unfinished job of an earlier release.
+# Legacy: the name of a job argument that `wordcount` and `mapreduce` have only since release 0.3. It is ignored when
+# looking for an unfinished job of an earlier release.
 ADDED_ARGUMENT = "io"
-ADDED_JOB_FIELD = "shapes"  # Likewise, a field of the argument `job` that `mapreduce` has only since release 0.4.
+# Legacy: a field of the argument `job` that `mapreduce` has only since release 0.4.
+ADDED_JOB_FIELD = "shapes"
 
 # A coroutine function that runs concurrently with a job. Its arguments are the job's id, and an event that is set when
 # the job has ended.
@@ -88,7 +89,7 @@ async def find_unfinished_job(connection: ClusterConnection, spec: JobSpec, note
 def _fingerprints(spec: JobSpec) -> set[str]:
     """Return the hashes by which an unfinished job with this spec can be recognized.
 
-    They are the hash of the spec, and the hash that the same command line produced in earlier releases.
+    The first is the hash of the spec. Legacy: the others are those of the same command line in earlier releases.
     """
     specs = [spec]
     if any(word.startswith("tasksprint.apps.") for word in spec.scheduler):

@@ -49,7 +49,7 @@ async def list_jobs(connection: ClusterConnection, *, mine: bool = False, intern
 def is_internal(job: Row) -> bool:
     """Return whether a job exists only to copy another job's input files to the clients.
 
-    Release 0.2 has no `internal` field, so its jobs of this kind are recognized by their name.
+    Legacy: release 0.2 has no `internal` field, so its jobs of this kind are recognized by their name.
     """
     return bool(job.get("internal", job["name"].startswith(INPUT_FILES_JOB)))
 

@@ -46,8 +46,8 @@ async def query_explanation(
     except ClusterUnavailable:
         raise
     except ClusterError:
-        # A leader of release 0.2 does not know the `Explain` query, so send the older query, whose answer is a plain
-        # sentence. If the error had another cause, the older query raises it again.
+        # Legacy: a leader of release 0.2 does not know the `Explain` query, so send the older query, whose answer is a
+        # plain sentence. If the error had another cause, the older query raises it again.
         answer = await query(queries.WhyJob(job_id) if task is None else queries.WhyTask(job_id, task))
     if isinstance(answer, str):
         return {"before": answer, "attempts": [], "after": "", "task": task or 0, "busy_clients": []}

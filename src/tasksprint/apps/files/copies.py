@@ -54,7 +54,8 @@ def paths_in(root: str) -> list[str]:
 def verify(root: str) -> bool:
     """Return whether the copies in `root` have the right content, and remove them if they are damaged.
 
-    Copies made by release 0.2 have no manifest. They count as missing, but are kept for the jobs that are using them.
+    Legacy: copies made by release 0.2 have no manifest. They count as missing, but are kept for the jobs that are using
+    them.
     """
     try:
         before = Path(root, MANIFEST).stat()

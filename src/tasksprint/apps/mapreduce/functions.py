@@ -187,7 +187,8 @@ def _stage(namespace: Any, where: str, number: int) -> Stage:
         if found[one] is not None and found[other] is not None:
             raise Unusable(f"{what} defines both {one} and {other}: leave one out")
     batch, blocks, column = found["map_batch"], found["map_blocks"], found["key_column"] or 0
-    # Beside another map function, `map_table` is an ordinary name, which a job of release 0.3 may use as it likes.
+    # Legacy: beside another map function, `map_table` is an ordinary name, which a job of release 0.3 may use as it
+    # likes.
     table = getattr(namespace, "map_table", None)
     table = table if callable(table) and all(found[name] is None for name in MAPS) else None
     stage = Stage(

@@ -85,8 +85,8 @@ class MapReduceNode(Node):
     """The node that runs the tasks which `scheduler` starts.
 
     The tasks have these arguments in common: `job` is built by `command.arguments`, `share` is the input that a map
-    task reads, and `write` holds the `WriteOptions`. A job submitted before release 0.3 has no `write`, and keeps the
-    key handling, formats and result pieces of its release.
+    task reads, and `write` holds the `WriteOptions`. Legacy: a job submitted before release 0.3 has no `write`, and
+    keeps the key handling, formats and result pieces of its release.
     """
 
     _warnings: Warnings  # The warnings of the current task.

@@ -42,7 +42,7 @@ class OutputParts:
         with tables.Spool(opened_output(spool, ""), self._form, self._warn) as output:
             yield output
         columns = table.columns_of(tables.spooled(spool))
-        if self._options.legacy:  # A job from before release 0.3 has no later task that merges the columns.
+        if self._options.legacy:  # Legacy: a job from before release 0.3 has no later task that merges the columns.
             with self.open_file(place) as file:
                 table.write(tables.spooled(spool), columns, file, self._options)
             spool.unlink()

@@ -4,8 +4,8 @@ In each stage, every map task reads a portion (a *share*) of the input, and then
 reads ranges of files, and later stages read the parts of the previous stage. If the output must be sorted, the keys are
 sampled first. CSV and Parquet take two more steps at the end, so that all parts have the same columns (see `tables`).
 
-A job submitted before release 0.3 has no argument `io`. When such a job is resumed, its stored decisions are compared
-with the decisions made here, so it must get exactly the tasks that its release started.
+Legacy: a job submitted before release 0.3 has no argument `io`. When such a job is resumed, its stored decisions are
+compared with the decisions made here, so it must get exactly the tasks that its release started.
 """
 
 from __future__ import annotations

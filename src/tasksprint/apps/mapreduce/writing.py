@@ -42,8 +42,8 @@ class WriteOptions(NamedTuple):
 
     header: bool = True  # Write a header line in CSV.
     escape_formulas: bool = False  # Escape CSV cells that a spreadsheet would evaluate.
-    # True if the job was submitted before release 0.3. Its remaining output files must then have the same format as
-    # those already written.
+    # Legacy: true if the job was submitted before release 0.3. Its remaining output files must then have the same
+    # format as those already written.
     legacy: bool = False
 
 

@@ -35,7 +35,7 @@ class Words(Node):
     def map(self, ranges: list[list[Any]], parts: int, read: dict[str, Any] | None = None) -> dict[str, Any]:
         """Count the words in these file ranges, and write one file of counts for each part.
 
-        `read` holds the `ReadOptions`. Jobs submitted before release 0.3 do not pass it.
+        `read` holds the `ReadOptions`. Legacy: jobs submitted before release 0.3 do not pass it.
         """
         options = ReadOptions(legacy=True) if read is None else ReadOptions(**read)
         warnings = Warnings(log=self.log)

@@ -3,7 +3,8 @@
 Reduce task r waits for part r of every map task, and the `top` task waits for every reduce task. Waiting tasks are
 assigned to clients in advance, so they start as soon as their last input exists.
 
-A job submitted before release 0.3 has no argument `io`, and must get exactly the tasks that its release started.
+Legacy: a job submitted before release 0.3 has no argument `io`, and must get exactly the tasks that its release
+started.
 """
 
 from __future__ import annotations

@@ -85,7 +85,8 @@ def confine(
             (own_home / name).mkdir(mode=0o700, exist_ok=True)
 
     def hidden() -> list[Path]:
-        others = [path for path in remembered(registry) if path != own_home]  # Release 0.3 registered the home too.
+        # Legacy: release 0.3 registered the home too.
+        others = [path for path in remembered(registry) if path != own_home]
         return [*private_paths, *others, *own_paths(own_home, prefers_whole=prefers_whole)]
 
     try:

@@ -44,7 +44,7 @@ def actor_table(actors: list[dict[str, Any]], clients: list[dict[str, Any]]) -> 
             **row,
             "actor": row["name"] or f"{'stream' if row['stream'] else 'actor'} {row['actor']}",
             "client": names.get(row["client"], ""),
-            "recovery": row.get("recovery", "replay"),  # A leader of release 0.3 does not say.
+            "recovery": row.get("recovery", "replay"),  # Legacy: a leader of release 0.3 does not say.
         }
         for row in actors
     ]
@@ -53,7 +53,7 @@ def actor_table(actors: list[dict[str, Any]], clients: list[dict[str, Any]]) -> 
 def dead_table(departed: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Return the rows for the clients that died or left most recently.
 
-    A leader of release 0.2 sends no address or slot count for these clients, so "?" is shown instead.
+    Legacy: a leader of release 0.2 sends no address or slot count for these clients, so "?" is shown instead.
     """
     return [
         {"address": "?", "slots": "?", **row, "last heartbeat": f"{duration(row['silent_ms'] / 1000)} ago"}

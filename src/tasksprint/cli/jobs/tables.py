@@ -42,7 +42,7 @@ def job_row(job: dict[str, Any], now_s: float) -> dict[str, Any]:
         "job": job["job"][:SHORT_ID_CHARS],
         "owner": job.get("owner", ""),
         "state": "waiting for its caller" if job.get("waits_for_caller") else job["state"],
-        # Jobs from release 0.1 have no recorded start time.
+        # Legacy: jobs from release 0.1 have no recorded start time.
         "began": moment(job["began_s"], now_s) if job["began_s"] else "unknown",
         "took": duration(job["age_ms"] / 1000),
         "tasks": f"{progress.done}/{progress.total}{'+' * progress.has_more}{' calls' * ('calls' in job)}",

@@ -5,7 +5,8 @@ from __future__ import annotations
 from tasksprint.coordinator.core.effects import Defect, Effect, Pause, Rotate
 from tasksprint.coordinator.core.outbox import encoded
 from tasksprint.paxos import Replica
-from tasksprint.view import Machine, Writer
+from tasksprint.view.machine import Machine
+from tasksprint.view.state.snapshot import Writer
 
 SLICES = 4  # The number of steps of writing a snapshot that one call to `advance` performs. Each takes up to 1 ms.
 

@@ -63,7 +63,8 @@ from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInsta
 from tasksprint.coordinator.schedulers.standby_feed import StandbyFeed
 from tasksprint.paxos import NOTHING, Output, Replica, Timing, history
 from tasksprint.paxos.messages import AnyRecord
-from tasksprint.view import RULES, ApplyError, Changed, Machine, Rulebook, UnknownRules, broken_sessions, recover
+from tasksprint.view.error_recovery import broken_sessions, recover
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import (
     AnyAction,
     AnyOperation,
@@ -75,6 +76,8 @@ from tasksprint.view.operations import (
     Submit,
     pack_entry,
 )
+from tasksprint.view.rules import RULES, Rulebook, UnknownRules
+from tasksprint.view.state.cluster_state import ApplyError, Changed
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
 

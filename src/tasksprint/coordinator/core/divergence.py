@@ -17,7 +17,8 @@ from collections import Counter
 from collections.abc import Sequence
 
 from tasksprint.coordinator.core.effects import Halt, SendPeer
-from tasksprint.view import Changed, Machine
+from tasksprint.view.machine import Machine
+from tasksprint.view.state.cluster_state import Changed
 from tasksprint.wire.messages import StateDigest
 
 # For this many log entries after a coordinator installs another coordinator's snapshot, its digest does not count

@@ -14,7 +14,7 @@ from tasksprint.basics.snapshot_chunks import SnapshotChunks
 from tasksprint.view.operations import JobSpec
 
 if TYPE_CHECKING:
-    from tasksprint.view import Event
+    from tasksprint.view.state.records import Event
     from tasksprint.wire.messages import AnyPeerMessage, FromCoordinator, StatusRequest, WatchJob
 
 

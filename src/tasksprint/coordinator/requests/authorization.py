@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from tasksprint.coordinator.requests.requests import not_yours
 from tasksprint.coordinator.requests.validation import Refused
-from tasksprint.view import JobState, Machine
 from tasksprint.view.client_changes import JobInfo, KeepOutputs
+from tasksprint.view.machine import Machine
+from tasksprint.view.state.records import JobState
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
 from tasksprint.wire.credentials import CLIENT, COORDINATOR, SUBMITTER, VIEWER, Credential, client_id, permit

@@ -29,8 +29,8 @@ from typing import Protocol
 from tasksprint import limits
 from tasksprint.coordinator.requests.validation import Refused
 from tasksprint.paxos import Replica
-from tasksprint.view import Event, JobState, Machine
 from tasksprint.view.jobs import withdrawals
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import (
     GIVEN,
     Adopt,
@@ -44,6 +44,7 @@ from tasksprint.view.operations import (
     unpack_calls,
 )
 from tasksprint.view.results import result_cache
+from tasksprint.view.state.records import Event, JobState
 from tasksprint.view.tasks import restarts
 from tasksprint.view.vocabulary import CALLER_GONE
 from tasksprint.wire import messages as wire
@@ -54,8 +55,8 @@ HUNG_UP_MS = 2_000
 # The maximum time from a caller's disconnect to the end of its job. A caller that was already silent before the
 # disconnect gets more than HUNG_UP_MS, because a network that has just recovered may have reset the connection.
 HUNG_UP_MAX_MS = 10_000
-# How long a caller from an earlier release has to reconnect before its job ends. Such a caller sends no heartbeats, so
-# the time starts when its connection is lost.
+# Legacy: how long a caller from an earlier release has to reconnect before its job ends. Such a caller sends no
+# heartbeats, so the time starts when its connection is lost.
 OLD_GRACE_MS = 30_000
 ENDS = 1_000  # The maximum number of task outcomes (results or failures) in one message to a caller.
 NAMES = 1_000  # The maximum number of names of unfinished tasks that are sent to a caller when it takes over a job.
@@ -303,7 +304,7 @@ class Callers:
 
 
 def refuse_new_actions(actions: bytes) -> None:
-    """Raise Refused if a coordinator of release 0.2 could not apply one of the packed actions."""
+    """Legacy: raise Refused if a coordinator of release 0.2 could not apply one of the packed actions."""
     for action in unpack_calls(actions):
         if isinstance(action, Withdraw):
             raise Refused("calls cannot be withdrawn while the cluster has a coordinator from an earlier release")

@@ -19,7 +19,8 @@ from tasksprint.coordinator.core.effects import KeepJob
 from tasksprint.coordinator.requests.explain import why_job
 from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.coordinator.requests.requests import OUTPUTS_PER_UPDATE, not_yours, update_of
-from tasksprint.view import JobState, Machine
+from tasksprint.view.machine import Machine
+from tasksprint.view.state.records import JobState
 from tasksprint.wire import queries
 from tasksprint.wire.messages import Answer, FromCoordinator, JobUpdate, Output, StatusRequest, WatchJob
 

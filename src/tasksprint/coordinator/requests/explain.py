@@ -8,8 +8,10 @@ from typing import Any
 
 from tasksprint.basics.names import CANCELLED_ON_REQUEST, INTERNAL_TASKS
 from tasksprint.coordinator.requests.progress import Progress, progress_text
-from tasksprint.view import JobState, Machine, status
+from tasksprint.view import status
 from tasksprint.view.actors.status import condition
+from tasksprint.view.machine import Machine
+from tasksprint.view.state.records import JobState
 from tasksprint.view.status import Explanation
 from tasksprint.view.vocabulary import ActorState, Obstacle
 from tasksprint.wire.job_progress import JobProgress

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from tasksprint import limits
-from tasksprint.view import JobState
+from tasksprint.view.state.records import JobState
 from tasksprint.view.vocabulary import call_label
 from tasksprint.wire.messages import CallCounts
 from tasksprint.wire.scaling import ScalingStatus

@@ -18,10 +18,11 @@ from tasksprint.coordinator.requests.callers import Callers, spans
 from tasksprint.coordinator.requests.explain import explain_actors, explain_job, explain_task, why_job
 from tasksprint.coordinator.requests.progress import Progress
 from tasksprint.coordinator.requests.validation import Refused, why_refused
-from tasksprint.view import JobState, Machine
 from tasksprint.view.client_changes import AnyChange, Assign, JobInfo, Keep, Suppliers
 from tasksprint.view.jobs.job_messages import published_since
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import CancelJob, Collected, Drain, KeepRule, Message, RemoveJob
+from tasksprint.view.state.records import JobState
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries
 from tasksprint.wire.messages import (
@@ -189,7 +190,7 @@ class HeldRequests:
     def announce_pace(self, machine: Machine, link: int) -> bool:
         """Send the factor for heartbeat intervals (`Pace`) if it has changed, and return whether it was sent.
 
-        Clients of older releases do not understand the message, and never get it.
+        Legacy: clients of older releases do not understand the message, and never get it.
         """
         stretch = machine.world.pacing.announced
         if self.stretches.get(link, stretch) == stretch:

@@ -21,8 +21,10 @@ from msgspec.structs import replace
 
 from tasksprint.coordinator.core.effects import Defect, FeedScheduler
 from tasksprint.coordinator.schedulers.scheduler_instances import SchedulerInstances
-from tasksprint.view import Event, event_digest, expected_event
+from tasksprint.view.jobs.events import event_digest
 from tasksprint.view.operations import AnyOperation, Decide, Reports
+from tasksprint.view.state.records import Event
+from tasksprint.view.tasks.reports import expected_event
 
 
 class EarlyEvent:

@@ -21,8 +21,8 @@ from typing import Final
 
 from tasksprint.coordinator.core.effects import SendPeer
 from tasksprint.limits import ELECTION_MS, HANDOVERS_MAX, HANDOVERS_MS, PAUSE_MAX_MS, PAUSE_MS
-from tasksprint.view import JobState
 from tasksprint.view.operations import Ballot, FailJob, HandOver
+from tasksprint.view.state.records import JobState
 from tasksprint.wire.messages import InstanceQuery, InstanceStatus
 
 NEVER_READY: Final = -1  # The value of `GivenUp.event` for an instance that failed during startup.

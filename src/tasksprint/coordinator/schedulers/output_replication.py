@@ -10,8 +10,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tasksprint.coordinator.core.effects import LogRelayed
-from tasksprint.view import Changed, Machine
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import Printed
+from tasksprint.view.state.cluster_state import Changed
 
 TAIL_CHARS = 128 * 1024
 

@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from tasksprint import limits
 from tasksprint.limits import EVENTS_WITHOUT_SAVE, EVENTS_WITHOUT_SAVE_BYTES
-from tasksprint.view import JobState
 from tasksprint.view.operations import AnyAction, StartTask
+from tasksprint.view.state.records import JobState
 
 # A scheduler that cannot save its state may receive only a limited number of events. A warning is logged once it has
 # received this fraction of them.

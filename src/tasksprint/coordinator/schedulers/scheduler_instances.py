@@ -51,7 +51,8 @@ from tasksprint.coordinator.core.effects import (
 from tasksprint.coordinator.requests.ended_jobs import keep
 from tasksprint.coordinator.schedulers.handover import NEVER_READY, Handover
 from tasksprint.coordinator.schedulers.scheduler_instance import AnswerChunk, DecidedDigest, SchedulerInstance, work_of
-from tasksprint.view import Changed, JobState, Machine, chain_digest, is_idle
+from tasksprint.view.jobs.decisions import chain_digest, is_idle
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import (
     NO_LIMITS,
     AnyAction,
@@ -64,6 +65,8 @@ from tasksprint.view.operations import (
     StartTask,
     pack_answered,
 )
+from tasksprint.view.state.cluster_state import Changed
+from tasksprint.view.state.records import JobState
 from tasksprint.wire.messages import InstanceQuery, InstanceStatus
 
 NEVER_FINISHED = (

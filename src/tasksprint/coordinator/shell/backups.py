@@ -31,7 +31,8 @@ from tasksprint.paxos.acceptor import Acceptor
 from tasksprint.paxos.messages import AnyRecord, Decided, Promised, Snapshotted
 from tasksprint.storage import Journal
 from tasksprint.storage.unreadable import later_version
-from tasksprint.view import Machine, recover
+from tasksprint.view.error_recovery import recover
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import Leave, pack_entry
 from tasksprint.wire import messages as wire
 

@@ -48,7 +48,7 @@ from tasksprint.storage import Disk, ForeignData, Journal, check_place
 from tasksprint.storage.errors import is_out_of_space
 from tasksprint.storage.ram_disk import RamDisk, is_on_ram_disk
 from tasksprint.transport import EffectLoop, Handlers, Identity, Link, Server, parse_address
-from tasksprint.view import RULES, Rulebook, UnknownRules
+from tasksprint.view.rules import RULES, Rulebook, UnknownRules
 from tasksprint.wire import messages as wire
 from tasksprint.wire import queries, scheduler_protocol
 

@@ -28,7 +28,8 @@ class ReadOptions(NamedTuple):
     skip_binary: bool = False
     json_text: bool = False  # Yield each line of JSON Lines as a `JsonLine`.
     large_blocks: bool = False  # Yield about a mebibyte of rows at once, although smaller blocks are faster.
-    # True if the job was submitted before release 0.3, so that its remaining tasks must read files as release 0.2 did.
+    # Legacy: true if the job was submitted before release 0.3, so that its remaining tasks must read files as release
+    # 0.2 did.
     legacy: bool = False
     shape: Shape | None = None  # The shape of the file's input. The task sets it, from `shape.shape_of`.
     schema: str = ""  # If the input is read as Arrow tables, their encoded `tables.column_types.TableSchema`.

@@ -5,7 +5,7 @@
 - `{"job": ..., "count": ..., "suffix": ..., "note": ...}`: the uploads of that job are the result.
 - `{"is_copied": true, "note": ...}`: the parts in the directory are the result.
 
-Release 0.4 wrote an empty file, which only says that the parts are incomplete.
+Legacy: release 0.4 wrote an empty file, which only says that the parts are incomplete.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ class Publisher:
     The scheduler must create it before it starts any task, and pass on the outcomes of its tasks.
     """
 
-    _pieces: Sequence[Any] = ()  # The parts to upload. A scheduler's state that release 0.4 saved lacks this.
+    _pieces: Sequence[Any] = ()  # The parts to upload. Legacy: a scheduler's state that release 0.4 saved lacks this.
 
     def __init__(self, scheduler: Scheduler, target: dict[str, str] | None) -> None:
         self._scheduler, self._target = scheduler, target

@@ -71,5 +71,5 @@ def known_value(argument: Any, inputs: Mapping[Key, Any]) -> Any:
 
 
 def call(node: GraphNode, values: dict[Key, Any]) -> Any:
-    """Run a task. Stored calls from earlier releases refer to this function by name."""
+    """Run a task. Legacy: stored calls from earlier releases refer to this function by name."""
     return node(values)

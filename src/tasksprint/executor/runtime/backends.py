@@ -83,7 +83,7 @@ class LocalBackend:
             **environment,
             inheritance.ENVIRONMENT: "1",
             inheritance.DESCRIPTORS: ",".join(map(str, self.nodes.descriptors)),
-            # These two variables are for calls that release 0.2 stored in the data directory. Such calls read
+            # Legacy: these two variables are for calls that release 0.2 stored in the data directory. Such calls read
             # `sys.path` and the working directory from them.
             given.PATH: os.pathsep.join(map(os.path.abspath, sys.path)),
             given.FOLDER: os.getcwd(),

@@ -11,9 +11,10 @@ from collections.abc import Set
 
 from tasksprint.sim.observers.checker import Checker
 from tasksprint.sim.runtime.world import MS_US, SECOND_US
-from tasksprint.view import JobState, Machine
 from tasksprint.view.client_changes import Assign
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import GIVEN
+from tasksprint.view.state.records import JobState
 
 # The longest time for which a job may make no progress, in microseconds. In the worst case a client stops responding
 # just before the faults end. The leader, whose clock may run slow, declares that client dead after 1.5 s of cluster

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from tasksprint.sim.observers.checker import Checker
-from tasksprint.view import JobState, Machine
 from tasksprint.view.actors.saved_states import ABSENT, LOST
+from tasksprint.view.machine import Machine
 from tasksprint.view.operations import AnyOperation
-from tasksprint.view.state.records import Actor
+from tasksprint.view.state.records import Actor, JobState
 
 
 class SavedActorChecker(Checker):

@@ -18,9 +18,12 @@ from tasksprint.selftest.workloads.edge_case_scripts import CURSED
 from tasksprint.sim.faults.injected_exceptions import InjectedError
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.sim.runtime.world import World
-from tasksprint.view import ApplyError, JobState, Machine, recover
+from tasksprint.view.error_recovery import recover
 from tasksprint.view.jobs import decisions
+from tasksprint.view.machine import Machine
 from tasksprint.view.placement import placement
+from tasksprint.view.state.cluster_state import ApplyError
+from tasksprint.view.state.records import JobState
 from tasksprint.view.tasks import reports
 
 # The functions of the state machine into which an exception can be injected. Each takes the job as its second argument.

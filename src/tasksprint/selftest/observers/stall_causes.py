@@ -8,13 +8,13 @@ from tasksprint.sim.observers.exemptions import Exemption
 from tasksprint.sim.runtime.processes import Process
 from tasksprint.sim.runtime.world import MS_US
 from tasksprint.sim.scenarios.cluster import SimulatedCluster
-from tasksprint.view import JobState
 from tasksprint.view.actors.saved_states import absent_holders
 from tasksprint.view.placement import backoff
 from tasksprint.view.placement.capacity import eligible
 from tasksprint.view.placement.task_queues import need_of
 from tasksprint.view.results import checkpoints
 from tasksprint.view.state.cluster_state import ClusterState
+from tasksprint.view.state.records import JobState
 
 POLL_US = 50 * MS_US  # The interval between progress checks.
 

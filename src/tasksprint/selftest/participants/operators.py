@@ -20,7 +20,8 @@ from tasksprint.submitter.errors import ClusterError
 from tasksprint.submitter.job_logs import kept
 from tasksprint.submitter.join import admission, change
 from tasksprint.transport import Identity
-from tasksprint.view import Machine, UnknownRules
+from tasksprint.view.machine import Machine
+from tasksprint.view.rules import UnknownRules
 from tasksprint.wire import messages as wire
 from tasksprint.wire.credentials import CLIENT, SUBMITTER, VIEWER
 from tasksprint.wire.token import Claims, make_token, read, write

@@ -28,8 +28,8 @@ from tasksprint.programs.node_process import NodeProcess
 from tasksprint.selftest.plant_registry import plant
 from tasksprint.sim.runtime.patch import Patch
 from tasksprint.transport.link_health import LinkAction, LinkHealth
-from tasksprint.view import JobState
 from tasksprint.view.operations import Submit
+from tasksprint.view.state.records import JobState
 from tasksprint.wire import handshake, node_protocol
 from tasksprint.wire import messages as wire
 

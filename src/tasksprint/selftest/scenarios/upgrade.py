@@ -11,7 +11,8 @@ from random import Random
 from tasksprint.selftest.scenarios.checked_cluster import SAFETY_US, CheckedCluster
 from tasksprint.sim.participants.coordinators import SimulatedCoordinator
 from tasksprint.sim.runtime.world import World
-from tasksprint.view import RULES, Machine, Rulebook
+from tasksprint.view.machine import Machine
+from tasksprint.view.rules import RULES, Rulebook
 
 WINDOWS = RULES.changes["window_per_slot"]
 NEXT = Rulebook({**RULES.changes, "window_per_slot": {**WINDOWS, RULES.newest + 1: 3}})

@@ -30,7 +30,7 @@ from tasksprint.sim.runtime.virtual_disk import VirtualDisk
 from tasksprint.sim.runtime.world import BeyondTolerance, World
 from tasksprint.storage import StorageError
 from tasksprint.transport import Link
-from tasksprint.view import Rulebook
+from tasksprint.view.rules import Rulebook
 from tasksprint.wire.messages import FromCoordinator
 
 PORT = 7_700

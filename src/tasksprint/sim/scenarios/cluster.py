@@ -44,8 +44,10 @@ from tasksprint.storage import disk
 from tasksprint.transfer import large, serve
 from tasksprint.transport import link as links
 from tasksprint.transport import routes, server
-from tasksprint.view import RULES, JobState, Machine
 from tasksprint.view.client_changes import Assign
+from tasksprint.view.machine import Machine
+from tasksprint.view.rules import RULES
+from tasksprint.view.state.records import JobState
 from tasksprint.wire.messages import FromCoordinator
 from tasksprint.wire.results import split_result_key
 

@@ -47,7 +47,7 @@ RELEASED_PER_ENTRY = 1_000
 def find(state: ClusterState, job_id: str, spec: JobSpec) -> JobState | None:
     """Return the job that a caller refers to. A detached job is found by name while a job of that name is running.
 
-    A detached job without an owner was started under an earlier release, and any user may adopt it.
+    Legacy: a detached job without an owner was started under an earlier release, and any user may adopt it.
     """
     if spec.caller == "detached":
         for job in state.jobs.values():

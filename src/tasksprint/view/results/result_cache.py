@@ -60,7 +60,7 @@ def identity(state: ClusterState, job: JobState, action: StartTask) -> bytes:
 
 
 def with_former_key(state: ClusterState, job: JobState, action: StartTask) -> StartTask:
-    """Return the action with the key that its call had in release 0.2, if only that key has a usable entry.
+    """Legacy: return the action with the key that its call had in release 0.2, if only that key has a usable entry.
 
     The task then also gets that release's seed, so a result that has to be recomputed equals the cached one.
     """
@@ -125,7 +125,8 @@ def is_on_client(state: ClusterState, job: JobState, task: Task) -> bool:
 def may_use_unowned(state: ClusterState, job: JobState, known_as: bytes) -> bool:
     """Return whether the identity has an entry from before entries had owners, and the job may use it."""
     entry = state.cache.get(known_as) if job.spec.privileged else None
-    # Earlier releases cached the exceptions of Executor calls, as JSON strings that begin with "e" or "b". Skip those.
+    # Legacy: earlier releases cached the exceptions of Executor calls, as JSON strings that begin with "e" or "b". Skip
+    # those.
     return entry is not None and not (job.spec.caller and entry.values.get("value", b"").startswith((b'"e', b'"b')))
 
 

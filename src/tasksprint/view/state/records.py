@@ -623,7 +623,7 @@ class JobState(Struct, array_like=True):
     recovery_ms: int = 0  # The cluster time until which the job waits for a client to recover from a temporary fault.
     # The number of a helper job that prepares clients for this job (see view/jobs/companions.py), or 0.
     companion: int = 0
-    # The tasks whose recorded digest was computed with the hash of release 0.1.
+    # Legacy: the tasks whose recorded digest was computed with the hash of release 0.1.
     old_digests: TaskSet = msgspec.field(default_factory=TaskSet)
     actors: dict[int, Actor] = {}
     has_actors: bool = False  # Whether the job has ever had an actor.

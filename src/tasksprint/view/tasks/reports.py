@@ -204,7 +204,7 @@ def done(state: ClusterState, job: JobState, task: Task, client: Client, report:
     if not state.rules.marks_results:
         report = legacy.done_of_version_5(report)
     if report.raised and not state.rules.counts_raised_calls:
-        report = replace(report, raised="")  # Release 0.3 ignores the field, and all replicas must agree.
+        report = replace(report, raised="")  # Legacy: release 0.3 ignores the field, and all replicas must agree.
     if not report.unfit:
         succeeded(state, job, client)
     elif tasks.fail_over(state, job, task, attempt, client, "unfit", report.unfit):

@@ -103,7 +103,7 @@ def spec_of(state: ClusterState, action: StartTask) -> TaskSpec:
     """Return the interned TaskSpec for the action."""
     spec = TaskSpec.of(action)
     if spec.limit and not state.rules.has_limits:
-        spec = replace(spec, limit=None)  # Release 0.2 ignores the field, and all replicas must agree.
+        spec = replace(spec, limit=None)  # Legacy: release 0.2 ignores the field, and all replicas must agree.
     if len(state.specs) >= SPECS_KEPT:
         state.specs.clear()
     return state.specs.setdefault(spec, spec)

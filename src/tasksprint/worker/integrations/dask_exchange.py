@@ -77,7 +77,7 @@ def merge_rows(*frames: Any) -> Any:
     return _concat(list(frames))
 
 
-# --- Stored calls of earlier releases refer to these functions ---
+# --- Legacy: stored calls of earlier releases refer to these functions ---
 
 
 def select_items(groups: Groups, first: int, last: int) -> Groups:

@@ -13,9 +13,9 @@ from tasksprint.view import deferred_work
 from tasksprint.view import operations as today
 from tasksprint.view.clients import clients, liveness
 from tasksprint.view.jobs import decisions, events, jobs
+from tasksprint.view.legacy_0_1 import placement
 from tasksprint.view.operations import Done, Failed, Lost, Returned, Unreachable
 from tasksprint.view.placement.task_queues import place_again
-from tasksprint.view.release_0_1 import placement
 from tasksprint.view.results import result_locations
 from tasksprint.view.state.cluster_state import ClusterState, Corrupt
 from tasksprint.view.state.records import DONE, Client, JobState, Task
