@@ -11,8 +11,7 @@ on completion unless `request_notification` is called.
 
 Slow operations each run in their own thread (`_ThreadJob`): creating a segment, storing a received snapshot and
 finishing a rotation. Appends queue behind them as they do behind a block. The event loop therefore never waits for the
-disk, except in `close`. Only a journal on a RAM disk is written on the loop itself (`ram_disk`), because the leader's
-heartbeats go through that loop and a real disk can stall for seconds.
+disk, except in `close`, because the leader's heartbeats go through that loop and a disk can stall for seconds.
 
 Invariants:
 - At most one block or thread job is in flight (`_in_flight`), and only its thread touches the segment files.

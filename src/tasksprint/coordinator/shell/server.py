@@ -46,7 +46,6 @@ from tasksprint.programs.processes import Processes, SystemProcesses
 from tasksprint.programs.scheduler_process import SchedulerProcess
 from tasksprint.storage import Disk, ForeignData, Journal, check_place
 from tasksprint.storage.errors import is_out_of_space
-from tasksprint.storage.ram_disk import RamDisk, is_on_ram_disk
 from tasksprint.transport import EffectLoop, Handlers, Identity, Link, Server, parse_address
 from tasksprint.view.rules import RULES, Rulebook, UnknownRules
 from tasksprint.wire import messages as wire
@@ -94,8 +93,6 @@ def open_journal(config: Config, disk: Disk | None) -> Journal:
     check_place(config.folder, disk)
     owner = config.id if config.owner < 0 else config.owner
     has_peers = len(config.members.table) > 1
-    if disk is None and is_on_ram_disk(config.folder.parent):
-        disk = RamDisk()
     return Journal.open(config.folder, cluster=config.cluster, replica=owner, disk=disk, has_peers=has_peers)
 
 
