@@ -16,7 +16,7 @@ sys.path.insert(0, str(ROOT))
 from tests.dashboard.browser import Browser  # noqa: E402
 
 from tasksprint.cli.jobs.job_arguments import parse_job  # noqa: E402
-from tasksprint.cli.jobs.run_dashboard import show  # noqa: E402
+from tasksprint.cli.jobs.run import show  # noqa: E402
 from tasksprint.local.cluster import LocalCluster  # noqa: E402
 from tasksprint.submitter.connection import ClusterConnection  # noqa: E402
 from tasksprint.submitter.job_follower import new_job_id, submit  # noqa: E402

@@ -20,7 +20,7 @@ from tasksprint.api.job import Job, as_json_value
 from tasksprint.api.jobs import definition, lookup
 from tasksprint.api.jobs.definition import JobDefinition
 from tasksprint.api.jobs.input_report import unnamed_folders
-from tasksprint.api.jobs.output_state import add_output_states
+from tasksprint.api.jobs.lookup import add_output_states
 from tasksprint.api.jobs.submission import submitted
 from tasksprint.api.notebook import dashboard_command, notebook_card
 from tasksprint.api.on_dask import ClusterOnDask

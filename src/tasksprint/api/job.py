@@ -17,9 +17,8 @@ from tasksprint.api.jobs import control, results
 from tasksprint.api.jobs.definition import app_of, encode_arguments
 from tasksprint.api.jobs.input_report import with_input_warnings
 from tasksprint.api.jobs.logs import read_logs
-from tasksprint.api.jobs.lookup import job_status, list_jobs
+from tasksprint.api.jobs.lookup import add_output_states, job_status, list_jobs
 from tasksprint.api.jobs.outages import through_outages
-from tasksprint.api.jobs.output_state import add_output_states
 from tasksprint.api.jobs.why import explain
 from tasksprint.api.records import JobSummary, LogOutput
 from tasksprint.basics.user_warnings import warn_user

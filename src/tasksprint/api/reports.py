@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from tasksprint.api.jobs.lookup import is_internal, job_status
-from tasksprint.api.jobs.output_state import add_output_states, output_state
+from tasksprint.api.jobs.lookup import add_output_states, is_internal, job_status, output_state
 from tasksprint.api.jobs.why import complete, explain, query_explanation
 from tasksprint.api.status import (
     LIVE,

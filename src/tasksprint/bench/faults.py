@@ -363,11 +363,8 @@ def measure(
         outside: The name of the machine's real network namespace if this process runs in a private one, or else "".
         progress: Receives a line after each trial.
     """
-    work_dir = Path(tempfile.mkdtemp(prefix=".tasksprint-bench-", dir=folder))
-    try:
-        return uvloop.run(_measure(work_dir, trials, faults, outside, progress))
-    finally:
-        shutil.rmtree(work_dir, ignore_errors=True)
+    with tempfile.TemporaryDirectory(prefix=".tasksprint-bench-", dir=folder, ignore_cleanup_errors=True) as name:
+        return uvloop.run(_measure(Path(name), trials, faults, outside, progress))
 
 
 async def _measure(work_dir: Path, trials: int, faults: list[str], outside: str, progress: Write) -> dict[str, Any]:

@@ -14,11 +14,11 @@ from __future__ import annotations
 import asyncio
 import multiprocessing
 import os
-import shutil
 import socket
 import statistics
 import tempfile
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from multiprocessing.connection import Connection
@@ -263,42 +263,31 @@ def serving(target: Callable[..., None], *arguments: object) -> Iterator[Any]:
 def measure(folder: Path, rounds: int, largest: int) -> dict[str, Any]:
     """Run the benchmark for all transfers of at most `largest` bytes in total. Raises BenchmarkError."""
     retain_freed_memory()
-    work_dir = Path(tempfile.mkdtemp(prefix=".tasksprint-bench-", dir=folder))
     shapes = [
         (size, count)
         for size, count in [*((size, 1) for size in SINGLE_FILE_SIZES), *BATCHES]
         if size * count <= largest
     ]
-    samples: dict[tuple[int, int], dict[str, list[float]]] = {shape: {} for shape in shapes}
-    try:
+    samples = {shape: defaultdict[str, list[float]](list) for shape in shapes}
+    with ExitStack() as stack:
+        work_dir = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=".tasksprint-bench-", dir=folder)))
         for size, _ in shapes:
             source_file(work_dir, size)
-        _measure(work_dir, rounds, samples)
-        rows = [
-            {
-                "size": size,
-                "count": count,
-                "seconds": {method: statistics.median(times) for method, times in methods.items()},
-            }
-            for (size, count), methods in samples.items()
-        ]
-        return {"folder": str(folder), "rounds": rounds, "rows": rows}
-    finally:
-        shutil.rmtree(work_dir, ignore_errors=True)
-
-
-def _measure(work_dir: Path, rounds: int, samples: dict[tuple[int, int], dict[str, list[float]]]) -> None:
-    with ExitStack() as processes:
-        encrypted, bare = (processes.enter_context(serving(serve, work_dir, is_plain)) for is_plain in (False, True))
-        ports = {method: processes.enter_context(serving(serve_bare, work_dir, method)) for method in SENDERS}
+        encrypted, bare = (stack.enter_context(serving(serve, work_dir, is_plain)) for is_plain in (False, True))
+        ports = {method: stack.enter_context(serving(serve_bare, work_dir, method)) for method in SENDERS}
         for _ in range(rounds):
             for (size, count), methods in samples.items():
                 for method in TASKSPRINT_METHODS:
                     with using_method(method):
                         address = bare if method == PLAIN else encrypted
-                        methods.setdefault(method, []).append(uvloop.run(time_fetch(address, size, count, work_dir)))
+                        methods[method].append(uvloop.run(time_fetch(address, size, count, work_dir)))
                 for method, port in ports.items():
-                    methods.setdefault(method, []).append(time_copy(port, method, size, count, work_dir))
+                    methods[method].append(time_copy(port, method, size, count, work_dir))
+    rows = [
+        {"size": size, "count": count, "seconds": {name: statistics.median(times) for name, times in methods.items()}}
+        for (size, count), methods in samples.items()
+    ]
+    return {"folder": str(folder), "rounds": rounds, "rows": rows}
 
 
 @contextmanager

@@ -22,7 +22,6 @@ import json
 import multiprocessing
 import os
 import re
-import shutil
 import statistics
 import struct
 import tempfile
@@ -316,11 +315,8 @@ def measure(kernel: str, everything: bool, seconds: float, rounds: int, peer: st
     if kernel:
         os.environ[nonce.VARIABLE] = kernel
     shown = [name for name in names if name != nonce.PLAIN] if everything or not kernel else [chosen]
-    work_dir = Path(tempfile.mkdtemp(prefix=".tasksprint-bench-", dir=Path.cwd()))
-    try:
-        return uvloop.run(_measure(work_dir, chosen, shown, seconds, rounds, peer, only_bare))
-    finally:
-        shutil.rmtree(work_dir, ignore_errors=True)
+    with tempfile.TemporaryDirectory(prefix=".tasksprint-bench-", dir=Path.cwd(), ignore_cleanup_errors=True) as name:
+        return uvloop.run(_measure(Path(name), chosen, shown, seconds, rounds, peer, only_bare))
 
 
 async def _measure(

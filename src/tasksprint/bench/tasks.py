@@ -150,18 +150,14 @@ class ProbeRunner:
 
     def cpu_seconds(self) -> dict[str, float]:
         """Return the CPU time of each coordinator and client since it started, excluding its schedulers and nodes."""
-        children = {name: member.child for name, member in self.cluster.members.items()}
-        times = {name: psutil.Process(child.pid).cpu_times() for name, child in children.items() if child is not None}
-        return {name: each.user + each.system for name, each in times.items()}
+        return {name: sum(process.cpu_times()[:2]) for name, process in self._daemons().items()}
 
     def wake_ups(self) -> dict[str, float]:
         """Return the number of voluntary context switches of each daemon's main thread since it started."""
-        children = {name: member.child for name, member in self.cluster.members.items()}
-        return {
-            name: psutil.Process(child.pid).num_ctx_switches().voluntary
-            for name, child in children.items()
-            if child is not None
-        }
+        return {name: process.num_ctx_switches().voluntary for name, process in self._daemons().items()}
+
+    def _daemons(self) -> dict[str, psutil.Process]:
+        return {name: psutil.Process(each.child.pid) for name, each in self.cluster.members.items() if each.child}
 
     async def close(self) -> None:
         self.fetcher.close()

@@ -19,11 +19,9 @@ from tasksprint.cli.apps.input_options import (
 )
 from tasksprint.cli.cluster_options import ClusterOptions, on_cluster
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.jobs.job_arguments import parse_assignments
+from tasksprint.cli.jobs.job_arguments import parse_assignments, use_store_variables
 from tasksprint.cli.jobs.job_result import OutputArgument
-from tasksprint.cli.jobs.run import cluster_options, run_and_show, trace_option
-from tasksprint.cli.jobs.run_dashboard import dashboard_option
-from tasksprint.cli.jobs.store_variables import use_store_variables
+from tasksprint.cli.jobs.run import cluster_options, dashboard_option, run_and_show, trace_option
 from tasksprint.cli.jobs.submit import shared_options, submit_and_show
 from tasksprint.cli.shared_options import PathArgument, stacked, variable
 

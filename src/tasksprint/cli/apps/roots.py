@@ -19,8 +19,7 @@ from tasksprint.api.jobs.logs import SchedulerLogTail
 from tasksprint.api.jobs.results import result_of
 from tasksprint.basics.atomic_files import rewriting
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.jobs.run import cluster_options, run_job, trace_option
-from tasksprint.cli.jobs.run_dashboard import dashboard_option
+from tasksprint.cli.jobs.run import cluster_options, dashboard_option, run_job, trace_option
 from tasksprint.cli.progress_display import ProgressDisplay
 from tasksprint.cli.shared_options import PathArgument, stacked
 from tasksprint.submitter.connection import ClusterConnection

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+import os
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ from tasksprint.api.jobs.file_arguments import with_absolute_paths
 from tasksprint.api.jobs.results import default_output_folder
 from tasksprint.apps import APPS
 from tasksprint.cli.shared_options import variable
+from tasksprint.data.inputs.stores import VARIABLE_PREFIXES
 
 
 def parse_job(
@@ -83,3 +85,16 @@ def parse_json(text: str | None) -> Any:
         return None if text is None else json.loads(text)
     except (ValueError, RecursionError) as error:
         raise click.UsageError(f"--args is not valid JSON: {error}") from None
+
+
+# --- Variables for object stores ---
+
+
+def use_store_variables(variables: Iterable[str], *, is_local: bool) -> None:
+    """Set the variables of `--env` that concern a store in this process.
+
+    On a cluster, the nodes may need other values than this machine, so a variable that is already set is kept.
+    """
+    for name, _, value in (variable(each).partition("=") for each in variables):
+        if name.startswith(VARIABLE_PREFIXES) and (is_local or name not in os.environ):
+            os.environ[name] = value

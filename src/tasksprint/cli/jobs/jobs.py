@@ -10,8 +10,7 @@ import click
 
 from tasksprint.api.admin.retention import retention, set_retention
 from tasksprint.api.jobs.control import remove_job
-from tasksprint.api.jobs.lookup import list_jobs
-from tasksprint.api.jobs.output_state import add_output_states
+from tasksprint.api.jobs.lookup import add_output_states, list_jobs
 from tasksprint.api.status import Row
 from tasksprint.basics.units import DAY_S, counted, size
 from tasksprint.cli.cluster_options import ClusterOptions, job_id_of, on_cluster

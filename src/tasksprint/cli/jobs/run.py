@@ -17,10 +17,8 @@ from tasksprint.api.jobs.definition import JobDefinition
 from tasksprint.api.jobs.input_report import input_totals, uses_store
 from tasksprint.api.jobs.local_run import run_locally
 from tasksprint.cli.commands import Failure
-from tasksprint.cli.jobs.job_arguments import parse_job
+from tasksprint.cli.jobs.job_arguments import parse_job, use_store_variables
 from tasksprint.cli.jobs.job_result import OutputArgument, note_interruption, output_folder, show_result, with_output
-from tasksprint.cli.jobs.run_dashboard import dashboard_option, show
-from tasksprint.cli.jobs.store_variables import use_store_variables
 from tasksprint.cli.process_exit import cancel_on_signal
 from tasksprint.cli.progress_display import ProgressDisplay, display
 from tasksprint.cli.setup.completion import files, jobs
@@ -100,6 +98,28 @@ def cluster_options(command: Callable[..., None]) -> Callable[..., None]:
     )(wrapper)
 
 
+dashboard_option = click.option(
+    "--dashboard", is_flag=True, help="Serve a web dashboard for the cluster, and print its address."
+)
+
+
+def show_dashboard(cluster: LocalCluster, note: Callable[[str], None]) -> None:
+    """Start the dashboard in a separate process. It ends with the cluster, and its failure does not affect the job."""
+    where = ["--coordinators", ",".join(cluster.coordinators), "--cluster", cluster.identity.cluster]
+
+    def on_stderr(data: bytes) -> None:
+        for line in data.decode("utf-8", "replace").splitlines():
+            note(f"dashboard: {line.removeprefix('tasksprint: ')}")
+
+    cluster.processes.start(
+        ["@python", "-m", "tasksprint", "dashboard", *where, "--secret-file", str(cluster.folder / "secret")],
+        folder=cluster.folder,
+        on_output=None,
+        on_stderr=on_stderr,
+        on_exit=lambda code: None,
+    )
+
+
 @click.command()
 @job_options
 @trace_option
@@ -160,7 +180,7 @@ async def run_job(
     try:
         async with start_local(cluster) as connection:
             if dashboard:
-                show(cluster, progress.note)
+                show_dashboard(cluster, progress.note)
             bound_monitor = functools.partial(monitor, connection, progress) if monitor else None
             outcome = await run_locally(cluster, connection, job, progress, bound_monitor)
             progress.close()

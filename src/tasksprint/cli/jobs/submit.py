@@ -20,10 +20,9 @@ from tasksprint.api.jobs.results import download
 from tasksprint.api.jobs.submission import submitted
 from tasksprint.apps import App
 from tasksprint.cli.cluster_options import ClusterOptions, job_id_of, on_cluster
-from tasksprint.cli.jobs.job_arguments import parse_job
+from tasksprint.cli.jobs.job_arguments import parse_job, use_store_variables
 from tasksprint.cli.jobs.job_result import output_folder, show_result, with_output
 from tasksprint.cli.jobs.run import job_options
-from tasksprint.cli.jobs.store_variables import use_store_variables
 from tasksprint.cli.progress_display import display
 from tasksprint.cli.shared_options import stacked
 from tasksprint.submitter.connection import ClusterConnection
