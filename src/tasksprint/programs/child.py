@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from tasksprint.limits import CHILD_BUFFER_BYTES, MIB, STDERR_TAIL_BYTES
-from tasksprint.programs import gpus, slurm_allocation, spare_node
+from tasksprint.programs import forks, gpus, slurm_allocation, spare_node
 from tasksprint.programs.cgroup import with_children
 from tasksprint.programs.cgroup_tree import read_text
 from tasksprint.programs.deadlines import Deadlines
@@ -222,7 +222,7 @@ class ChildProcess:
                 raise StartError(f"cannot start {argv[0]!r}: no such program")
             argv = self._sandbox.around(argv, folder, variables)
         try:
-            with no_core_dumps():
+            with no_core_dumps(), forks.postponed:
                 return subprocess.Popen(
                     argv,
                     cwd=where,

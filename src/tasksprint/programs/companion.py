@@ -12,6 +12,8 @@ import subprocess
 import threading
 from collections.abc import Callable, Iterable, Sequence
 
+from tasksprint.programs import forks
+
 CLOSE_S = 2
 
 
@@ -52,15 +54,16 @@ class Companion:
     def _start(self) -> None:
         reader, self._pipe = os.pipe()
         try:
-            self.process = subprocess.Popen(
-                self._command,
-                stdin=reader,
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-                start_new_session=True,
-                cwd="/",
-                env={"PATH": "/usr/bin:/bin"},
-            )
+            with forks.postponed:
+                self.process = subprocess.Popen(
+                    self._command,
+                    stdin=reader,
+                    stdout=subprocess.DEVNULL,
+                    stderr=subprocess.DEVNULL,
+                    start_new_session=True,
+                    cwd="/",
+                    env={"PATH": "/usr/bin:/bin"},
+                )
         except OSError:
             os.close(self._pipe)
             self._pipe = -1

@@ -10,6 +10,8 @@ import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from tasksprint.programs import forks
+
 
 def start_detached(command: Sequence[str], log: Path) -> int:
     """Start a program in a new session, with its output appended to `log`. Return its process id."""
@@ -40,10 +42,11 @@ class OwnedService:
 
     def __init__(self, module: str) -> None:
         path = os.pathsep.join(filter(None, (import_root(), os.environ.get("PYTHONPATH"))))
-        self._process = subprocess.Popen(
-            [sys.executable, "-P", "-m", module], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-            env={**os.environ, **({"PYTHONPATH": path} if path else {})}, start_new_session=True,
-        )  # fmt: skip
+        with forks.postponed:
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", "-m", module], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                env={**os.environ, **({"PYTHONPATH": path} if path else {})}, start_new_session=True,
+            )  # fmt: skip
 
     def send(self, line: bytes) -> None:
         """Send a line, unless the service has exited."""
