@@ -52,6 +52,13 @@ def test_initargs_may_hold_the_objects_of_multiprocessing():
         readers["fork"].recv()
 
 
+def test_libraries_can_count_the_workers_of_a_pool_and_use_its_context():
+    with Pool(2) as pool, pool._ctx.Manager() as manager:
+        workers, queue = {each.pid for each in pool._pool}, manager.Queue()
+        pool.apply(queue.put, [7])
+        assert (queue.get(), len(workers), {each.pid for each in pool._pool}) == (7, 2, workers)
+
+
 def hang(marker):
     if marker:
         open(marker, "w").close()

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import itertools
 import math
+import multiprocessing
 import operator
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
-from types import MappingProxyType
+from types import MappingProxyType, SimpleNamespace
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
 
 from tasksprint.api.connect import OpenCluster
@@ -349,6 +350,19 @@ class Pool:
     def _processes(self) -> int:
         """The number of workers. Libraries read the standard pool's attribute of this name."""
         return self._dispatcher.executor.slots
+
+    @property
+    def _pool(self) -> list[SimpleNamespace]:
+        """A stand-in for each worker. Programs count the standard pool's list, or watch it for a new `pid`.
+
+        A lost worker's calls run again, so there is nothing to notice. The `pid` is text, so that it names no process.
+        """
+        return [SimpleNamespace(pid=f"worker {number}") for number in range(self._processes)]
+
+    @property
+    def _ctx(self) -> Any:
+        """The context with which a library creates a `Manager` for the standard pool."""
+        return multiprocessing.get_context()
 
     def _check_running(self) -> None:
         if self._state != "RUN":
