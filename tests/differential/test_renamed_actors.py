@@ -7,10 +7,10 @@ import pytest
 
 from tasksprint import Executor
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.warns]
 
 MODULE = """
-import os, tasksprint
+import decimal, os, tasksprint
 {shared} = {{}}
 class Model:
     def __init__(self):
@@ -28,6 +28,8 @@ BODIES = {
     "refilled": "if key not in self.{table}: self.{table}[key] = 2 * key\n        return self.{table}[key]",
     "dropped": "self.{table}[self.count] = key\n        return len(self.{table})",
     "global": "{shared}[self.count] = key\n        return len({shared})",
+    "copied": "{shared}[self.count] = decimal.Decimal(key)\n        return len({shared})",
+    "uncopied": "return next({shared}.setdefault(0, (each for each in range(1, 9))))",
 }
 NAMES = [("totals", "rows", "step"), ("CACHE", "_cache", "register"), ("memo", "lazy_hash", "now")]
 
@@ -46,5 +48,7 @@ def test_names_change_nothing(kind, tmp_path, monkeypatch, caplog):
             results = [getattr(actor, method)(key).result() for key in (1, 2)]
             os.kill(actor.pid().result(), signal.SIGKILL)
             results.append(getattr(actor, method)(3).result())
-        outcomes.append((results, len(caplog.records)))
-    assert outcomes == [([2, 4, 6], 0) if kind == "refilled" else ([1, 2, 3], int(kind == "dropped"))] * len(NAMES)
+        # The last call is restarted if it reaches the worker before its death is noticed, whatever the names are.
+        outcomes.append((results, sum("ended by SIGKILL" not in text for text in caplog.messages)))
+    expected = [2, 4, 6] if kind == "refilled" else [1, 2, 3], int(kind in ("dropped", "uncopied"))
+    assert outcomes == [expected] * len(NAMES)

@@ -8,7 +8,9 @@ import contextvars
 import inspect
 import itertools
 import os
+import re
 import threading
+import types
 
 import tasksprint
 
@@ -16,7 +18,7 @@ HISTORY, SETTINGS, MODEL, TABLE = [], {"rates": [1]}, None, {"rows": []}
 NOTHING, TICKETS = object(), itertools.repeat(1, 100)
 LOCAL, DEPTH = threading.local(), contextvars.ContextVar("depth")
 NEXT_NUMBER = (lambda numbers: lambda: next(numbers))(iter(range(9)))
-GENERATOR_CACHE, GENERATORS = {}, {}
+GENERATOR_CACHE, PATTERNS, TALLY = {}, {}, types.SimpleNamespace(count=0)
 
 
 class Kind:
@@ -38,23 +40,25 @@ class ModuleGlobal(Kind):
 
 
 class GlobalCache(Kind):
-    """Keeps something that cannot be pickled in a global that release 0.4 did not count as state."""
+    """Keeps a library's objects in a global, and changes the attributes of another."""
 
-    count = 0
+    def __init__(self):
+        PATTERNS.clear()
+        TALLY.count = 0
 
     def change(self):
-        self.count += 1
-        return self.count, next(GENERATOR_CACHE.setdefault("ones", (1 for _ in range(99))))
+        TALLY.count += 1
+        return PATTERNS.setdefault(TALLY.count, re.compile("a" * TALLY.count)).pattern, len(PATTERNS)
 
 
 class GlobalGenerator(Kind):
-    cause, requested = "real_kinds.GENERATORS", "warns"
+    cause, requested = "real_kinds.GENERATOR_CACHE", "warns"
 
     def __init__(self):
-        GENERATORS.clear()
+        GENERATOR_CACHE.clear()
 
     def change(self):
-        return next(GENERATORS.setdefault("numbers", (each for each in range(99))))
+        return next(GENERATOR_CACHE.setdefault("numbers", (each for each in range(99))))
 
 
 class HeldChangedGlobal(Kind):

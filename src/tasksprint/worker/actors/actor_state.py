@@ -197,10 +197,11 @@ class _StatePickler(ResultPickler):
 
     def _note_indexes(self, value: Any) -> None:
         with suppress(AttributeError):
+            kind: type = type(value)
             for name, each in object.__getattribute__(value, "__dict__").items():
                 first = next(iter(each), None) if type(each) in _KEYED else None
-                if type(first) is int and first > _ADDRESS_MIN and not transient.is_cache(type(value), name):
-                    self._indexes.append((f"{type(value).__qualname__}.{name}", each))
+                if type(first) is int and first > _ADDRESS_MIN and not transient.is_cache(kind, name):
+                    self._indexes.append((f"{kind.__qualname__}.{name}", each))
 
     def _shares_its_dict(self, value: Any) -> bool:
         """Return whether something else may refer to the object's `__dict__`, as after `self.__dict__ = self`."""

@@ -1,43 +1,43 @@
-"""Pickles an actor's object together with the globals that it has changed, where those are plain data.
+"""Pickles an actor's object together with the globals that it has changed, where a copy can stand for them.
 
 The pickle uses only functions of the standard library, so that a node of an earlier release can load it.
 """
 
 from __future__ import annotations
 
-import sys
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Callable, Mapping
 from operator import getitem, methodcaller
 from typing import Any
 
 from tasksprint.worker.actors import actor_state
 from tasksprint.worker.actors.outside_state import OutsideState, Place
-from tasksprint.worker.pickling import transient
+from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.by_value import Call
 from tasksprint.worker.pickling.layout import MISSING
 
 _MAPPINGS = (dict, OrderedDict, defaultdict, Counter)
 
 
-def repeating(place: Place, outside: OutsideState) -> list[Call]:
+def repeating(place: Place, outside: OutsideState, is_faithful: Callable[[Place, Any], bool]) -> list[Call]:
     """Return the calls that repeat the change of a global in a new process, or [] if there are none."""
-    value = place.get()
+    value, target = place.get(), Call(getattr, *place)
     if value is MISSING:
         return [Call(delattr, *place)]
     if value is not outside.original(place):
-        return [Call(setattr, *place, value)] if _is_plain(value) else []
+        return [Call(setattr, *place, value)] if is_faithful(place, value) else []
+    if _has_only_attributes(type(value)):
+        value, target = vars(value), Call(vars, target)
     if type(value) not in (*_MAPPINGS, list, deque, set):
         return []
     items = dict(value) if type(value) in _MAPPINGS else list(value)
     methods = methodcaller("clear"), methodcaller("extend" if type(value) in (list, deque) else "update", items)
-    return [Call(method, Call(getattr, *place)) for method in methods] if _is_plain(items) else []
+    return [Call(method, target) for method in methods] if is_faithful(place, items) else []
 
 
-def may_start_empty(place: Place) -> bool:
-    """Return whether a global that cannot be saved is left out, as release 0.4 has promised for these names."""
-    return transient.is_named_like_cache(place.name)
+def _has_only_attributes(kind: type) -> bool:
+    has_more = issubclass(kind, dict | list) or any(vars(each).get("__slots__") for each in kind.__mro__)
+    return bool(kind.__dictoffset__) and layout.is_open(kind) and not (has_more or layout.has_own_pickling(kind))
 
 
 def dumps(
@@ -52,9 +52,3 @@ def dumps(
         if route in refilled or not any(route[: len(start)] == start for start in starts)
     }
     return actor_state.dumps(Call(getitem, [*changes.values(), value], -1), references, limit_bytes)
-
-
-def _is_plain(value: Any) -> bool:
-    with suppress(Exception):
-        return actor_state.dumps(value, {}, sys.maxsize).is_plain
-    return False

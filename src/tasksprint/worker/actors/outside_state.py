@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker.actors.changed_settings import ChangedSettings
 from tasksprint.worker.actors.fingerprints import ExactTraversal
-from tasksprint.worker.pickling import blobs, transient
+from tasksprint.worker.pickling import blobs, effects, transient
 from tasksprint.worker.pickling.layout import MISSING, has_identity
 from tasksprint.worker.pickling.module_locations import is_user_spec, may_be_user_module
 
@@ -139,6 +139,13 @@ class OutsideState:
 
     def original(self, place: Place) -> Any:
         return self._known.get(place, _NOTHING).value
+
+    def is_set_on_first_use(self, place: Place) -> bool:
+        """Return whether a function other than a constructor tests a global and assigns it."""
+        functions = (each.value for each in self._known.values() if type(each.value) is FunctionType)
+        codes = (it.__code__ for it in functions if it.__globals__ is vars(place.owner) and it.__name__ != "__init__")
+        actions = ({it.action for it in effects.of(code) if it.path == (place.name,)} for code in codes)
+        return any({effects.TESTS, effects.ASSIGNS} <= each for each in actions)
 
     def mutable_globals(self) -> dict[int, Route]:
         """Return the routes to the objects in the globals that can change, by the `id` of the object."""

@@ -68,6 +68,7 @@ class Saver:
         self._schedule, self._verdict = CheckSchedule(), _Verdict()
         self._can_fork = True
         self._dropped: set[str] = set()  # The attributes that have differed in a copy that passed its check.
+        self._of_globals: dict[Place, Saver] = {}  # Each checks the copies of one changed global.
         self.constructors_threads: list[threading.Thread] = []
 
     def save(self, value: Any, *, limit_bytes: int, is_requested: bool, running: str) -> Saved:
@@ -86,8 +87,8 @@ class Saver:
         places = [place for place in changed if str(place) not in verdict.assigned]
         threads = outside.threads()[verdict.thread_count :]
         loss = verdict.loss or state.loss or (running and f"it has started {running}")
-        changes = {place: changed_globals.repeating(place, outside) for place in places}
-        places = [place for place in places if not changes[place] and not changed_globals.may_start_empty(place)]
+        changes = {place: changed_globals.repeating(place, outside, self._is_faithful) for place in places}
+        places = [place for place in places if not changes[place]]
         gaps, missing = _gaps(places, threads, loss), self._missing_setup(value, places, threads)
         if missing or (gaps and not is_requested):
             raise NotSaveable(missing or f"{gaps[0]} ({REQUEST_ADVICE})")
@@ -105,10 +106,20 @@ class Saver:
         whole = by_value.Call(load, state.pickled + digests, parts, outside.imported, of_torch, settings, *seeded)
         return Saved(*blobs.dumps_simple(whole), doubt)
 
+    def _is_faithful(self, place: Place, value: Any) -> bool:
+        """Return whether a loaded copy of the new contents of a global is known to equal them."""
+        with suppress(Exception):
+            if (state := actor_state.dumps(value, {}, sys.maxsize)).is_plain:
+                return True
+            verdict = self._of_globals.setdefault(place, Saver(self._outside))._check(value, state, {})
+            return not (state.loss or verdict.refusal or verdict.loss or verdict.doubt or verdict.thread_count)
+        return False
+
     def _missing_setup(self, value: Any, places: list[Place], threads: list[threading.Thread]) -> str:
         """Name an assigned global of the script or a thread of the constructor, unless the class pickles itself."""
         main, original = sys.modules["__main__"], self._outside.original
         assigned = [place for place in places if place.owner is main and place.get() is not original(place)]
+        assigned = [place for place in assigned if not self._outside.is_set_on_first_use(place)]
         gaps = _gaps(assigned, [each for each in threads if each in self.constructors_threads], "")
         return gaps[0] if gaps and has_default_pickling(type(value)) else ""
 

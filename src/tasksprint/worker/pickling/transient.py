@@ -111,17 +111,13 @@ def _is_cached_property(kind: type) -> bool:
     return bool(stores) and not hasattr(kind, "__set__")
 
 
+@lru_cache(4096)
 def is_cache(kind: type, name: object) -> bool:
     """Return whether an attribute of this class's instances is filled again when it is missing.
 
     A library says so by the name, if its own class uses that. For the user's code, the evidence is a method that tests
     for a missing value, stores it and returns it, while the other methods at most empty the attribute.
     """
-    return _is_refilled(kind, name)
-
-
-@lru_cache(4096)
-def _is_refilled(kind: type, name: object) -> bool:
     methods = [
         function
         for base in kind.__mro__
@@ -131,14 +127,11 @@ def _is_refilled(kind: type, name: object) -> bool:
         if name in function.__code__.co_names
     ]
     if not methods:
-        return is_named_like_cache(name) and any(_has_name(base, name) for base in kind.__mro__ if _is_of_library(base))
+        libraries = filter(_is_of_library, kind.__mro__)
+        return isinstance(name, str) and bool(_is_cache(name)) and any(_has_name(base, name) for base in libraries)
     users = [each for each in methods if each.__name__ not in ("__init__", "__getstate__", "__setstate__")]
     uses = {_use_of(each, name) for each in users}
     return "fills" in uses and uses <= {"fills", "resets"}
-
-
-def is_named_like_cache(name: object) -> bool:
-    return isinstance(name, str) and _is_cache(name) is not None
 
 
 def _has_name(kind: type, name: object) -> bool:
