@@ -142,7 +142,6 @@ class JobSimulation:
         self._caused: Counter[tuple[int | str, ...]] = Counter()
         self._open: dict[int, StartTask] = {}  # The tasks that have neither ended nor been killed.
         self._outputs: dict[int, tuple[dict[str, Piece], Path]] = {}
-        self._failed: set[int] = set()
         self._timers: list[str] = []
         self._events: list[Event] = []
         self.simulated = SimulationResult()

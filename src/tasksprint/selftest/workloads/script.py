@@ -5,26 +5,21 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import Any
 
 from tasksprint.view.operations import AnyAction, Finish, StartTask
 
 
-class ScriptEvent(Protocol):
+@dataclass
+class ScriptEvent:
     """The fields of a job event that a script reads."""
 
-    @property
-    def seq(self) -> int: ...
-    @property
-    def kind(self) -> str: ...
-    @property
-    def task(self) -> int: ...
-    @property
-    def name(self) -> str: ...
-    @property
-    def values(self) -> dict[str, bytes]: ...
-    @property
-    def error(self) -> str: ...
+    seq: int
+    kind: str
+    task: int = 0
+    name: str = ""
+    values: dict[str, bytes] = field(default_factory=dict)
+    error: str = ""
 
 
 def text(value: Any) -> bytes:

@@ -14,8 +14,8 @@ from tasksprint.limits import CHECKPOINT_BYTES, SCHEDULER_PART_BYTES
 from tasksprint.selftest.workloads.edge_case_scripts import LIAR
 from tasksprint.selftest.workloads.extreme_output import ILLEGAL_ANSWERS, ILLEGAL_OUTCOMES, WRONG_ANSWERS, padded
 from tasksprint.selftest.workloads.scheduler_program import ProtocolEvent, serve_scheduler
-from tasksprint.selftest.workloads.script import ScriptBase
-from tasksprint.selftest.workloads.scripts import ALL_SCRIPTS, PlainEvent, run_node
+from tasksprint.selftest.workloads.script import ScriptBase, ScriptEvent
+from tasksprint.selftest.workloads.scripts import ALL_SCRIPTS, run_node
 from tasksprint.sim.faults.program_faults import FOR_EVER_US
 from tasksprint.sim.runtime.job_programs import NodeFailure
 from tasksprint.sim.runtime.node_program import ClientLine, TaskOutcome, failed, serve_node
@@ -120,7 +120,7 @@ class ScriptedScheduler:
             raw = {"init": {"args": event.args}, "message": {"value": event.value}}
             values = raw.get(event.kind, event.values)
             texts = {key: bytes(value) for key, value in values.items()}
-            script_event = PlainEvent(event.seq, event.kind, event.task, event.name, texts, event.error)
+            script_event = ScriptEvent(event.seq, event.kind, event.task, event.name, texts, event.error)
             actions = self._script.on(script_event)
             # Send the invalid answer for the event that caused it, so that all instances of the scheduler fail at the
             # same event, however the events are batched.

@@ -11,13 +11,13 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 from tasksprint.basics.codec import seed64
 from tasksprint.selftest.workloads.edge_case_scripts import LATER_SCRIPTS, LIMITED, ODD_SCRIPTS, TASKS_MAX
 from tasksprint.selftest.workloads.extreme_output import extreme_pieces
-from tasksprint.selftest.workloads.script import ScriptBase
+from tasksprint.selftest.workloads.script import ScriptBase, ScriptEvent
 from tasksprint.selftest.workloads.script import text as text
 from tasksprint.sim.runtime.job_programs import NodeFailure
 from tasksprint.view.operations import AnyAction, Fail, Finish, KillTask, Release, SetTimer, StartTask
@@ -269,18 +269,6 @@ ALL_SCRIPTS: dict[str, type[ScriptBase]] = {**SCRIPTS, **LATER_SCRIPTS, LIMITED:
 
 
 @dataclass
-class PlainEvent:
-    """A job event as it is passed to a script."""
-
-    seq: int
-    kind: str
-    task: int = 0
-    name: str = ""
-    values: dict[str, bytes] = field(default_factory=dict)
-    error: str = ""
-
-
-@dataclass
 class JobAnswer:
     state: str  # Either "done" or "failed".
     values: bytes
@@ -305,10 +293,10 @@ class _Undisturbed:
         self.end: Finish | Fail | None = None
 
     def run(self, args: Any) -> JobAnswer:
-        self._deliver(PlainEvent(self._next(), "init", values={"args": text(args)}))
+        self._deliver(ScriptEvent(self._next(), "init", values={"args": text(args)}))
         while self.end is None:
             if self.timers:
-                self._deliver(PlainEvent(self._next(), "timer", name=self.timers.pop(0)))
+                self._deliver(ScriptEvent(self._next(), "timer", name=self.timers.pop(0)))
             else:
                 self._work(min(self.tasks))
         if isinstance(self.end, Fail):
@@ -322,7 +310,7 @@ class _Undisturbed:
         self.seq += 1
         return self.seq
 
-    def _deliver(self, event: PlainEvent) -> None:
+    def _deliver(self, event: ScriptEvent) -> None:
         ended = event.kind in ("task_done", "task_failed")
         cause: tuple[int | str, ...] = (event.task,) if ended else (event.kind, event.seq)
         place = 0
@@ -349,7 +337,7 @@ class _Undisturbed:
                 raise NodeFailure("a file is no value")
         except (NodeFailure, KeyError) as error:
             self.failed.add(number)
-            self._deliver(PlainEvent(self._next(), "task_failed", number, error=str(error)))
+            self._deliver(ScriptEvent(self._next(), "task_failed", number, error=str(error)))
         else:
             self.pieces[number] = pieces
-            self._deliver(PlainEvent(self._next(), "task_done", number, values=values))
+            self._deliver(ScriptEvent(self._next(), "task_done", number, values=values))
