@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from tasksprint.sdk import inheritance, seeding
 from tasksprint.worker import lifecycle
-from tasksprint.worker.caller_code import context, loggers, script
+from tasksprint.worker.caller_code import context, script
 from tasksprint.worker.caller_code.context import Blob, Context, Setup
 from tasksprint.worker.caller_code.imported_modules import ImportedModules
 from tasksprint.worker.caller_code.user_code import UserCode
@@ -284,8 +284,7 @@ class Worker:
         if setup.warning_filters is not None:
             context.apply_filters(setup.warning_filters)
             self._filters_warnings = True
-        make_handler = None if self.local is None else self.local.log_handler
-        loggers.configure(setup.loggers, setup.custom_loggers, setup.logging_disabled, make_handler)
+        context.apply_loggers(setup, None if self.local is None else self.local.log_handler)
 
     def _install(self, requirements: Sequence[str]) -> None:
         if requirements:

@@ -25,9 +25,8 @@ _logger = logging.getLogger("tasksprint")
 
 # Maps each name in an archive to the file's (path, size). The names of directories end in a slash.
 Entries = dict[str, tuple[str, int]]
-Store = Callable[
-    [bytes], tuple[bytes | int, ...]
-]  # It returns the chunks of some data, or the numbers of their uploads.
+# It returns the chunks of some data, or the numbers of their uploads.
+Store = Callable[[bytes], tuple[bytes | int, ...]]
 
 
 def of_package(name: str, paths: Sequence[str], limit_bytes: int = PACKAGE_BYTES) -> bytes:

@@ -58,11 +58,11 @@ class Preparation:
         files: Sequence[str | os.PathLike[str]],
         max_tasks_per_child: int | None,
     ) -> None:
-        self.calls_per_process = (
-            0 if max_tasks_per_child is None else whole_number("max_tasks_per_child", max_tasks_per_child)
-        )
-        if max_tasks_per_child is not None and max_tasks_per_child < 1:
-            raise ValueError("max_tasks_per_child must be >= 1")
+        self.calls_per_process = 0
+        if max_tasks_per_child is not None:
+            self.calls_per_process = whole_number("max_tasks_per_child", max_tasks_per_child)
+            if max_tasks_per_child < 1:
+                raise ValueError("max_tasks_per_child must be >= 1")
         if isinstance(requirements, str):
             raise TypeError(f"requirements must be a list of packages: requirements=[{requirements!r}]")
         self.environment = dict(environment or {})
@@ -112,10 +112,8 @@ class Contexts:
         """Return the context for a call that needs these modules."""
         with self.lock:
             if self._setup is None:
-                modules, self._setup = (
-                    modules.union(*(it.modules for it in self._of_initializer())),
-                    self._first_setup(),
-                )
+                self._setup = self._first_setup()
+                modules = modules.union(*(it.modules for it in self._of_initializer()))
             self._is_outdated |= self.imports.update(modules)
             if self._owner.is_local and (sys.path, _authkey()) != self._local:
                 self._local, self._is_outdated = (list(sys.path), _authkey()), True
@@ -141,12 +139,10 @@ class Contexts:
             calls.append(("multiprocessing", "set_start_method", (method, True), {}))
         if is_local and (measured := coverage_measurement.settings()):
             calls.append((coverage_measurement.__name__, "start", (measured,), {}))
-        changes = {
-            name: os.getenv(name) for name, _ in self._first_environment.items() ^ os.environ.items() if is_local
-        }
+        changed = self._first_environment.items() ^ os.environ.items() if is_local else ()
         return Setup(
             caller=secrets.token_hex(8),
-            environment={**changes, **preparation.environment},
+            environment={name: os.getenv(name) for name, _ in changed} | preparation.environment,
             requirements=preparation.requirements,
             initializer=self.initializer and (self.initializer[0].blob, self.initializer[1].blob),
             main={**attributes, "__spec__": getattr(main.get("__spec__"), "name", None)},
@@ -179,9 +175,8 @@ class Contexts:
         if len(data) <= INLINE_ARCHIVE_BYTES:
             return archives.embed(data)
         if (key := hashlib.sha256(data).digest()) not in self._uploads:
-            size, send = (
-                (LOGGED_PART_BYTES, self._owner.log) if len(data) <= LOGGED_BYTES else (len(data), self._owner.give)
-            )
+            is_logged = len(data) <= LOGGED_BYTES
+            size, send = (LOGGED_PART_BYTES, self._owner.log) if is_logged else (len(data), self._owner.give)
             self._uploads[key] = [send(plain(data[start : start + size])) for start in range(0, len(data), size)]
         return tuple(part.number for part in self._uploads[key])
 

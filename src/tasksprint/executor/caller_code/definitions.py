@@ -37,7 +37,7 @@ class Subject:
     is_partial: bool = False  # Whether the parts that cannot be pickled become placeholders.
     has_resource: bool = False  # Whether one of those can be closed, as a connection can.
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
-    references: Mapping[int, Any] | None = None
+    references: Mapping[int, Any] = field(default_factory=dict)
     parts: Parts = field(default_factory=dict)
     described: int = 0  # The number of parts that `describe` has been asked about.
     memo: Any = None  # The memo of the latest pickler.
@@ -55,7 +55,7 @@ class Subject:
     def linked(self, references: Mapping[int, Any], parts: Parts) -> Pickled:
         """Return the pickle that is sent. Remove from `parts` those that existed only while the value was pickled."""
         self.references, self.parts = references, parts
-        return self._pickled(_ReferringPickler if references else _LinkedPickler)
+        return self._pickled(_LinkedPickler)
 
     def shareable_parts(self) -> Parts:
         """Return the objects in the latest pickle whose identity matters."""
@@ -147,8 +147,7 @@ class _DefinitionPickler(pickles.Pickler):
         return script.define_function, (name, *arguments), *rest
 
     def _root_class(self, value: type, name: str) -> Any:
-        state = by_value.class_state(value)
-        attributes = {key: (self._digest(each), each) for key, each in state.items()}
+        attributes = {key: (self._digest(each), each) for key, each in by_value.class_state(value).items()}
         arguments = (name, self._subject.version, *by_value.skeleton_of(value))
         return script.define_class, arguments, attributes, None, None, script.update_class
 
@@ -163,6 +162,8 @@ class _LinkedPickler(_DefinitionPickler):
     """Writes the pickle that is sent, and then a second one with the parts that other globals may refer to."""
 
     def dump(self, value: Any) -> None:
+        if references := self._subject.references:  # This is slow, because the pickler then asks about each object.
+            self.persistent_id = lambda each: references.get(id(each))
         super().dump(value)
         parts = self._subject.parts
         memo = self.memo.copy() if has_inner(parts, value) else {id(value): None}
@@ -176,7 +177,7 @@ class _LinkedPickler(_DefinitionPickler):
             with suppress(ValueError):
                 return internals._make_empty_cell, (), [value.cell_contents], None, None, script.fill_cell
         root = root_of_view(value)
-        if root is not None and (id(root) in self._subject.parts or id(root) in (self._subject.references or ())):
+        if root is not None and (id(root) in self._subject.parts or id(root) in self._subject.references):
             return array_views.reduce_view(value, root)
         return super().reducer_override(value)
 
@@ -193,13 +194,6 @@ class _LinkedPickler(_DefinitionPickler):
     def _digest(self, attribute: Any) -> bytes:
         """Return the digest of a class attribute. A worker sets only those that have changed."""
         subject = self._subject
-        if reference := (subject.references or {}).get(id(attribute)):
+        if reference := subject.references.get(id(attribute)):
             return repr(reference).encode()
         return Subject("", attribute, subject.owner, is_partial=subject.is_partial).fingerprint().digest()
-
-
-class _ReferringPickler(_LinkedPickler):
-    """Writes references too. It is slower than its base class, because it is asked about each object."""
-
-    def persistent_id(self, value: Any) -> Any:
-        return self._subject.references.get(id(value))  # type: ignore[union-attr]

@@ -23,10 +23,6 @@ class Place(NamedTuple):
     name: str
     is_internal: bool = False  # Whether the script reaches it only through a function of the library.
 
-    @classmethod
-    def in_class(cls, holder: type, name: str) -> Place:
-        return cls(holder.__module__, holder.__qualname__, name)
-
     @property
     def belongs_to_process(self) -> bool:
         """Whether a worker's own object is right as it is. `worker.settings` covers matplotlib."""

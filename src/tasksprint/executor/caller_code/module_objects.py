@@ -24,6 +24,7 @@ from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import Record
 from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, trial_copies
+from tasksprint.worker.pickling.by_value import NAMED
 from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
@@ -32,6 +33,7 @@ CONTAINER_ITEMS = 2_000  # A longer container is a leaf, whatever it holds.
 INDEXED_ITEMS = 200_000  # A global of the script that is an item of a longer container is copied.
 _DESCRIPTORS = {staticmethod: "__func__", classmethod: "__func__", property: "fget", cached_property: "func"}
 _REFERENCE = "reference"
+_PLAIN_MODULES = ("builtins", "collections", "types", "_thread", "_contextvars", "weakref")
 _NAMES = ("__name__", "__qualname__", "__module__")
 _MADE_BY_PYTHON = ("member_descriptor", "getset_descriptor", "_tuplegetter", "_abc_data", "_Feature", "CField")
 
@@ -49,6 +51,11 @@ class NumberedObject:
     place: Place | None = None  # For a root that has only one attribute of a library.
     key: Hashable = None  # Its key in `ModuleObjects.numbers`.
     name: Place | None = None  # For a library's global whose state is not sent.
+
+    @property
+    def hides_parts(self) -> bool:
+        """Whether its parts are a library's internal state."""
+        return self.is_internal or (self.kind in (graph.FUNCTION, graph.OBJECT) and _is_of_library(self.value))
 
 
 @dataclass(slots=True)
@@ -87,14 +94,11 @@ class ModuleObjects:
     def root_at(self, place: Place) -> int | None:
         """Return the number of a root that has just this attribute of a library."""
         if place[:3] not in self._roots:
-            holder: Any = sys.modules[place.module]
-            for name in filter(None, place.holder.split(".")):
-                holder = vars(holder).get(name) if holder is not None else None
-            if holder is None:
+            holder = layout.follow(sys.modules[place.module], filter(None, place.holder.split(".")))
+            if holder is layout.MISSING:
                 return None
-            self._roots[place[:3]] = self._add(
-                NumberedObject(holder, graph.ROOT, -1, "", self._next, place.is_internal, place)
-            )
+            node = NumberedObject(holder, graph.ROOT, -1, "", self._next, place.is_internal, place)
+            self._roots[place[:3]] = self._add(node)
         return self._roots[place[:3]]
 
     def explore(self) -> None:
@@ -147,17 +151,15 @@ class ModuleObjects:
             return known
         if holder.place is None and layout.has_identity(kind):
             # The script may change what an attribute that it names leads to.
-            is_inside = (holder.is_internal or self._is_of_library(holder)) and step not in self.mentioned
-            number = self.number_in_library(value, has_state=not is_inside)
-            if number is not None:
+            has_state = not holder.hides_parts or step in self.mentioned
+            if (number := self.number_in_library(value, has_state=has_state)) is not None:
                 return number
-        is_at_top = issubclass(kind, by_value.NAMED) and _is_defined_at_top(value)
+        is_at_top = issubclass(kind, NAMED) and _is_defined_at_top(value)
         if is_at_top:
             # A worker finds it in its own module, even if nothing has registered it in the present one.
             parent, step = self.root(value.__module__), value.__qualname__
             holder = self.nodes[parent]
-        is_internal = holder.is_internal or self._is_of_library(holder)
-        node = NumberedObject(value, graph.LEAF, parent, step, holder.root, is_internal)
+        node = NumberedObject(value, graph.LEAF, parent, step, holder.root, holder.hides_parts)
         with suppress(Exception):  # A proxy may raise anything. As a leaf, it is left to `pickle`.
             node.kind = self._kind(node, holder)
         # Unrelated modules may hold the same constant or function of a library. Neither must depend on the other.
@@ -168,27 +170,16 @@ class ModuleObjects:
             self._in_leaves.update(dict.fromkeys(map(id, _objects_in(value)), number))
         return number
 
-    def _is_of_library(self, node: NumberedObject) -> bool:
-        """Return whether an object is a library's function, or an instance of a library's class that has methods."""
-        kind = type(node.value)
-        if node.kind == graph.FUNCTION:
-            return is_library(node.value.__globals__.get("__name__", ""))
-        is_plain = (
-            kind.__module__ in ("builtins", "collections", "types", "_thread", "_contextvars", "weakref")
-            or kind.__name__ == "Namespace"
-        )
-        return node.kind == graph.OBJECT and not is_plain and is_library(kind.__module__)
-
     def _setup_flags(self, node: NumberedObject) -> frozenset[str]:
         """Return the attributes with which a library's global records that it has been set up."""
         is_global = node.parent in self.nodes and self.nodes[node.parent].place is not None
-        return _flags_of(type(node.value)) if is_global and self._is_of_library(node) else frozenset()
+        return _flags_of(type(node.value)) if is_global and _is_of_library(node.value) else frozenset()
 
     def _kind(self, node: NumberedObject, holder: NumberedObject) -> int:
         value, kind = node.value, type(node.value)
         if issubclass(kind, ModuleType):
             return graph.MODULE if sys.modules.get(layout.signature(value).split()[1]) is value else graph.LEAF
-        if issubclass(kind, by_value.NAMED):
+        if issubclass(kind, NAMED):
             return self._kind_of_named(value)
         if holder.place is not None and holder.place.belongs_to_process:
             return graph.OPAQUE
@@ -206,8 +197,7 @@ class ModuleObjects:
             return graph.LEAF
         # The inside of a library's object is left to its own pickling.
         is_foreign = any(is_library(each.__module__) for each in layout.pickling_owners(kind))
-        is_nested = node.is_internal and self._is_of_library(NumberedObject(value, graph.OBJECT, -1, "", -1))
-        return graph.LEAF if is_foreign or is_nested else graph.OBJECT
+        return graph.LEAF if is_foreign or (node.is_internal and _is_of_library(value)) else graph.OBJECT
 
     def _kind_of_named(self, value: Any) -> int:
         home = value.__globals__.get("__name__") if type(value) is FunctionType else getattr(value, "__module__", "")
@@ -224,7 +214,7 @@ class ModuleObjects:
         value = node.value
         if node.kind in (graph.MODULE, graph.SCRIPT, graph.LEAF, graph.OPAQUE) or node.name:
             return {}
-        if node.kind == graph.NAMED and self._has_run(value) and value.__name__ in self.mentioned:
+        if node.kind == graph.NAMED and _has_run(value) and value.__name__ in self.mentioned:
             # The script may have changed the result, as in `get_settings().rate = 2`.
             code = getattr(value.__wrapped__, "__code__", None)
             if code is not None and not (code.co_argcount or code.co_kwonlyargcount or code.co_freevars):
@@ -258,64 +248,44 @@ class ModuleObjects:
             named = (name.module, name.name, False)
             return Described(Record(graph.NAMED, _REFERENCE, node.parent, node.step, named, {}, False, True))
         value, kind, fields = node.value, node.kind, self._fields(number)
-        found = Described(Record(kind, layout.signature(value), node.parent, node.step, None, fields))
+        signature, is_whole = layout.signature(value), node.place is None
+        found = Described(Record(kind, signature, node.parent, node.step, None, fields))
         content: Any = None
-        is_whole = node.place is None
         if kind == graph.ROOT:
             content = (node.step, "") if node.place is None else node.place[:2]
-            found.modules.add(content[0])
         elif kind == graph.MODULE:
-            content = found.record.signature.split()[1]
-            found.modules.add(content)
+            content = signature.split()[1]
         elif kind == graph.NAMED:
-            content, is_whole = (value.__module__, value.__qualname__, self._has_run(value)), bool(fields)
-            found.modules.add(value.__module__)
+            content, is_whole = (value.__module__, value.__qualname__, _has_run(value)), bool(fields)
         elif kind == graph.SCRIPT:
             content = value.__qualname__
             found.names.add(content.partition(".")[0])
         elif kind == graph.FUNCTION:
-            content = self._function(value, found)
+            # Version 2 is the last in which equal code gives equal bytes.
+            content = value.__globals__["__name__"], None if _is_plain_def(value) else marshal.dumps(value.__code__, 2)
+            if content[0] == "__main__":
+                found.names |= bytecode.globals_used(value.__code__)
+                found.modules |= bytecode.imports(value.__code__, "")
+        elif kind == graph.OBJECT and (self._setup_flags(node) or _is_live(value)):
+            # Its private parts must stay consistent with each other.
+            fields, is_whole = {step: it for step, it in fields.items() if not str(step).startswith("_")}, False
         elif kind == graph.OBJECT:
-            if (
-                not layout.is_open(type(value))
-                or type(value) is WeakValueDictionary
-                or self._setup_flags(node)
-                or (self._is_of_library(node) and not _can_be_pickled(value))
-            ):
-                # It is a live resource, such as a pool. Its private parts must stay consistent with each other.
-                fields, is_whole = {step: it for step, it in fields.items() if not str(step).startswith("_")}, False
-            else:
-                content = self._number(type(value), number, "__class__")
-                found.parts.append(content)
+            found.parts.append(content := self._number(type(value), number, "__class__"))
         elif kind == graph.LEAF:
             kind, content = self._leaf(number, found)
         elif kind == graph.OPAQUE:
-            content, found.record = "it belongs to the script's process", found.record._replace(signature=graph.ANY)
+            content, signature = "it belongs to the script's process", graph.ANY
+        if kind in (graph.ROOT, graph.MODULE, graph.NAMED, graph.FUNCTION):
+            found.modules.add(content if kind == graph.MODULE else content[0])
         found.parts += [item[0] for item in fields.values() if type(item) is list and item is not graph.KEEP]
-        is_internal = node.is_internal or (kind == graph.FUNCTION and self._is_of_library(node))
-        found.record = Record(
-            kind, found.record.signature, node.parent, node.step, content, fields, is_whole, is_internal
-        )
+        is_internal = node.hides_parts if kind == graph.FUNCTION else node.is_internal
+        found.record = Record(kind, signature, node.parent, node.step, content, fields, is_whole, is_internal)
         return found
-
-    def _has_run(self, value: Any) -> bool:
-        """Return whether the value is a cached function of a user module that has a result."""
-        is_cached = type(value) is by_value.CachedFunction and may_be_user_module(value.__module__)
-        return is_cached and value.cache_info().currsize > 0
-
-    def _function(self, value: FunctionType, found: Described) -> tuple[str, bytes | None]:
-        module = value.__globals__["__name__"]
-        found.modules.add(module)
-        if module == "__main__":
-            found.names |= bytecode.globals_used(value.__code__)
-            found.modules |= bytecode.imports(value.__code__, "")
-        # Version 2 is the last in which equal code gives equal bytes.
-        return module, None if _is_plain_def(value) else marshal.dumps(value.__code__, 2)
 
     def _leaf(self, number: int, found: Described) -> tuple[int, Any]:
         def number_of(value: Any) -> int | None:
             kind, part = type(value), None
-            if issubclass(kind, by_value.NAMED):
+            if issubclass(kind, NAMED):
                 found.modules.add(str(getattr(value, "__module__", "")))
                 if value.__module__ == "__main__" and self._kind_of_named(value) != graph.LEAF:
                     part = self._number(value, number, "")
@@ -337,6 +307,19 @@ class ModuleObjects:
 def _flags_of(kind: type) -> frozenset[str]:
     methods = (each for base in kind.__mro__ for each in vars(base).values() if type(each) is FunctionType)
     return frozenset().union(*(effects.flags_set_once(each.__code__) for each in methods))
+
+
+def _is_of_library(value: Any) -> bool:
+    """Return whether an object is a library's function, or an instance of a library's class that has methods."""
+    if (kind := type(value)) is FunctionType:
+        return is_library(value.__globals__.get("__name__", ""))
+    return kind.__module__ not in _PLAIN_MODULES and kind.__name__ != "Namespace" and is_library(kind.__module__)
+
+
+def _has_run(value: Any) -> bool:
+    """Return whether the value is a cached function of a user module that has a result."""
+    is_cached = type(value) is by_value.CachedFunction and may_be_user_module(value.__module__)
+    return is_cached and value.cache_info().currsize > 0
 
 
 def _length(value: Any) -> int:
@@ -389,5 +372,8 @@ def _is_left_alone(holder: Any, step: Step, value: Any) -> bool:
     return False
 
 
-def _can_be_pickled(value: Any) -> bool:
-    return bool(trial_copies.digest(value, lambda each: 0 if issubclass(type(each), by_value.NAMED) else None))
+def _is_live(value: Any) -> bool:
+    """Return whether an object is a resource, such as a pool, which cannot be rebuilt from its fields."""
+    if not layout.is_open(type(value)) or type(value) is WeakValueDictionary:
+        return True
+    return _is_of_library(value) and not trial_copies.digest(value, lambda it: issubclass(type(it), NAMED) or None)

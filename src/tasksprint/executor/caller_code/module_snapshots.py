@@ -6,7 +6,6 @@ differ from it at the time of the call. `worker.caller_code.module_state` applie
 
 from __future__ import annotations
 
-import gc
 import os
 import pickle
 import sys
@@ -15,7 +14,7 @@ from functools import lru_cache
 from typing import Any
 
 from tasksprint.executor.caller_code import script_code, watches
-from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects, NumberedObject
+from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker.caller_code import object_graph as graph
@@ -164,7 +163,7 @@ class ModuleSnapshots:
 
     def _described(self, number: int, known: Described | None, *, is_wanted: bool = False) -> Described:
         """Describe an object, and watch it from now on. Return `known` if that is still right."""
-        self._watch(number, self._objects.nodes[number])
+        self._watches.watch(number, self._objects.nodes[number])
         found = self._objects.describe(number)
         found.modules = set(filter(may_be_user_module, found.modules))
         record, pickled, found.pickled = found.record, found.pickled, None
@@ -179,39 +178,20 @@ class ModuleSnapshots:
     def _sent(self, number: int, data: bytes, buffers: blobs.Buffers, is_wanted: bool) -> Any:
         """Return the pickle of a leaf as its record holds it."""
         size = len(data) + sum(buffer.nbytes for buffer in buffers)
-        if size <= KIB or (
-            not is_wanted and self._leaf_bytes + size <= (LEAF_BYTES if self._owner else EMBEDDED_LEAF_BYTES)
-        ):
-            self._leaf_bytes += 0 if is_wanted else size
-            return data, [bytes(buffer) for buffer in buffers]
-        nodes = self._objects.nodes
+        budget = LEAF_BYTES if self._owner else EMBEDDED_LEAF_BYTES
+        is_cheap = size <= KIB or (not is_wanted and self._leaf_bytes + size <= budget)
+        self._leaf_bytes += size if is_cheap and not is_wanted else 0
+        nodes, script = self._objects.nodes, self.script
         while nodes[number].parent in nodes and nodes[nodes[number].parent].kind != graph.ROOT:
             number = nodes[number].parent
-        name = nodes[number].step
-        is_wanted |= name in self.script.written or (
-            name in self.script.mentioned and size <= MENTIONED_BYTES and bool(self._owner)
-        )
-        if not is_wanted:
+        is_mentioned = nodes[number].step in script.mentioned and size <= MENTIONED_BYTES and self._owner
+        if not (is_cheap or is_wanted or is_mentioned or nodes[number].step in script.written):
             return None
-        if self._owner is None or blobs.is_small(data, buffers):
+        if is_cheap or self._owner is None or blobs.is_small(data, buffers):
             return data, [bytes(buffer) for buffer in buffers]
         shared = self._owner.give(Pickled(data, buffers))
         self._uploads[shared.number] = shared
         return shared.number
-
-    def _watch(self, number: int, node: NumberedObject) -> None:
-        value = node.value
-        holders: list[Any] = []
-        arrays = []
-        if node.kind == graph.ROOT or (issubclass(type(value), type) and may_be_user_module(value.__module__)):
-            namespace = vars(value)
-            holders = [namespace] if type(namespace) is dict else gc.get_referents(namespace)
-        elif node.kind == graph.OBJECT or (type(value) is set and len(value) <= layout.ITEMS_MAX):
-            holders = [value, *([vars(value)] if type(value).__dictoffset__ else [])]
-        elif type(value).__name__ == "ndarray" and value.nbytes <= watches.ARRAY_BYTES:
-            arrays = [value]
-        if (holders or arrays) and (node.place is not None or not node.is_internal):
-            self._watches.watch(number, holders, arrays, is_free=node.kind == graph.ROOT)
 
     def _drop_unreachable(self) -> None:
         waiting = [*(self._changes.keys() & self._base.keys()), *(it for each in self._linked.values() for it in each)]

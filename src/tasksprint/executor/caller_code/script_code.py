@@ -89,7 +89,8 @@ class ScriptCode:
                 break
             if not (is_module or issubclass(type(value), type)) or not name.isidentifier():
                 return
-            place = Place(own_dict(value)["__name__"], "", name) if is_module else Place.in_class(value, name)
+            module, holder = (own_dict(value)["__name__"], "") if is_module else (value.__module__, value.__qualname__)
+            place = Place(module, holder, name)
             value = own_dict(value).get(name)  # This does not load a lazily imported module.
             self.qualified.add(f"{place.module}.{name}")
             is_data = has_identity(type(value)) and not hasattr(type(value), "__get__") and not name.startswith("__")
@@ -99,10 +100,8 @@ class ScriptCode:
             self.passed.add(value.__name__)
         elif type(value) is MethodType and effect.is_for_effect and (owner := place_of(value.__self__)):
             self.places[owner] = None
-        elif type(value) in (FunctionType, BuiltinFunctionType) and is_library(
-            home := value.__module__ or place.module
-        ):
-            top = home.partition(".")[0].lstrip("_")
+        elif type(value) in (FunctionType, BuiltinFunctionType) and is_library(value.__module__ or place.module):
+            top = (value.__module__ or place.module).partition(".")[0].lstrip("_")
             is_standard, is_compiled = top in sys.stdlib_module_names, type(value) is BuiltinFunctionType
             # Compiled code that gets only constants, and whose result is dropped, can only act on something outside.
             has_constants = bool(effect.arguments) and all(isinstance(each[0], tuple) for each in effect.arguments)

@@ -29,7 +29,8 @@ from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelling
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.script_import import SOURCE
-from tasksprint.worker.pickling import blobs, by_value, bytecode, trial_copies
+from tasksprint.worker.pickling import by_value, bytecode, trial_copies
+from tasksprint.worker.pickling.blobs import SIMPLE
 from tasksprint.worker.pickling.module_locations import is_library
 from tasksprint.worker.pickling.unsendable import Unsendable
 
@@ -129,9 +130,8 @@ class ScriptGlobals:
         if not doubtful or (source := script_source.source()) is None:
             return None
         classes = {name: each.needs_import for name, each in needed.items() if _is_generated(_value_of(name))}
-        return self._entry(
-            SOURCE, replace(plain((source.code, source.changes(doubtful), classes)), modules=source.modules)
-        )
+        made = plain((source.code, source.changes(doubtful), classes))
+        return self._entry(SOURCE, replace(made, modules=source.modules))
 
     def _entry(self, name: str, made: Pickled) -> _Global:
         """Return the definition of an entry of the table that is not a global."""
@@ -221,12 +221,8 @@ class ScriptGlobals:
         # Assume that an optional global is unchanged, because pickling all of the script's data for each call would be
         # too slow.
         is_assumed = is_optional and not issubclass(type(value), by_value.NAMED)
-        if (
-            known
-            and known.identity == id(value)
-            and not known.lenders
-            and (is_assumed or (known.seal and known.seal()))
-        ):
+        is_same = known and known.identity == id(value) and not known.lenders
+        if known and is_same and (is_assumed or (known.seal and known.seal())):
             checked[name] = known
             return known
         seal = watches.seal(value, has_changed=bool(known and known.seal))
@@ -274,9 +270,7 @@ class ScriptGlobals:
         made, name, value = subject.fingerprint(), subject.name, subject.value
         if is_optional and (made.given or len(made.data) + sum(each.nbytes for each in made.buffers) > OPTIONAL_BYTES):
             raise _TooLarge
-        is_same = (
-            known and (known.identity == id(value) or type(value) in blobs.SIMPLE) and known.digest == made.digest()
-        )
+        is_same = known and (known.identity == id(value) or type(value) in SIMPLE) and known.digest == made.digest()
         spent_s = time.thread_time() - began_s
         if known and is_same and self._still_shares(subject, known, checked):
             self._warn_of_cost(name, spent_s)
@@ -427,11 +421,8 @@ def _is_generated(value: Any) -> bool:
 def _inner_candidates(subject: Subject, wanted: set[int]) -> list[str]:
     """Return the wanted globals that the script's functions use, and the data attributes of a class."""
     names = [name for name, value in list(_namespace().items()) if id(value) in wanted and value is not subject.value]
-    if names:
-        functions = functions_of(sys.modules["__main__"])
-        names = sorted(
-            {name for each in functions for name in bytecode.globals_used(each.__code__)}.intersection(names)
-        )
+    functions = functions_of(sys.modules["__main__"]) if names else ()
+    names = sorted({name for each in functions for name in bytecode.globals_used(each.__code__)}.intersection(names))
     if issubclass(type(subject.value), type):
         attributes = vars(subject.value).items()
         data = (key for key, each in attributes if not key.endswith("_") and _is_data(each, subject.value))

@@ -5,8 +5,8 @@ from __future__ import annotations
 import marshal
 import sys
 import time
-from collections.abc import Iterable
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from importlib.machinery import SourceFileLoader
 from operator import attrgetter, is_
 from types import CodeType, FunctionType, ModuleType
@@ -36,9 +36,8 @@ class _Imported:
     spec: Any  # The module's `__spec__`, which a reload replaces.
     code: CodeType | None  # The module's code, or None for a namespace package or a compiled extension.
     pinned: Module | None
-    functions: list[FunctionType] = field(default_factory=list)
-    # The code objects of `functions`, which IPython's autoreload replaces in place.
-    codes: list[CodeType] = field(default_factory=list)
+    functions: Sequence[FunctionType] = ()
+    codes: Sequence[CodeType] = ()  # The code objects of `functions`, which IPython's autoreload replaces in place.
 
     def is_reloaded(self, name: str) -> bool:
         return sys.modules.get(name) is not self.module or vars(self.module).get("__spec__") is not self.spec
@@ -73,12 +72,8 @@ class UserModules:
 
         Return whether the modules must be sent to the workers again.
         """
-        if not names and not self._roots:
-            return False
-        is_unchanged = names <= self._roots and len(sys.modules) == self._module_count
-        if is_unchanged and not any(
-            each.is_reloaded(name) or each.is_patched() for name, each in self._imported.items()
-        ):
+        is_known = names <= self._roots and (not self._roots or len(sys.modules) == self._module_count)
+        if is_known and not any(each.is_reloaded(name) or each.is_patched() for name, each in self._imported.items()):
             return False
         self._roots |= names
         self._module_count = len(sys.modules)
@@ -146,7 +141,5 @@ class UserModules:
         self._changes += is_changed
         self.reloads += known is not None
         version = str(self._changes) if is_changed else ""
-        found = _Imported(module, spec, code, Module(file, folders, marshal.dumps(code), version, {}))
-        found.functions = list(functions_of(module))
-        found.codes = list(map(_code_of, found.functions))
-        return found
+        pinned, functions = Module(file, folders, marshal.dumps(code), version, {}), list(functions_of(module))
+        return _Imported(module, spec, code, pinned, functions, list(map(_code_of, functions)))

@@ -10,9 +10,12 @@ from operator import is_
 from types import FunctionType, ModuleType
 from typing import Any
 
+from tasksprint.executor.caller_code.module_objects import NumberedObject
 from tasksprint.executor.pickling import pickles
 from tasksprint.limits import KIB
-from tasksprint.worker.pickling import blobs
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.pickling import blobs, layout
+from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # Besides the globals of modules, this many attributes and items of their objects are watched.
 WATCHED_ITEMS = 1_000
@@ -73,11 +76,21 @@ class Watches:
         self._total = 0
         self._all: _Contents | None = None
 
-    def watch(self, number: int, holders: list[Any], arrays: list[Any], *, is_free: bool) -> None:
+    def watch(self, number: int, node: NumberedObject) -> None:
         """Remember what an object contains now, unless that would exceed the limit."""
+        value, kind = node.value, type(node.value)
+        if node.is_internal and node.place is None:
+            return
+        if node.kind == graph.ROOT or (issubclass(kind, type) and may_be_user_module(value.__module__)):
+            contents = _Contents([vars(value)] if type(vars(value)) is dict else gc.get_referents(vars(value)), [])
+        elif node.kind == graph.OBJECT or (kind is set and len(value) <= layout.ITEMS_MAX):
+            contents = _Contents([value, vars(value)] if kind.__dictoffset__ else [value], [])
+        elif kind.__name__ == "ndarray" and value.nbytes <= ARRAY_BYTES:
+            contents = _Contents([], [value])
+        else:
+            return
         self.drop(number)
-        contents = _Contents(holders, arrays)
-        contents.cost = 0 if is_free else len(contents.items) + ARRAY_ITEMS * len(arrays)
+        contents.cost = 0 if node.kind == graph.ROOT else len(contents.items) + ARRAY_ITEMS * len(contents.arrays)
         if self._total + contents.cost <= WATCHED_ITEMS:
             self._each[number], self._total = contents, self._total + contents.cost
 

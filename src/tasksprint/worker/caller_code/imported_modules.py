@@ -11,7 +11,7 @@ import os
 import pickle
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from importlib import import_module
 from typing import Any, NamedTuple
 
@@ -58,7 +58,7 @@ class ImportedModules:
     def apply(self, imports: Imports, read: Callable[[int], bytes]) -> None:
         if imports.snapshot and imports.snapshot != self.imports.snapshot:
             stream = user_code.joined(imports.snapshot, read)
-            self._state.extend(pickle.load(stream))
+            self._state.look_for(self._records.extend(pickle.load(stream)))
             with suppress(EOFError):
                 self._records.imported_by_script = pickle.load(stream)
         self.imports, self._module_count = imports, 0
@@ -98,11 +98,9 @@ class ImportedModules:
                     self._apply_settings(name)
                 for name in filter(is_ready, list(self._records.roots)):
                     self._state.compare(name)
-            for name in filter(is_ready, self.imports.unrepeated):
-                for function in self.imports.unrepeated[name]:
-                    notices.warn(
-                        f"the script's use of {function} does not reach the workers: repeat it in an initializer"
-                    )
+        for name in filter(is_ready, self.imports.unrepeated):
+            for function in self.imports.unrepeated[name]:
+                notices.warn(f"the script's use of {function} does not reach the workers: repeat it in an initializer")
 
     @contextmanager
     def _working(self) -> Iterator[None]:
@@ -157,20 +155,15 @@ class ImportedModules:
 
     @contextmanager
     def _importing(self, name: str) -> Iterator[None]:
-        is_of_user = name in self._code.modules
-        is_outermost = not self._user_imports
-        self._user_imports += is_of_user
-        try:
-            with (
-                self._keeping_state(rewinds=name not in self.imports.late)
-                if is_of_user and is_outermost
-                else nullcontext()
-            ):
-                if name in self.imports.late and name not in self._repeated:
-                    self._prepare_late_import(*self.imports.late[name])
-                yield
-        finally:
-            self._user_imports -= is_of_user
+        is_outermost, late = not self._user_imports, self.imports.late.get(name)
+        with ExitStack() as stack:
+            if name in self._code.modules:
+                stack.enter_context(self._working())
+                if is_outermost:
+                    stack.enter_context(self._keeping_state(rewinds=late is None))
+            if late and name not in self._repeated:
+                self._prepare_late_import(*late)
+            yield
         if name in self.imports.settings and name not in self._settings:
             self._apply_settings(name)
         # The comparison waits for the user's other imports, which may still fill this module's registries.

@@ -23,9 +23,9 @@ from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import one_time_setups, script
-from tasksprint.worker.caller_code.object_graph import KEEP, Record, Snapshot
+from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.own_values import OwnValues
-from tasksprint.worker.pickling import by_value, given, layout, trial_copies, unpickling
+from tasksprint.worker.pickling import by_value, bytecode, given, layout, trial_copies, unpickling
 from tasksprint.worker.pickling.layout import MISSING, Step
 from tasksprint.worker.pickling.unsendable import Unsendable
 
@@ -53,10 +53,8 @@ class ModuleState:
 
     # --- Updates from the script ---
 
-    def extend(self, snapshot: Snapshot) -> None:
-        self._look_for(self._records.extend(snapshot))
-
-    def _look_for(self, numbers: Iterable[int]) -> None:
+    def look_for(self, numbers: Iterable[int]) -> None:
+        """Note the new records of a snapshot, with parents before their children."""
         for number in numbers:
             if self._records[number].parent >= 0:
                 self._unlocated[self._records.path(number)[0]].append(number)
@@ -76,19 +74,16 @@ class ModuleState:
             self._applied.pop(number, None)
             self._originals.pop(number, None)
             self._numbers.pop(id(self._objects.pop(number, None)), None)
-        with self._working():
-            for number in sorted((earlier.keys() | changes.keys()) & self._applied.keys()):
-                with suppress(_Unavailable):
-                    self._update(number)
+        for number in sorted((earlier.keys() | changes.keys()) & self._applied.keys()):
+            with suppress(_Unavailable):
+                self._update(number)
 
     def compare(self, name: str) -> None:
         """Compare a module that has been imported with the script's, unless that has been done."""
         for root in self._records.roots.get(name, ()) if name in sys.modules else ():
             if root not in self._applied or root in self._unlocated:
                 try:
-                    with self._working(), suppress(_Unavailable):
-                        self._locate(root)
-                        self._obtain(root)
+                    self._locate(root)
                 except Exception as error:  # A call may not need the part that has failed.
                     self._records.warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
 
@@ -102,7 +97,7 @@ class ModuleState:
             return
         early = ModuleState(self._own_values)
         changes, record = self._records.changes, self._records[root]
-        early._look_for(sorted(self._records.snapshot.records))
+        early.look_for(sorted(self._records.snapshot.records))
         fields = {step: item for step, item in record.fields.items() if step in steps}
         self._records.changes = {**changes, root: record._replace(fields=fields, is_whole=False)}
         self._records.is_muted = True
@@ -120,11 +115,10 @@ class ModuleState:
 
     def value(self, number: int) -> Any:
         """Return the object that a global of the script refers to, or a placeholder if there is none."""
-        with self._working():
-            try:
-                return self._obtain(number)
-            except _Unavailable as error:
-                return Unsendable(f"{self._records.describe(number)} cannot be sent to the workers: {error}")
+        try:
+            return self._obtain(number)
+        except _Unavailable as error:
+            return Unsendable(f"{self._records.describe(number)} cannot be sent to the workers: {error}")
 
     @contextmanager
     def unchanged(self, *, rewinds: bool) -> Iterator[None]:
@@ -146,17 +140,14 @@ class ModuleState:
             for number, value in values.items():
                 layout.set_fields(value, before[number])
 
-    @contextmanager
-    def _working(self) -> Iterator[None]:
-        yield
-        while self._deferred and not self._depth:
-            self._fill(self._deferred.pop(), None)
-
     # --- Finding and building objects ---
 
     def _locate(self, root: int) -> None:
-        if root not in self._objects:
-            self._bind(root, self._build(root))
+        """Find the objects of a module and then compare them, unless the module cannot be imported."""
+        try:
+            self._unfilled(root)
+        except _Unavailable:
+            return
         fields: dict[int, dict[Step, Any]] = {}
         for number in self._unlocated.pop(root, ()):
             record = self._records.snapshot.records[number]
@@ -167,6 +158,7 @@ class ModuleState:
                 is_free = id(found) not in self._numbers
                 if found is not MISSING and is_free and record.signature in (layout.signature(found), graph.ANY):
                     self._bind(number, found)
+        self._obtain(root)
 
     def _bind(self, number: int, value: Any) -> Any:
         if number in self._objects:
@@ -187,11 +179,8 @@ class ModuleState:
         raise _Unavailable(self._failed_imports[name])
 
     def _find(self, number: int) -> None:
-        """Locate an object, if its module can be imported."""
         if number not in self._objects and (root := self._records.path(number)[0]) in self._unlocated:
-            with suppress(_Unavailable):
-                self._locate(root)
-                self._obtain(root)
+            self._locate(root)
 
     def _obtain(self, number: int) -> Any:
         """Return the object for a record, in the script's state. Raise `_Unavailable` if there is none."""
@@ -206,8 +195,7 @@ class ModuleState:
                 return self._leaf(number, is_first=True)
             if record.kind == graph.TUPLE:
                 return self._tuple(number)
-            if number not in self._objects:
-                self._bind(number, self._build(number))
+            self._unfilled(number)
         except BaseException:
             del self._applied[number]
             raise
@@ -238,19 +226,18 @@ class ModuleState:
             return layout.new_empty(self._obtain(content))
         module = self._import(content[0])
         code = marshal.loads(content[1]) if content[1] else _code_in(module, record.signature)
-        cells = [self._empty_cell(item[0]) for step, item in record.fields.items() if isinstance(step, int)]
+        # A cell is filled later, because it may hold the function that is being built.
+        cells = [self._unfilled(item[0]) for step, item in record.fields.items() if isinstance(step, int)]
         return FunctionType(code, vars(module), None, None, tuple(cells))
 
-    def _empty_cell(self, number: int) -> Any:
-        """Return a cell without filling it, because it may hold the function that is being built."""
+    def _unfilled(self, number: int) -> Any:
         return self._objects[number] if number in self._objects else self._bind(number, self._build(number))
 
     def _obstacle(self, start: int) -> str:
         """Return why an object cannot be built with all its parts, or ""."""
         seen, waiting = {start}, [start]
         while waiting:
-            number = waiting.pop()
-            if number != start:
+            if (number := waiting.pop()) != start:
                 self._find(number)
             if number in self._objects or number in self._buildable:
                 continue
@@ -282,7 +269,7 @@ class ModuleState:
     def _leaf(self, number: int, *, is_first: bool) -> Any:
         record, own = self._records[number], self._objects.get(number, MISSING)
         digest, data = record.content
-        if is_first and own is not MISSING and trial_copies.digest(own, self._reference) == digest:
+        if is_first and own is not MISSING and trial_copies.digest(own, lambda it: self._numbers.get(id(it))) == digest:
             return own
         try:
             if data is None:
@@ -306,13 +293,8 @@ class ModuleState:
         if trial_copies.overwrite(own, copy):
             return own
         if layout.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
-            self._records.report(
-                number, None, "it cannot be changed in place, so its library may keep using the old one"
-            )
+            self._records.report(number, None, "it cannot be changed in place, so its library may keep the old one")
         return self._bind(number, copy)
-
-    def _reference(self, value: Any) -> int | None:
-        return self._numbers.get(id(value))
 
     def _load(self, data: Any) -> Any:
         try:
@@ -364,6 +346,8 @@ class ModuleState:
             }
         finally:
             self._depth -= 1
+        while self._deferred and not self._depth:
+            self._fill(self._deferred.pop(), None)
         if type(value) is by_value.CachedFunction:
             if new.get(layout.CONTENTS, MISSING) is not MISSING:
                 _prime_cache(value, new[layout.CONTENTS])
@@ -428,18 +412,14 @@ class ModuleState:
     # --- Values that belong to this process ---
 
     def _left_to_worker(self, number: int) -> set[str]:
-        record = self._records[number]
-
-        def is_sendable(step: str) -> bool:
-            if (part := self._records.part(number, step)) is None:
-                return True
+        def is_sendable(part: int) -> bool:
             self._find(part)
-            return part in self._objects or not self._obstacle(part)
+            return not self._obstacle(part)
 
-        if record.kind not in (graph.ROOT, graph.OBJECT) or not self._is_original(number):
+        if self._records[number].kind not in (graph.ROOT, graph.OBJECT) or not self._is_original(number):
             return set()
-        code = self._own_values.code
-        return one_time_setups.left_to_worker(self._records, code, number, self._objects[number], is_sendable)
+        holder, code = self._objects[number], self._own_values.code
+        return one_time_setups.left_to_worker(self._records, code, number, holder, is_sendable)
 
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         if not is_first or holder < 0 or not self._is_original(holder):
@@ -473,13 +453,9 @@ def _prime_cache(cached: Any, result: Any) -> None:
 
 def _code_in(module: Any, signature: str) -> CodeType:
     """Find the code of a `def` that this process has not executed, or whose function has been replaced."""
-    waiting = [module.__loader__.get_code(module.__name__)]
-    for code in waiting:
-        if f"function {module.__name__}.{code.co_qualname} {code.co_firstlineno}" == signature:
-            return code  # type: ignore[no-any-return]
-        waiting += (each for each in code.co_consts if isinstance(each, CodeType))
+    start, _, line = signature.rpartition(" ")
+    codes = bytecode.nested(module.__loader__.get_code(module.__name__))
+    if not (named := [each for each in codes if f"function {module.__name__}.{each.co_qualname}" == start]):
+        raise _Unavailable("its code is not part of its module")
     # Autoreload gives an old function new code, whose lines may have moved since.
-    for code in waiting:
-        if signature.startswith(f"function {module.__name__}.{code.co_qualname} "):
-            return code  # type: ignore[no-any-return]
-    raise _Unavailable("its code is not part of its module")
+    return next((each for each in named if each.co_firstlineno == int(line)), named[0])

@@ -74,7 +74,7 @@ def _part(value: Any, step: Any) -> Any:
 
 
 def left_to_worker(
-    records: graph.Records, code: UserCode, number: int, holder: Any, is_sendable: Callable[[str], bool]
+    records: graph.Records, code: UserCode, number: int, holder: Any, is_sendable: Callable[[int], bool]
 ) -> set[str]:
     """Return the fields of a module or instance that a setup has filled in the script, and will fill in this worker."""
     is_module = _is_module(holder)
@@ -91,11 +91,12 @@ def left_to_worker(
             continue
         setup = _Setup(holder, vars(sys.modules[module]), function, body)
         results = setup.results
+        parts = [part for it in results if (part := records.part(number, it)) is not None]
         # A plain value or a generator that comes from a library alone may describe the process or the machine.
         data = {it for it in setup.inputs - results if not callable(own.get(it, id))}
         is_local = setup.asks_library and all(_is_module(own[it]) for it in data)
-        is_local = is_local and all(_is_plain_value(records, records.part(number, it)) for it in results)
-        has_others = setup.has_others or not all(map(is_sendable, results))
+        is_local = is_local and all(records[it].signature.rpartition(".")[2] in layout.GENERATORS for it in parts)
+        has_others = setup.has_others or not all(map(is_sendable, parts))
         if flag != name and not (flag in results and (has_others or is_local)):
             continue
         parameters = function.co_varnames[not is_module : function.co_argcount + function.co_kwonlyargcount]
@@ -112,10 +113,6 @@ def left_to_worker(
                 "its effects, or may have them twice: call it in an initializer instead"
             )
     return left
-
-
-def _is_plain_value(records: graph.Records, part: int | None) -> bool:
-    return part is None or records[part].signature.rpartition(".")[2] in layout.GENERATORS
 
 
 def _has_run(records: graph.Records, number: int, own: dict[layout.Step, Any], step: str) -> bool:

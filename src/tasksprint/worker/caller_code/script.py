@@ -73,12 +73,8 @@ class Script:
     def offer(self, table: Mapping[str, Definition]) -> None:
         """Make `table` the source of the globals that pickles refer to."""
         if self.is_frozen:
-            kept = {
-                name: each._replace(digest=self._loaded[name][0])
-                for name, each in table.items()
-                if name in self._loaded
-            }
-            table = {**table, **kept}
+            kept = table.keys() & self._loaded.keys()
+            table = {**table, **{name: table[name]._replace(digest=self._loaded[name][0]) for name in kept}}
         self._table = table
         outdated = [name for name in table if name in self._loaded and not self._is_loaded(name)]
         for name in outdated:
@@ -156,12 +152,10 @@ class Script:
     def _from_import(self, name: str) -> Any:
         """Return a global as an import of the script creates it. Raise `_NotImported` if that would not be right."""
         top, *rest = name.split(".")
-        if SOURCE not in self._table:
-            raise _NotImported
-        code, changes, generated = self.value(SOURCE)
-        if changes.get(top, ()) is None:
+        if SOURCE not in self._table or self.value(SOURCE)[1].get(top, ()) is None:
             raise _NotImported
         if self._imported is None:
+            code, _, generated = self.value(SOURCE)
             copied = {key: each[1] for key, each in self._classes.items() if not by_value.is_generated(each[1])}
             try:
                 self._imported = script_import.run(code, vars(self.module), copied)
@@ -286,8 +280,6 @@ def name_in(main: ModuleType, value: Any) -> str:
     if getattr(value, "__module__", None) != "__main__":
         return ""
     name: str = getattr(value, "__qualname__", "")
-    if "." not in name:
-        return name if vars(main).get(name) is value else ""
     top, *rest = name.split(".")
     found = reduce(lambda outer, part: getattr(outer, part, None), rest, vars(main).get(top))
     return name if found is value else ""

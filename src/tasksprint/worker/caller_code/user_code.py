@@ -214,12 +214,9 @@ class UserCode:
         module = self.modules.get(name)
         if module is None:
             return None
-        if module.file:
-            file = self._local_path(module.file)
-            spec = ModuleSpec(name, _Loader(name, file, module), origin=file)
-            spec.has_location = True
-        else:
-            spec = ModuleSpec(name, None)
+        file = self._local_path(module.file)
+        spec = ModuleSpec(name, _Loader(name, file, module) if file else None, origin=file or None)
+        spec.has_location = bool(file)
         if module.folders is not None:
             spec.submodule_search_locations = list(dict.fromkeys(map(self._local_path, module.folders)))
         return spec
