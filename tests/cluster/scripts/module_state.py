@@ -149,6 +149,14 @@ def check_later_changes_to_a_modules_objects_keep_what_calls_have_stored(ex):
     )
 
 
+def check_the_names_of_the_users_classes_mean_nothing(ex):
+    text = "class Pool: ...\nclass Logger: ...\npool, logger = Pool(), Logger()\ndef look(): return pool.size, logger"
+    named = module("named_like_libraries", text)
+    named.pool.size, logger = 3, named.logger
+    vars(named.pool)["log"] = logger
+    assert ex.submit(lambda: (named.look()[0], named.pool.log is named.look()[1])).result() == (3, True)
+
+
 def check_patched_functions_and_methods_arrive(ex):
     text = """
         import functools

@@ -358,7 +358,8 @@ def _is_left_alone(holder: Any, step: Step, value: Any) -> bool:
         return True
     if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType) or kind.__name__ in _MADE_BY_PYTHON:
         return True
-    if issubclass(kind, Executor) or kind.__name__ == "Pool":  # No call uses the pool that runs it.
+    is_pool = kind.__name__ == "Pool" and (is_library(kind.__module__) or layout.is_of_executor(kind))
+    if is_pool or issubclass(kind, Executor):  # No call uses the pool that runs it.
         return True
     if issubclass(type(holder), ModuleType):
         is_submodule = issubclass(kind, ModuleType) and layout.signature(value) == f"module {holder.__name__}.{name}"

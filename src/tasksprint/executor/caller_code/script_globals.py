@@ -425,7 +425,7 @@ def _inner_candidates(subject: Subject, wanted: set[int]) -> list[str]:
     names = sorted({name for each in functions for name in bytecode.globals_used(each.__code__)}.intersection(names))
     if issubclass(type(subject.value), type):
         attributes = vars(subject.value).items()
-        data = (key for key, each in attributes if not key.endswith("_") and _is_data(each, subject.value))
+        data = (key for key, each in attributes if not key[0] == key[-1] == "_" and _is_data(each, subject.value))
         names += [f"{subject.name}.{key}" for key in data if key != "_abc_impl"]
     return names
 

@@ -28,6 +28,7 @@ from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
 from tasksprint.worker.pickling import blobs, by_value
+from tasksprint.worker.pickling.module_locations import is_library
 
 ITEMS_MAX, ATOM_CHARS = 500, 16 << 10  # A longer tuple or string is not an atom.
 SEARCHED_OBJECTS = 20_000
@@ -75,7 +76,8 @@ def has_identity(kind: type) -> bool:
     """Return whether it can matter that two references are to the same instance of this class."""
     if issubclass(kind, type | ModuleType | Enum | BuiltinFunctionType) or kind in blobs.SIMPLE:
         return False
-    if kind.__name__ in _NEVER_SHARED or str(kind.__module__).partition(".")[0] in ("tasksprint", "typing"):
+    top = str(kind.__module__).partition(".")[0]
+    if top in ("tasksprint", "typing") or (kind.__name__ in _NEVER_SHARED and is_library(top)):
         return False
     if kind.__hash__ is None or kind.__hash__ is object.__hash__:
         return True
