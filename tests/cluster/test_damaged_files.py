@@ -102,6 +102,7 @@ def test_an_actor_does_not_depend_on_the_file_of_its_argument(cluster):
         assert actor.total().result(TIMEOUT_S) == 3 * SIZE
 
 
+@pytest.mark.warns
 def test_a_new_worker_repairs_damaged_files_but_keeps_those_that_a_call_has_changed(cluster, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("table").write_text("4" * 100)

@@ -66,6 +66,7 @@ def release(tmp_path_factory):
 
 
 @pytest.mark.parametrize("earlier", ["cluster", "script"])
+@pytest.mark.warns
 def test_calls_maps_and_actors_work_across_one_release(earlier, release, tmp_path):
     (tmp_path / "scaling.py").write_text(MODULE)
     (tmp_path / "script.py").write_text(SCRIPT)

@@ -22,6 +22,7 @@ with tasksprint.Executor(sys.argv[1]) as ex:
 """
 
 
+@pytest.mark.warns
 def test_a_call_reports_and_resumes_beside_an_old_coordinator_and_an_old_client(tmp_path):
     with mixed_cluster("0.2", tmp_path) as (new, address):
         assert new.python("-c", SCRIPT, address).stdout == "[0, 1, 2] 2\n"

@@ -148,6 +148,7 @@ def test_a_call_that_waits_for_a_thread_keeps_its_turn(primitives):
     assert second.result() is None and first.result(0) is False
 
 
+@pytest.mark.warns
 def test_waiting_calls_survive_the_loss_of_their_process(primitives):
     waiting = [primitives.get() for _ in range(3)]
     assert results([primitives.put("a"), waiting[0]]) == [None, "a"]
@@ -210,6 +211,7 @@ def test_an_actor_that_seeds_draws_the_numbers_of_a_plain_object(ex, kind, has_l
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_a_restored_actor_still_refers_to_the_global_generator_of_numpy(ex):
     class Demand(Dice):
         def draw(self):

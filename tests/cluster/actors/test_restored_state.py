@@ -296,5 +296,6 @@ def test_restored_data_frames_share_what_they_shared_before(tmp_path):
     check_output(tmp_path, FRAMES, "True\n")
 
 
+@pytest.mark.warns
 def test_a_restored_actor_has_the_settings_that_it_had_made(tmp_path):
     check_output(tmp_path, SETTINGS, "True\n")
