@@ -148,8 +148,6 @@ class OneCluster:
             machine.start()
         self.world.run(3 * SECOND_US)
 
-    def submitted(self, submitter: SimulatedSubmitter) -> None: ...
-
     def cost(self, tasks: int, number: int, scheduler: str) -> list[float]:
         """Run a job, and return the µs per task of each coordinator, busiest first, and then of the client."""
         loops = [machine.loop for machine in (*self.coordinators, self.client)]

@@ -164,8 +164,6 @@ class ManyClients:
         self.addresses = {1: ADDRESS}
         self._hosts: list[Host] = []
 
-    def submitted(self, submitter: SimulatedSubmitter) -> None: ...
-
     def run(self, on_progress: Callable[[int], None] = lambda done: None) -> Cost:
         """Run the job and return its cost. `on_progress` is called periodically with the number of finished tasks."""
         with self.started(takes_time=False):

@@ -132,7 +132,6 @@ class Executor(futures.ProcessPoolExecutor):
             workers = max_workers or 0
             backend = RemoteBackend(resolve_address(address, cluster, secret_file))
             settings = ExecutorSettings(name, seed, workers=workers, in_flight_max=workers, grace_s=grace_s)
-            preparation.is_on_own_cluster = backend.is_own
         self._where = "this machine" if address is None else str(address)
         self._session = session = Session(backend, settings)
         session.start()

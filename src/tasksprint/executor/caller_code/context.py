@@ -42,6 +42,7 @@ class ContextOwner(pickles.Owner, Protocol):
     """What `Contexts` needs in order to send a context to the cluster."""
 
     is_temporary: bool  # Whether the cluster and its files are removed when the Executor shuts down.
+    is_own: bool  # Whether the script has started the cluster. Workers then get its directory and logging levels.
 
     def log(self, pickled: Pickled) -> Shared: ...
 
@@ -73,7 +74,6 @@ class Preparation:
                 raise ValueError(f"environment: {name!r} is not a valid name, or its value has a null byte")
         self.requirements = list(map(os.fspath, requirements))
         self.files = archives.checked_paths(files)
-        self.is_on_own_cluster = False  # If so, remote workers get the script's working directory and logging levels.
         self.seeds_torch = False  # Whether the workers seed torch's generator for each call.
         self.reports_draws = False  # Whether the workers report the calls that draw random numbers.
 
@@ -132,7 +132,7 @@ class Contexts:
         calls, is_local = settings.changed() if inherits else [], self._owner.is_local
         if preparation.seeds_torch:
             calls.append(("tasksprint.worker.actors.torch_seeding", "seed_each_call", (), {}))
-        if preparation.is_on_own_cluster and not self._files:
+        if self._owner.is_own and not self._files:
             calls.append((working_directory.__name__, "enter_shared", (os.getcwd(), os.stat(".").st_ino), {}))
         method = sys.modules["multiprocessing"].get_start_method(True) if "multiprocessing" in sys.modules else None
         if is_local and inherits and method not in (None, "fork"):  # Elsewhere, a child could not import the script.
@@ -151,7 +151,7 @@ class Contexts:
             warning_filters=describe_filters() if inherits else None,
             process_settings=calls,
             folder=os.getcwd() if is_local else "",
-            **(_loggers() if is_local or preparation.is_on_own_cluster else {}),
+            **(_loggers() if is_local or self._owner.is_own else {}),
         )
 
     def _send(self, setup: Setup) -> SentContext:
