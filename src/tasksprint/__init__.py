@@ -11,8 +11,12 @@ The public interface consists of the names in `__all__`, and of these names in o
 - `tasksprint.apps.mapreduce.general`: `Job`, `MapReduce`
 - `tasksprint.dask`: `get`, `scheduler`
 - `tasksprint.executor.collection`: `Collection`
+- `tasksprint.executor.mapreduce`: `InputWarning`
+- `tasksprint.executor.pool.iterators`: `ResultIterator`
+- `tasksprint.executor.pool.results`: `AsyncResult`
 - `tasksprint.joblib`: `register`
 - `tasksprint.programs.check`: `check_scheduler`, `passed`
+- `tasksprint.storage`: `StorageError`
 
 Everything else is internal, and may change in any release. Code that exists only for earlier releases is marked with
 the word "legacy", in the name of its module or in a comment. `stored_names` keeps their pickles readable.
