@@ -12,7 +12,7 @@ import pytest
 
 from tasksprint import Executor, Scheduler
 from tasksprint.executor import options as call_options
-from tasksprint.executor.runtime.task_builder import order
+from tasksprint.executor.runtime.task_builder import task_of
 from tasksprint.sdk.task_options import DEFAULTS, OPTIONS
 from tasksprint.wire.scheduler_messages import action_of, parse
 
@@ -105,7 +105,7 @@ def test_the_executor_passes_every_option_on(left_out):
         identity="v1", identity_0_2="", crash_retries=0, moved=None, short_s=0, journal="", limit_s=0, has_pieces=False,
         label=None,
     )  # fmt: skip
-    task = order(SimpleNamespace(request=request, name="f", number=1), 1, workers=2, is_named=False, gate="")
+    task = task_of(SimpleNamespace(request=request, name="f", number=1), 1, workers=2, is_named=False, gate="")
     assert logged(task) == LOGGED | left_out
 
 

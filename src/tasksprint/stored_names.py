@@ -100,7 +100,8 @@ TABLE = [
     ("worker.actors.tensors", "tasksprint.worker.actors.tensors", "fill storage_of tensor_of"),
 ]
 PREFIX = "tasksprint."
-# The module in the node command of an Executor's job. The command is stored with the job, and is part of cache keys.
+# The stored name of `worker.node`, which is the node of an Executor's job. The node's command is stored with the job,
+# and is part of cache keys.
 CALLS_NODE = PREFIX + "apps.calls.node"
 
 _by_stored: dict[str, dict[str, tuple[str, str]]] = {}  # Stored module → stored name → today's module and name.

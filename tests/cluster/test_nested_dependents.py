@@ -75,15 +75,15 @@ def nests_once(executor, number):
 
 
 def test_an_item_of_a_map_resumes_although_the_cluster_has_shrunk_to_one_worker(executor, monkeypatch):
-    order, moved = task_builder.order, []
+    task_of, moved = task_builder.task_of, []
 
     def with_one_worker(call, task, **settings):
         if call.request.moved is not None:
             moved.append(task)
             settings["workers"] = 1
-        return order(call, task, **settings)
+        return task_of(call, task, **settings)
 
-    monkeypatch.setattr(task_builder, "order", with_one_worker)
+    monkeypatch.setattr(task_builder, "task_of", with_one_worker)
     for _ in range(30):  # Whether the item shares its task with others depends on timing.
         assert sum(executor.map(partial(nests_once, executor), range(3_000), timeout=TIMEOUT_S)) == 2
         if moved:

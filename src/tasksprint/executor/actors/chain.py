@@ -520,8 +520,9 @@ class ActorChain(Resident):
             self.fail(f"its constructor raised {type(value).__name__}: {value}", value)
 
     def _returned(self, step: SentStep, end: End) -> None:
+        """Answer the calls of a step, or hold them in `_states.held` until `_saved` or `_mark_safe` releases them."""
         times = json.loads(end.values["took_s"])
-        save_times = times.pop("", None)
+        save_times = times.pop(steps.SAVE_TIME, None)
         if step.calls:
             self.batcher.measure(times, (len(end.values["value"]) if step.has_saved else end.size) / len(step.calls))
         if step.overlaps and (positions := json.loads(end.values.get("unfinished", b"[]"))):
@@ -547,6 +548,7 @@ class ActorChain(Resident):
         self.put_back(calls)
 
     def _answer(self, step: SentStep) -> None:
+        """Resolve the futures of the calls that have ended in a step."""
         calls = self._suspended.ended_in(step)
         if step.op == steps.CHANGE and calls:
             self._states.answered = step.task
@@ -570,12 +572,13 @@ class ActorChain(Resident):
             self.warn("replays", REPLAYS.format("copying its state to a second client takes too long", SAVES_ADVICE))
 
     def _saved(self, step: SentStep, end: End, times: dict[str, float] | None = None) -> None:
+        """Record the outcome of a save, and release the held answers unless they wait for a second copy."""
         schedule, states = self._schedule, self._states
         times, held_answers = times or json.loads(end.values["took_s"]), schedule.holds_answers
         is_logged = end.values.get("saved") == b'"logged"'
         # A node of release 0.4 does not report the time of its calls, and saves only in a step of its own.
         schedule.may_join = is_logged and "calls" in times and "doubt" not in end.values
-        took_s, problem = times[""], json.loads(end.values.get("unsaved", b'""'))
+        took_s, problem = times[steps.SAVE_TIME], json.loads(end.values.get("unsaved", b'""'))
         is_suspended = "unfinished" in end.values
         states.problem = "" if is_suspended else problem
         if "saved" in end.values:
@@ -610,6 +613,7 @@ class ActorChain(Resident):
             self._answer(step)
 
     def _mark_safe(self, task: int) -> None:
+        """Give the answers that have waited for this state, which is now in the log or on two clients."""
         older, calls = self._states.mark_safe(task)
         self._give_answers(task)
         for each in older:

@@ -52,7 +52,7 @@ class SentStep:
 
 
 class Services(Protocol):
-    """What an actor or stream needs from `residents.Residents`, which documents these members."""
+    """What an actor or stream needs from `residents.Residents`."""
 
     job: ExecutorJob
     thread: SessionThread

@@ -161,6 +161,7 @@ class Residents:
         self._watcher.wake()
 
     def start_step(self, resident: Resident, step: SentStep, task: StartTask) -> None:
+        """Start the task of a step. `resident.on_end` receives its end."""
         for request in step.requests:
             own = (each for each in request.arguments.given.values() if _is_private(each, request))
             self._data.mark_private(each.task for each in own if each.task)
@@ -177,6 +178,7 @@ class Residents:
         return self._data.task_without_slot(task)
 
     def release(self, task: int) -> None:
+        """Release a result with the next step, or after RELEASE_S, so that it needs no log entry of its own."""
         self._releases.append(task)
         if not self._is_release_scheduled:
             self._is_release_scheduled = True

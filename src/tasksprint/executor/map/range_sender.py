@@ -233,7 +233,10 @@ class RangeSender:
     # --- The session's thread: finished tasks ---
 
     def _collect(self, call: ItemsCall) -> None:
-        """Pass an ended task's results or error on to its items, and requeue the items that must be sent again."""
+        """Pass an ended task's results or error on to its items, and requeue the items that must be sent again.
+
+        `OpenCalls.remove` calls this when the range's own future is resolved.
+        """
         items, end, error = call.items, call.end, None if call.cancelled() else call.exception()
         count = len(call.result()) if call.journal and not (error or call.cancelled()) else 1
         if end is not None and end.state == "done" and error is None:

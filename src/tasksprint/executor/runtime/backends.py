@@ -25,7 +25,7 @@ from tasksprint.submitter.connection import ClusterConnection
 from tasksprint.transport.background_loop import new_background_loop
 from tasksprint.worker.pickling import given
 
-NODE = ["@python", "-m", "tasksprint.sdk", CALLS_NODE, "node"]
+NODE = ["@python", "-m", "tasksprint.sdk", CALLS_NODE, "node"]  # This runs `worker.node`.
 
 
 @dataclass(frozen=True, slots=True)

@@ -103,7 +103,7 @@ class CallRunner:
 
     def _build_task(self, call: Call[Any]) -> StartTask:
         job, is_named = self._job, bool(self._job.settings.name)
-        return task_builder.order(call, job.calls.next_task, workers=job.workers, is_named=is_named, gate=job.gate)
+        return task_builder.task_of(call, job.calls.next_task, workers=job.workers, is_named=is_named, gate=job.gate)
 
     def _start_task(self, call: Call[Any], task: StartTask) -> None:
         self.by_task[task.task] = call

@@ -27,7 +27,7 @@ STEP_PREFIX = "actor "  # The name of every step of an actor or stream starts wi
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
-def order(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str) -> StartTask:
+def task_of(call: Call[Any], task: int, *, workers: int, is_named: bool, gate: str) -> StartTask:
     """Return the task for a call.
 
     `workers` is the number of calls that can run at a time. On a local cluster, `gate` identifies the file in which the

@@ -388,14 +388,14 @@ class ActorNode:
         saved = self._save(Step(if_small=True))
         if type(saved.get("saved")) is not dict or "doubt" in saved:
             return result
-        return result | saved | {"took_s": result["took_s"] | {"": saved["took_s"]}}
+        return result | saved | {"took_s": result["took_s"] | {steps.SAVE_TIME: saved["took_s"]}}
 
     def _save(self, step: Step) -> dict[str, Any]:
         """Pickle the object. If that is impossible, the step changes nothing, and the earlier steps stay needed."""
         began_s, began_cpu_s = monotonic(), process_time()
         result: dict[str, Any] = {"token": self._token, "check": SAVE_CHECK}
         if self._suspended:
-            return result | {"state": "", "unsaved": SUSPENDED, "took_s": {"": 0.0}, "unfinished": []}
+            return result | {"state": "", "unsaved": SUSPENDED, "took_s": {steps.SAVE_TIME: 0.0}, "unfinished": []}
         limit_bytes = blobs.SMALL_BYTES if step.get("if_small") else sys.maxsize
         limit_bytes = steps.cheap_bytes(self._work_s) if step.get("if_cheap") else limit_bytes
         try:
@@ -406,11 +406,11 @@ class ActorNode:
         except Exception as error:
             is_ours = isinstance(error, actor_state.NotSaveable | actor_state.TooLarge)
             text = str(error) if is_ours else describe_error(error)[0]
-            return result | {"state": "", "unsaved": _brief(text), "took_s": {"": monotonic() - began_s}}
+            return result | {"state": "", "unsaved": _brief(text), "took_s": {steps.SAVE_TIME: monotonic() - began_s}}
         state = self._node.piece(blobs.VALUE, pickled, buffers, "state")
         restores = {"step": {"op": steps.RESTORE, "version": steps.VERSION, "token": self._token, "state": state}}
         result |= {"state": state, "saved": restores if isinstance(state, str) else True}
-        took_s = {"": monotonic() - began_s, "cpu": process_time() - began_cpu_s, "calls": self._work_s}
+        took_s = {steps.SAVE_TIME: monotonic() - began_s, "cpu": process_time() - began_cpu_s, "calls": self._work_s}
         return result | {"took_s": took_s} | ({"doubt": _brief(doubt)} if doubt else {})
 
 

@@ -23,6 +23,7 @@ MAIL = "mail"  # This task belongs to no actor. It carries the calls that other 
 # The format of what a cluster stores for an actor: its description, its steps and its saved states. Whatever has no
 # version has version 1.
 VERSION = 1
+SAVE_TIME = ""  # The key of a save's duration in the piece "took_s". No method can have this name.
 # A save is cheap if the state has at most CHEAP_BYTES, or takes COST_FACTOR times less time than the actor's calls.
 CHEAP_BYTES, COST_FACTOR = 1 << 20, 10
 JOINED_CHARS = 12 << 10  # A step saves the object itself only if its value is this short, so that its report has both.
