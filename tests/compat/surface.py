@@ -21,8 +21,12 @@ MODULES = {  # Public names in addition to `tasksprint.__all__`.
     "tasksprint.apps.mapreduce.general": ["Job", "MapReduce"],
     "tasksprint.dask": ["get", "scheduler"],
     "tasksprint.executor.collection": ["Collection"],
+    "tasksprint.executor.mapreduce": ["InputWarning"],
+    "tasksprint.executor.pool.iterators": ["ResultIterator"],
+    "tasksprint.executor.pool.results": ["AsyncResult"],
     "tasksprint.joblib": ["register"],
     "tasksprint.programs.check": ["check_scheduler", "passed"],
+    "tasksprint.storage": ["StorageError"],
 }
 SPECIAL = {
     "__init__",
