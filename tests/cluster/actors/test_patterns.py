@@ -17,7 +17,7 @@ from tests.cluster.actors.dice import Dice, TorchDice, seed_all
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import ActorFailed, CallFailed, CallKilled, Executor
-from tasksprint.executor.actors import chain
+from tasksprint.executor.actors import chain, letters
 
 needs_torch = pytest.mark.skipif(not find_spec("torch"), reason="torch is not installed")
 
@@ -141,6 +141,17 @@ def test_a_method_that_polls_for_ever_causes_a_warning(primitives, tmp_path, cap
     assert caplog.records[-1].pathname == __file__ and "(Primitives.poll) has not ended" in caplog.text
     (tmp_path / "gate").touch()
     assert results(futures) == [None, None]
+
+
+def test_consumers_that_leave_no_slot_for_their_producer_cause_a_warning(ex, primitives, caplog, monkeypatch):
+    monkeypatch.setattr(letters, "BLOCKED_S", 0.01)
+    consumers = [ex.submit(lambda queue: queue.get().result(), primitives) for _ in range(2)]
+    wait_until(lambda: all(each.running() for each in consumers), "the consumers have not started")
+    producer = ex.submit(lambda queue: queue.put("c").result(), primitives)
+    wait_until(lambda: "no other call can start" in caplog.text, "there was no warning")
+    assert "(Primitives.get)" in caplog.text and not producer.done()
+    primitives.put("a")
+    assert sorted(results(consumers)) == ["a", "c"]
 
 
 def test_a_call_that_waits_for_a_thread_keeps_its_turn(primitives):

@@ -22,6 +22,7 @@ from tasksprint.executor.actors.method_call import FIRST_NUMBER, MethodCall, log
 from tasksprint.executor.actors.pool import PoolQueue
 from tasksprint.executor.actors.remote import Letter
 from tasksprint.executor.actors.resident import SentStep, Services
+from tasksprint.executor.actors.suspended import BLOCKED_S
 from tasksprint.executor.futures import Call
 from tasksprint.executor.outcomes import ActorFailed, CallFailed
 from tasksprint.worker.caller_code import script
@@ -31,6 +32,10 @@ ANSWERS_BYTES = 256 << 20  # Beyond this, the oldest answers are forgotten.
 FORGOTTEN = "the call that sent it has run again, but the script no longer has the answer that it got the first time"
 UNKNOWN = "the handle comes from another Executor, or from an earlier script and this one has not called get_actor"
 EARLIER = "an earlier script has submitted its sender, and only that script knew whether it has been made already"
+NO_SLOT = (
+    "keeps the calls in all slots waiting, as in {}, so no other call can start. If one of those is to wake them, "
+    "give the Executor more workers, or submit the calls that wait with options(cores=0)"
+)
 
 Reply = Callable[[bytes], None]
 
@@ -65,6 +70,7 @@ class Letters:
         self._answered_bytes = 0
         self.kills = 0  # The number of calls that were killed to break a cycle.
         self._waits: dict[_Record, tuple[ActorChain, SentStep]] = {}  # The calls that a step of an actor waits for.
+        self._blocked: dict[int, MethodCall] = {}  # The call for which each ordinary task has waited for long.
 
     def receive(self, letter: Letter, reply: Reply) -> Exception | None:
         """Handle a letter. Return the exception that its sender must raise, if it is refused."""
@@ -73,6 +79,8 @@ class Letters:
         if letter.kind == remote.WAITING:
             if record is not None and source is not None and not source[1].overlaps:
                 self._wait(record, *source)
+            elif record is not None and source is None:
+                self._residents.thread.later(BLOCKED_S, partial(self._watch_slot, record, letter.task))
             return None
         if letter.kind == remote.CALL and letter.actor not in self.addresses:
             return ActorFailed(f"the method {letter.method} cannot be called: {UNKNOWN}")
@@ -150,6 +158,21 @@ class Letters:
             oldest = self._answered.popleft()
             self._answered_bytes -= len(oldest.answer or b"")
             oldest.answer = oldest.error = None
+
+    def _watch_slot(self, record: _Record, task: int) -> None:
+        """Warn if every slot has a task that waits for a suspended call, while other calls need a slot."""
+        self._blocked = {key: call for key, call in self._blocked.items() if not call.done()}
+        call, residents = record.call, self._residents
+        if not (isinstance(call, MethodCall) and isinstance(call.target, ActorChain)):
+            return
+        if call.is_suspended:
+            self._blocked[task] = call
+        if call.is_suspended and len(self._blocked) == residents.job.workers:
+            with residents.thread.lock:
+                ordinary = sum(not isinstance(each, MethodCall) for each in residents.open_calls.calls)
+            if ordinary > len(self._blocked):
+                call.target.warn("slots", NO_SLOT.format(call))
+        residents.thread.later(BLOCKED_S, partial(self._watch_slot, record, task))
 
     # --- Cycles ---
 
