@@ -56,7 +56,7 @@ SAVES_ADVICE = "Create it with options(saves='always') to wait for each save, or
 BLOCKS = (
     "cannot start {}, because {} has not ended after {:.0f} s. An async call lets later calls run only while it waits "
     "for an event, queue, lock or semaphore of asyncio, and while its actor has no timer, connection or thread. It "
-    "never does in a pool or with timeout_s"
+    "never does in a pool or with timeout_s. To limit a wait, pass the timeout to result() instead"
 )
 NAMED_ADVICE = "Executor.restart continues from its last save, and Executor.kill discards it"
 POLL_S, POLL_MAX_S = 0.02, 0.25  # The time for which a step waits for overlapping calls doubles from the first value.

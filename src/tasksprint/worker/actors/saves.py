@@ -36,7 +36,7 @@ from tasksprint.worker.pickling import blobs, by_value, unpickling
 # A state is checked by loading it, which takes as much memory again. The first limit applies if the object has only
 # parts that are known to be pickled whole.
 PLAIN_CHECKED_BYTES, CHECKED_BYTES = 64 << 20, 1 << 30
-REQUEST_ADVICE = "Executor.save would save it nevertheless"
+REQUEST_ADVICE = "Executor.save would accept that loss"
 # An object's pickle may be followed by this mark and by a JSON object with digests. Unpickling ignores both.
 _DIGESTS_MARK = b"\0"
 unrestored: list[str] = []  # How the object that this process has loaded differs from the one that was saved,
