@@ -1,5 +1,6 @@
 """Keeps the test modules that run in one process from disturbing each other."""
 
+import gc
 import re
 import sys
 import threading
@@ -57,4 +58,6 @@ def _no_connections_left():
     yield
     while shared_executors._executors:  # joblib and Dask keep theirs for later use.
         shared_executors._executors.popitem()[1].shutdown()
+    if left():
+        gc.collect()  # A dropped Executor shuts down when it is collected, and a traceback may hold it in a cycle.
     wait_until(lambda: not left(), "an Executor or a Cluster is still open")
