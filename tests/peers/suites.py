@@ -25,6 +25,8 @@ from types import ModuleType
 from tests.cluster.isolated import PROJECT, isolated_cluster
 from tests.peers.fetching import download_once
 
+import tasksprint
+
 JOBLIB_EXCLUDED = (
     "back_compat_backend",  # It uses a backend that the test module registers only in its own process.
     "separated_gc",  # It expects that dropping a generator breaks the next parallel loop.
@@ -73,7 +75,7 @@ def python_tests() -> ModuleType | str:
 
     def with_our_class(*words: str) -> object:
         """Run a script of CPython's tests, with its import of `Executor` changed to TaskSprint's."""
-        source = str(Path(__file__).resolve().parents[2] / "src")
+        source = str(Path(tasksprint.__file__).parents[1])
         *options, script = words
         script = script.replace("from concurrent.futures import Executor", "from tasksprint import Executor")
         return run_script(*options, script, PYTHONPATH=os.pathsep.join([source, *filter(None, sys.path)]))
