@@ -11,11 +11,13 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from tasksprint.basics.members import Member, Members
 from tasksprint.cli.deploy.host import host
-from tasksprint.deploy import ssh
+from tasksprint.deploy import ssh, tokens
 from tasksprint.deploy.deployment import Deployment, load_deployment, stop_deployment
 from tasksprint.deploy.errors import DeployError
 from tasksprint.local.supervisor import DaemonSupervisor
+from tasksprint.submitter.errors import ClusterUnavailable
 
 # A stub for `ssh`. The machine "bad" refuses the login, and every other machine reports a ready host.
 SSH = """
@@ -31,6 +33,24 @@ esac
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path))
     monkeypatch.delenv("SSH_CONNECTION", raising=False)
+
+
+def test_a_cluster_is_up_only_when_each_coordinator_knows_that_the_new_ones_vote(monkeypatch):
+    def table(number, count, voters):
+        return Members(number, 4, tuple(Member(n, address=f"h:{n}", votes=n <= voters) for n in range(1, count + 1)))
+
+    async def admission(token, role):
+        if not answers[token.addresses[0]]:
+            raise ClusterUnavailable("connection refused")
+        return b"", answers[token.addresses[0]].pop(0)
+
+    joined, halfway, ready = table(3, 3, 1), table(4, 3, 2), table(5, 3, 3)
+    answers = {"h:1": [joined, halfway, ready], "h:2": [table(2, 2, 1), joined, halfway, ready], "h:3": []}
+    monkeypatch.setattr("tasksprint.submitter.join.admission", admission)
+    monkeypatch.setattr("tasksprint.api.admin.tokens.log_in", lambda token: asyncio.sleep(0))
+    monkeypatch.setattr(tokens, "POLL_S", 0)
+    tokens.log_in(tokens.token_from_secret("lab", b"s" * 32, ["h:1"]))
+    assert not any(answers.values())
 
 
 def test_ssh_skips_a_failed_machine_and_still_starts_three_coordinators(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,11 +5,16 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from contextlib import suppress
+
+from msgspec.structs import replace
 
 from tasksprint.basics.names import login_name
 from tasksprint.deploy.errors import DeployError
 from tasksprint.limits import TOKEN_LIFE_S
 from tasksprint.wire import token as tokens
+
+VOTERS_S, POLL_S = 5.0, 0.1  # The longest wait for new coordinators to become voters, and the interval of its checks.
 
 
 def token_from_secret(cluster: str, secret: bytes, addresses: list[str], role: str = "coordinator") -> str:
@@ -34,7 +39,7 @@ async def replacement_token(coordinator_token: str, replaced_id: int) -> str:
 
 
 def log_in(token: str) -> None:
-    """Make the token's cluster the default for this user's commands. Raises ClusterError."""
+    """Make the token's cluster this user's default, and wait until it is ready. Raises ClusterError."""
     from tasksprint.api.admin import tokens as admin
 
     try:
@@ -42,3 +47,24 @@ def log_in(token: str) -> None:
     except tokens.BadToken as error:
         raise DeployError(str(error)) from None
     asyncio.run(admin.log_in(parsed))
+    asyncio.run(_wait_for_voters(parsed))
+
+
+async def _wait_for_voters(token: tokens.Token) -> None:
+    """Wait until each coordinator that answers knows that the new ones vote. Only then may the first one be lost."""
+    from tasksprint.paxos.membership import next_table
+    from tasksprint.submitter.errors import ClusterError
+    from tasksprint.submitter.join import admission
+
+    async def wait_for(address: str) -> None:
+        with suppress(ClusterError):
+            while True:
+                _, known = await admission(replace(token, addresses=[address]), "coordinator")
+                if known.number >= members.number and next_table(known, [it.id for it in known.table]) is None:
+                    return
+                await asyncio.sleep(POLL_S)
+
+    with suppress(ClusterError, TimeoutError):
+        async with asyncio.timeout(VOTERS_S):
+            _, members = await admission(token, "coordinator")
+            await asyncio.gather(*(wait_for(member.address) for member in members.table))
