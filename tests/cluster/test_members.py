@@ -16,6 +16,8 @@ from tests.cluster import jobs
 from tests.cluster.token_cluster import TokenCluster
 from tests.waiting import TIMEOUT_S, wait_until
 
+from tasksprint.wire import token as tokens
+
 pytestmark = pytest.mark.faults
 
 
@@ -104,3 +106,11 @@ def restore_from_backup(cluster: TokenCluster) -> None:
     token = cluster.start("new", *start[1:])
     cluster.start("other client", "client", "--join", token, "--folder", "other", "--slots", "1")
     finish_and_check(cluster, job_id, "other gate")
+
+
+def test_a_token_names_the_new_address_of_a_coordinator_that_has_just_moved(cluster: TokenCluster) -> None:
+    cluster.coordinator("a")
+    cluster.kill("a")
+    cluster.coordinator("a", "--listen", "127.0.0.2:0")
+    (address,) = tokens.read(cluster.command("token", "--role", "client").strip()).addresses
+    assert address.startswith("127.0.0.2:")

@@ -356,7 +356,7 @@ class CoordinatorServer:
         self.config = replace(self.config, members=members, decided=decided)
 
     def _periodic_check(self) -> None:
-        """Check the disk space. On the leader, also add coordinators' new addresses to the replicated log."""
+        """Check the disk space and the coordinators' addresses."""
         try:
             self._disk_space.check(self.core, self._event_log, self.now_ms())
         except FolderGone as error:
@@ -364,6 +364,12 @@ class CoordinatorServer:
             return
         if self._coordinators_message:
             self._announce(self.core.membership.members)
+        self._record_addresses()
+        if not self.ended.done():
+            self.loop.call_later(CHECK_INTERVAL_S, self._periodic_check)
+
+    def _record_addresses(self) -> None:
+        """On the leader, add the coordinators' new addresses to the replicated log."""
         if self.core.leading:
             now_ms = self.now_ms()
             for member in self.core.membership.members.table:
@@ -371,8 +377,6 @@ class CoordinatorServer:
                 if address != member.address:
                     self.core.message(0, wire.ChangeMembers(0, 0, member.changed(address=address)), now_ms)
             self._soon()
-        if not self.ended.done():
-            self.loop.call_later(CHECK_INTERVAL_S, self._periodic_check)
 
     def _do_leave(self, effect: effects.Leave) -> None:
         self._end("this coordinator is no longer a member of the cluster: it was removed", exit_codes.REMOVED)
@@ -412,6 +416,8 @@ class CoordinatorServer:
         self._links[self._next_link] = link
         if link.kind == "client":
             self.core.link_opened(link.data, link.version)
+        else:
+            self._record_addresses()  # A command may copy them into a token.
         if self._coordinators_message:
             link.send(self._coordinators_message)
 
