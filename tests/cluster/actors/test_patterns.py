@@ -154,6 +154,25 @@ def test_consumers_that_leave_no_slot_for_their_producer_cause_a_warning(ex, pri
     assert sorted(results(consumers)) == ["a", "c"]
 
 
+def test_consumers_without_slots_cause_no_warning(ex, caplog, monkeypatch):
+    monkeypatch.setattr(letters, "BLOCKED_S", 0.01)
+    watch, watched = letters.Letters._watch_slot, []
+
+    def watching(self, record, task):
+        watch(self, record, task)
+        watched.append(len(self._blocked))
+
+    monkeypatch.setattr(letters.Letters, "_watch_slot", watching)
+    actor = ex.actor(Primitives)
+    consumers = [ex.options(cores=0).submit(lambda signal: signal.wait().result(), actor) for _ in range(2)]
+    dependent = ex.submit(bool, consumers[0])
+    wait_until(lambda: 2 in watched, "the script has not noticed that both consumers wait")
+    actor.send()
+    assert results([*consumers, dependent]) == [True] * 3
+    assert "no other call can start" not in caplog.text
+    ex.kill(actor)
+
+
 def test_a_call_that_waits_for_a_thread_keeps_its_turn(primitives):
     first, second = primitives.in_thread(), primitives.send()
     assert second.result() is None and first.result(0) is False

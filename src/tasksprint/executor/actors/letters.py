@@ -33,8 +33,8 @@ FORGOTTEN = "the call that sent it has run again, but the script no longer has t
 UNKNOWN = "the handle comes from another Executor, or from an earlier script and this one has not called get_actor"
 EARLIER = "an earlier script has submitted its sender, and only that script knew whether it has been made already"
 NO_SLOT = (
-    "keeps the calls in all slots waiting, as in {}, so no other call can start. If one of those is to wake them, "
-    "give the Executor more workers, or submit the calls that wait with options(cores=0)"
+    "has callers waiting in every slot ({}), so no other call can start. If they wait for a call that has not "
+    "started, give the Executor more workers, or submit the waiting calls with options(cores=0)"
 )
 
 Reply = Callable[[bytes], None]
@@ -70,7 +70,7 @@ class Letters:
         self._answered_bytes = 0
         self.kills = 0  # The number of calls that were killed to break a cycle.
         self._waits: dict[_Record, tuple[ActorChain, SentStep]] = {}  # The calls that a step of an actor waits for.
-        self._blocked: dict[int, MethodCall] = {}  # The call for which each ordinary task has waited for long.
+        self._blocked: dict[int, MethodCall] = {}  # The suspended call that each ordinary task is waiting for.
 
     def receive(self, letter: Letter, reply: Reply) -> Exception | None:
         """Handle a letter. Return the exception that its sender must raise, if it is refused."""
@@ -160,19 +160,24 @@ class Letters:
             oldest.answer = oldest.error = None
 
     def _watch_slot(self, record: _Record, task: int) -> None:
-        """Warn if every slot has a task that waits for a suspended call, while other calls need a slot."""
+        """Warn if tasks that wait for suspended calls leave no slot for other calls. Repeat until the call ends."""
         self._blocked = {key: call for key, call in self._blocked.items() if not call.done()}
-        call, residents = record.call, self._residents
+        call = record.call
         if not (isinstance(call, MethodCall) and isinstance(call.target, ActorChain)):
             return
         if call.is_suspended:
             self._blocked[task] = call
-        if call.is_suspended and len(self._blocked) == residents.job.workers:
-            with residents.thread.lock:
-                ordinary = sum(not isinstance(each, MethodCall) for each in residents.open_calls.calls)
-            if ordinary > len(self._blocked):
-                call.target.warn("slots", NO_SLOT.format(call))
-        residents.thread.later(BLOCKED_S, partial(self._watch_slot, record, task))
+            if self._is_no_slot_left():
+                call.target.warn("slots", NO_SLOT.format(call.name))
+        self._residents.thread.later(BLOCKED_S, partial(self._watch_slot, record, task))
+
+    def _is_no_slot_left(self) -> bool:
+        """Return whether the blocked tasks occupy all slots, and another call needs one."""
+        with self._residents.thread.lock:
+            calls = [each for each in self._residents.open_calls.calls if not isinstance(each, MethodCall)]
+        cores = [(each.task, request.options["cores"]) for each in calls if (request := each.request)]
+        occupied: int = sum(count for task, count in cores if task in self._blocked)
+        return self._residents.job.workers <= occupied < sum(count for _, count in cores)
 
     # --- Cycles ---
 
