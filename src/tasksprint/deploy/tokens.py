@@ -51,20 +51,24 @@ def log_in(token: str) -> None:
 
 
 async def _wait_for_voters(token: tokens.Token) -> None:
-    """Wait until each coordinator that answers knows that the new ones vote. Only then may the first one be lost."""
+    """Wait until each coordinator that answers knows that the new ones vote, but at most for VOTERS_S.
+
+    Until then, they cannot elect a leader without the first coordinator.
+    """
     from tasksprint.paxos.membership import next_table
     from tasksprint.submitter.errors import ClusterError
     from tasksprint.submitter.join import admission
 
-    async def wait_for(address: str) -> None:
+    async def wait_for(address: str, table_number: int) -> None:
         with suppress(ClusterError):
             while True:
                 _, known = await admission(replace(token, addresses=[address]), "coordinator")
-                if known.number >= members.number and next_table(known, [it.id for it in known.table]) is None:
+                is_promotion_due = next_table(known, [it.id for it in known.table]) is not None
+                if known.number >= table_number and not is_promotion_due:
                     return
                 await asyncio.sleep(POLL_S)
 
     with suppress(ClusterError, TimeoutError):
         async with asyncio.timeout(VOTERS_S):
             _, members = await admission(token, "coordinator")
-            await asyncio.gather(*(wait_for(member.address) for member in members.table))
+            await asyncio.gather(*(wait_for(member.address, members.number) for member in members.table))

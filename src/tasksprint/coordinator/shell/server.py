@@ -417,7 +417,7 @@ class CoordinatorServer:
         if link.kind == "client":
             self.core.link_opened(link.data, link.version)
         else:
-            self._record_addresses()  # A command may copy them into a token.
+            self._record_addresses()  # The command may create a token, which must not name an old address.
         if self._coordinators_message:
             link.send(self._coordinators_message)
 

@@ -231,6 +231,7 @@ class ModuleState:
         return FunctionType(code, vars(module), None, None, tuple(cells))
 
     def _unfilled(self, number: int) -> Any:
+        """Return the object for a record, and build it if necessary, but do not set its fields."""
         return self._objects[number] if number in self._objects else self._bind(number, self._build(number))
 
     def _obstacle(self, start: int) -> str:

@@ -95,7 +95,7 @@ def left_to_worker(
         # A plain value or a generator that comes from a library alone may describe the process or the machine.
         data = {it for it in setup.inputs - results if not callable(own.get(it, id))}
         is_local = setup.asks_library and all(_is_module(own[it]) for it in data)
-        is_local = is_local and all(_is_generator(records[it].signature) for it in parts)
+        is_local = is_local and all(_is_random_generator(records[it].signature) for it in parts)
         has_others = setup.has_others or not all(map(is_sendable, parts))
         if flag != name and not (flag in results and (has_others or is_local)):
             continue
@@ -115,7 +115,7 @@ def left_to_worker(
     return left
 
 
-def _is_generator(signature: str) -> bool:
+def _is_random_generator(signature: str) -> bool:
     return signature.startswith(("random.", "numpy.")) and signature.rpartition(".")[2] in layout.GENERATORS
 
 
