@@ -17,6 +17,7 @@ import shutil
 import sys
 from importlib import import_module
 from pathlib import Path
+from sysconfig import get_config_var
 
 from Cython.Build import cythonize
 from setuptools import Extension, setup
@@ -96,9 +97,15 @@ class WithLanguages(build_py):
     """The package takes the kits for other languages along: `tasksprint new` copies them."""
 
     def run(self):
+        package = Path(self.build_lib) / "tasksprint"
+        # The wheel gets everything in this directory, even the modules of an earlier checkout that no longer exist.
+        # Only the compiled modules are kept, because they take long to build.
+        compiled = {package / "native" / f"_{name}{get_config_var('EXT_SUFFIX')}" for name in EXTENSIONS}
+        for path in {each for each in package.rglob("*") if each.is_file()} - compiled:
+            path.unlink()
         super().run()
         if not self.editable_mode:
-            shutil.copytree("nodes", Path(self.build_lib) / "tasksprint" / "languages", dirs_exist_ok=True)
+            shutil.copytree("nodes", package / "languages", dirs_exist_ok=True)
 
 
 class WithFallbacks(build_ext):

@@ -92,9 +92,13 @@ def test_without_a_compiler_an_installation_works_and_a_wheel_build_fails(tmp_pa
         assert done.returncode == code, done.stdout + done.stderr
         return done
 
+    (source / "src" / "tasksprint" / "retired.py").touch()
     failed = python("-m", "build", "--wheel", "--no-isolation", source, code=1)
     assert "A C compiler and Python's headers are needed" in failed.stdout + failed.stderr
+    (source / "src" / "tasksprint" / "retired.py").unlink()
+    assert list(source.glob("build/lib*/tasksprint/retired.py"))
     python("-m", "pip", "install", "--no-build-isolation", "--no-deps", "--no-index", "--target", target, source)
+    assert not (target / "tasksprint" / "retired.py").exists(), "a module of an earlier build has been installed"
 
     version = python("-m", "tasksprint", "--version").stdout.splitlines()
     assert version[1:] == [f"pure-Python fallbacks: {', '.join(installation.MODULES)}"]
