@@ -49,14 +49,20 @@ def test_a_cluster_is_up_only_when_each_coordinator_knows_that_the_new_ones_vote
     monkeypatch.setattr("tasksprint.submitter.join.admission", admission)
     monkeypatch.setattr("tasksprint.api.admin.tokens.log_in", lambda token: asyncio.sleep(0))
     monkeypatch.setattr(tokens, "POLL_S", 0)
-    tokens.log_in(tokens.token_from_secret("lab", b"s" * 32, ["h:1"]))
-    assert not any(answers.values())
+    token, lines = tokens.token_from_secret("lab", b"s" * 32, ["h:1"]), []
+    tokens.log_in(token, lines.append)
+    assert not any(answers.values()) and not lines
+
+    monkeypatch.setattr(tokens, "VOTERS_S", 0)
+    answers["h:1"] = [joined] * 100
+    tokens.log_in(token, lines.append)
+    assert len(lines) == 1 and "tasksprint members" in lines[0]
 
 
 def test_ssh_skips_a_failed_machine_and_still_starts_three_coordinators(monkeypatch: pytest.MonkeyPatch) -> None:
     logins: list[str] = []
     lines: list[str] = []
-    monkeypatch.setattr("tasksprint.deploy.start_order.log_in", logins.append)
+    monkeypatch.setattr("tasksprint.deploy.start_order.log_in", lambda token, report: logins.append(token))
     deployment = Deployment("lab", "ssh", {})
     ssh.configure(deployment, None, shlex.join(["sh", "-c", SSH, "ssh"]))
     with pytest.raises(DeployError, match="fix the errors above"):

@@ -34,7 +34,7 @@ UNREACHABLE = "echo 'ssh: connect to host a port 22: No route to host' >&2; exit
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("TASKSPRINT_HOME", str(tmp_path))
-    monkeypatch.setattr("tasksprint.deploy.start_order.log_in", lambda token: None)
+    monkeypatch.setattr("tasksprint.deploy.start_order.log_in", lambda *_: None)
 
 
 class FakeMachines:
@@ -167,7 +167,7 @@ def test_options_for_a_new_machine_do_not_change_the_others(machines: FakeMachin
 def test_forgetting_a_cluster_deletes_its_login_and_no_other(
     machines: FakeMachines, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, later_login: str | None, left: list[str]
 ) -> None:
-    monkeypatch.setattr("tasksprint.deploy.start_order.log_in", lambda token: write_login("lab", ["a:1"], b"s" * 32))
+    monkeypatch.setattr("tasksprint.deploy.start_order.log_in", lambda *_: write_login("lab", ["a:1"], b"s" * 32))
     machines.up("a")
     if later_login:
         write_login(later_login, ["z:1"], b"z" * 32)

@@ -122,7 +122,7 @@ class StartOrder:
             )
         if not self.token:
             raise DeployError("no machine could be started")
-        log_in(self.token)
+        log_in(self.token, self._report)
         self._deployment.record_login()
         name, up = self._deployment.cluster, len(self._up)
         self._report(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from collections.abc import Callable
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -38,7 +39,7 @@ async def replacement_token(coordinator_token: str, replaced_id: int) -> str:
     return tokens.write(tokens.make_token(secret, token.cluster, claims, addresses))
 
 
-def log_in(token: str) -> None:
+def log_in(token: str, report: Callable[[str], None]) -> None:
     """Make the token's cluster this user's default, and wait until it is ready. Raises ClusterError."""
     from tasksprint.api.admin import tokens as admin
 
@@ -47,11 +48,17 @@ def log_in(token: str) -> None:
     except tokens.BadToken as error:
         raise DeployError(str(error)) from None
     asyncio.run(admin.log_in(parsed))
-    asyncio.run(_wait_for_voters(parsed))
+    try:
+        asyncio.run(_wait_for_voters(parsed))
+    except TimeoutError:
+        report(
+            f"tasksprint: not all coordinators have confirmed within {VOTERS_S:g} s that they vote, so the cluster may "
+            "not yet survive the loss of one: check with `tasksprint members`"
+        )
 
 
 async def _wait_for_voters(token: tokens.Token) -> None:
-    """Wait until each coordinator that answers knows that the new ones vote, but at most for VOTERS_S.
+    """Wait until each coordinator that answers knows that the new ones vote. Raise TimeoutError after VOTERS_S.
 
     Until then, they cannot elect a leader without the first coordinator.
     """
@@ -68,7 +75,7 @@ async def _wait_for_voters(token: tokens.Token) -> None:
                     return
                 await asyncio.sleep(POLL_S)
 
-    with suppress(ClusterError, TimeoutError):
+    with suppress(ClusterError):
         async with asyncio.timeout(VOTERS_S):
             _, members = await admission(token, "coordinator")
             await asyncio.gather(*(wait_for(member.address, members.number) for member in members.table))

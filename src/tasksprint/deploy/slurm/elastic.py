@@ -111,7 +111,7 @@ def start(deployment: Deployment, given: SlurmOptions, report: Report) -> None:
         raise DeployError(f"cluster {cluster} is being stopped: run `tasksprint down {cluster}`, and then this command")
     save(deployment, settings)
     _wait_until_ready(cluster, None if is_running else _launch(cluster, address, given), given.wait)
-    log_in(shared_folder.token(folder))
+    log_in(shared_folder.token(folder), report)
     deployment.record_login()
     limits = " and ".join(
         f"{kind.rules.minimum} to {kind.rules.maximum} {f'{name} allocations'.strip()}"

@@ -39,7 +39,7 @@ def start(deployment: Deployment, count: int, options: BatchOptions, wait_s: flo
     with_slurm(work)
     cluster = deployment.cluster
     try:
-        log_in(shared_folder.token(batch.machine_folder(cluster, 0)))
+        log_in(shared_folder.token(batch.machine_folder(cluster, 0)), report)
     except ClusterUnavailable as error:
         raise DeployError(
             f"the machines are running, but this host cannot connect to them ({error}). Cancel them with `tasksprint "
