@@ -58,11 +58,13 @@ def test_a_cluster_grows_shrinks_restarts_and_is_restored_from_a_backup(cluster:
     cluster.coordinator("c", "--join", token)
     cluster.wait_for_voters("a", "b", "c")
     wait_for_progress(cluster, job_id)
+    assert not [name for name in "abc" if "warning" in cluster.log(name).read_text().split()]
 
     assert "a is alive" in cluster.command("members", "replace", "a", code=1)
     cluster.processes["a"].kill()
     cluster.processes["a"].wait()
     wait_until(lambda: cluster.members()["a"]["state"] == "does not answer", cluster.members)
+    wait_until(lambda: "warning coordinator 2: no connection to coordinator 1" in cluster.log("b").read_text())
     assert "cannot decide" in cluster.command("members", "remove", "b", code=1)
     cluster.coordinator("d", "--join", cluster.command("members", "replace", "a").split()[-1])
     cluster.wait_for_voters("b", "c", "d")

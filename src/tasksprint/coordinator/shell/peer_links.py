@@ -51,7 +51,8 @@ class PeerLinks:
         # The handlers for incoming connections.
         self.handlers = Handlers(on_up=self._on_incoming, on_messages=self._messages)
         self._dialers: dict[int, Dialer] = {}
-        self._absent: dict[int, str] = {}  # For each coordinator that we cannot connect to, the reason.
+        self._absent: dict[int, tuple[int, str]] = {}  # The log level and the reason for each missing connection.
+        self._ever_connected: set[int] = set()
         self._members = self._newest_from_peers = (
             NOBODY  # The membership table in our log, and the newest one that a peer has sent.
         )
@@ -154,6 +155,7 @@ class PeerLinks:
             link.abort(f"expected coordinator {peer} at this address, but found {link.sender}")
             return
         link.send(wire.encode(replace(self._own, members=self._members)))
+        self._ever_connected.add(peer)
         if self._absent.pop(peer, None) is not None:
             self._logger.info("connected to coordinator %(peer)s", {"peer": peer})
 
@@ -182,6 +184,9 @@ class PeerLinks:
             return
         if peer in self._dialers and self._dialers[peer].absent:
             self._on_gone(peer)
-        if self._absent.get(peer) != reason:
-            self._absent[peer] = reason
-            self._logger.warning("no connection to coordinator %(peer)s: %(reason)s", {"peer": peer, "reason": reason})
+        # A new coordinator is admitted a moment before it listens.
+        is_starting = peer not in self._ever_connected and peer not in self._members.voters
+        level, details = logging.INFO if is_starting else logging.WARNING, {"peer": peer, "reason": reason}
+        if self._absent.get(peer) != (level, reason):
+            self._absent[peer] = level, reason
+            self._logger.log(level, "no connection to coordinator %(peer)s: %(reason)s", details)
