@@ -13,6 +13,7 @@ import importlib.util
 import json
 import os
 import signal
+import site
 import statistics
 import sys
 import tempfile
@@ -71,9 +72,10 @@ def is_installed(kind: str) -> bool:
 async def measure_library(python: str, kind: str, *arguments: str) -> dict[str, Any]:
     """Measure one library by running `python_script` in a child process, and return its results."""
     command = [python, python_script.__file__, kind, *arguments]
-    with tempfile.TemporaryFile() as errors:
+    with tempfile.TemporaryFile() as errors, tempfile.TemporaryDirectory() as home:
+        environment = {**os.environ, **(_offline_ray(Path(home)) if kind == "ray" else {})}
         process = await asyncio.create_subprocess_exec(
-            *command, stdout=asyncio.subprocess.PIPE, stderr=errors, start_new_session=True
+            *command, stdout=asyncio.subprocess.PIPE, stderr=errors, env=environment, start_new_session=True
         )
         assert process.stdout is not None
         try:
@@ -91,6 +93,14 @@ async def measure_library(python: str, kind: str, *arguments: str) -> dict[str, 
         errors.seek(0)
         stderr = errors.read().decode(errors="replace").strip()[-500:]
     raise BenchmarkError(f"{NAMES[kind]} produced no measurement: {stderr or f'no result within {TIMEOUT_S} s'}")
+
+
+def _offline_ray(home: Path) -> dict[str, str]:
+    """Prepare a home directory for Ray, and return the variables with which it contacts no other machine."""
+    # Without this file, Ray asks the metadata services of clouds where it runs, even if it reports no usage.
+    (home / "ray_bootstrap_config.yaml").write_text("{}")
+    switches = dict.fromkeys(["RAY_USAGE_STATS_ENABLED", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"], "0")
+    return {"HOME": str(home), "PYTHONUSERBASE": site.getuserbase(), **switches}
 
 
 def goals(medians: dict[str, dict[str, float]]) -> list[tuple[str, bool]]:

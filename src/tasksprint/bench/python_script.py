@@ -91,7 +91,6 @@ def pool(calls, trips, work_dir):
 
 
 def start_ray(ray):
-    os.environ["RAY_USAGE_STATS_ENABLED"] = "0"
     options = {"include_dashboard": False, "logging_level": "ERROR", "log_to_driver": False}
     ray.init(address="local", num_cpus=CORES, _node_ip_address="127.0.0.1", **options)
 
