@@ -360,6 +360,26 @@ def check_weak_registries_and_virtual_subclasses_arrive(ex):
         assert ex.submit(kinds.look).result() == {"iron": True}
 
 
+def check_the_spelling_of_a_name_does_not_keep_a_change_from_arriving(ex):
+    text = """
+        __version__, _spare = "1", 1
+        class Limits: _rate_ = __rate__ = _spare = 1
+        class Bare: spare = 1
+        class CField: value = 1
+        field = CField()
+        def look():
+            present = "_spare" in globals(), hasattr(Limits, "_spare"), hasattr(Bare, "spare")
+            return __version__, Limits._rate_, Limits.__rate__, field.value, present
+    """
+    assert module("spelled", text).look() == ("1", 1, 1, 1, (True, True, True))
+    import spelled
+
+    spelled.__version__, spelled.Limits._rate_, spelled.Limits.__rate__, spelled.field.value = "2", 2, 2, 2
+    del spelled._spare, spelled.Limits._spare, spelled.Bare.spare
+    with warned():
+        assert ex.submit(spelled.look).result() == ("2", 2, 2, 2, (False, False, False))
+
+
 def check_a_long_chain_of_objects_arrives(ex):
     chain = module("chain", "class Link: ...\nfirst = None\ndef length(it): return it and 1 + length(it.rest) or 0")
     for _ in range(400):

@@ -20,6 +20,7 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from tasksprint.executor.caller_code.library_objects import Place, place_of
+from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import Record
@@ -76,7 +77,7 @@ class ModuleObjects:
         """Without `has_script`, the workers have no copy of the script's globals, so its functions are copied."""
         self.nodes: dict[int, NumberedObject] = {}
         self.numbers: dict[Hashable, int] = {}  # By `id`, or by `id` and root for what no module owns.
-        self.mentioned: set[str] = set()  # The names in the script's code.
+        self.script = ScriptCode()
         self._has_script = has_script
         self._roots: dict[Any, int] = {}
         self._unvisited: deque[int] = deque()
@@ -151,7 +152,7 @@ class ModuleObjects:
             return known
         if holder.place is None and layout.has_identity(kind):
             # The script may change what an attribute that it names leads to.
-            has_state = not holder.hides_parts or step in self.mentioned
+            has_state = not holder.hides_parts or step in self.script.mentioned
             if (number := self.number_in_library(value, has_state=has_state)) is not None:
                 return number
         is_at_top = issubclass(kind, NAMED) and _is_defined_at_top(value)
@@ -214,7 +215,7 @@ class ModuleObjects:
         value = node.value
         if node.kind in (graph.MODULE, graph.SCRIPT, graph.LEAF, graph.OPAQUE) or node.name:
             return {}
-        if node.kind == graph.NAMED and _has_run(value) and value.__name__ in self.mentioned:
+        if node.kind == graph.NAMED and _has_run(value) and value.__name__ in self.script.mentioned:
             # The script may have changed the result, as in `get_settings().rate = 2`.
             code = getattr(value.__wrapped__, "__code__", None)
             if code is not None and not (code.co_argcount or code.co_kwonlyargcount or code.co_freevars):
@@ -226,7 +227,7 @@ class ModuleObjects:
         found = layout.fields_of(value)
         if node.kind == graph.OBJECT and (flags := self._setup_flags(node)):
             # The library sets this object up once in each process. Only what the script names is its own change.
-            found = {step: each for step, each in found.items() if step in self.mentioned and step not in flags}
+            found = {step: each for step, each in found.items() if step in self.script.mentioned and step not in flags}
         elif node.place is not None:
             found = {step: each for step, each in found.items() if step == node.place.name}
         elif node.kind == graph.FUNCTION and _is_plain_def(value):
@@ -234,8 +235,8 @@ class ModuleObjects:
         is_namespace = node.kind in (graph.ROOT, graph.NAMED) and node.place is None
         items: dict[Step, Any] = {}
         for step, each in found.items():
-            if is_namespace and _is_left_alone(value, step, each):
-                if not str(step).startswith("_"):
+            if is_namespace and _is_left_alone(value, step, each, self.script.assigned):
+                if step == graph.LISTS_PRIVATE or not str(step).startswith("__"):
                     items[step] = graph.KEEP
             else:
                 items[step] = each if layout.is_atom(each) else [self._number(each, number, step)]
@@ -351,23 +352,26 @@ def _is_plain_def(function: FunctionType) -> bool:
     return is_own and is_in_file and function.__qualname__ == code.co_qualname and "<lambda>" not in code.co_qualname
 
 
-def _is_left_alone(holder: Any, step: Step, value: Any) -> bool:
+def _is_left_alone(holder: Any, step: Step, value: Any, assigned: set[Place]) -> bool:
     """Return whether an attribute of a module or class is part of its definition, and not of its state."""
     kind, name = type(value), str(step)
     if kind.__name__ == "property" and kind.__module__ == "enum":
         return True
-    if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType) or kind.__name__ in _MADE_BY_PYTHON:
+    is_made_by_python = kind.__name__ in _MADE_BY_PYTHON and kind.__module__ in sys.stdlib_module_names
+    if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType) or is_made_by_python:
         return True
     is_pool = kind.__name__ == "Pool" and (is_library(kind.__module__) or layout.is_of_executor(kind))
     if is_pool or issubclass(kind, Executor):  # No call uses the pool that runs it.
         return True
     if issubclass(type(holder), ModuleType):
         is_submodule = issubclass(kind, ModuleType) and layout.signature(value) == f"module {holder.__name__}.{name}"
-        return is_submodule or (name.startswith("__") and name.endswith("__")) or not name.isidentifier()
+        is_special = name.startswith("__") and name.endswith("__") and Place(holder.__name__, "", name) not in assigned
+        return is_submodule or is_special or not name.isidentifier()
     inner = getattr(value, _DESCRIPTORS[kind]) if kind in _DESCRIPTORS else value
-    if kind in _DESCRIPTORS or (name.startswith("_") and name.endswith("_")):
-        # Metaclasses and class decorators store their own data under such names.
-        # It counts as state only if the user has replaced it by a function from another module.
+    is_special = name[:1] == name[-1:] == "_" and Place(holder.__module__, holder.__qualname__, name) not in assigned
+    if kind in _DESCRIPTORS or is_special:
+        # Metaclasses and class decorators store their own data under such names. Unless the script assigns it, it
+        # counts as state only if the user has replaced it by a function from another module.
         home = inner.__globals__.get("__name__", "") if type(inner) is FunctionType else holder.__module__
         return home == holder.__module__ or not (home == "__main__" or (home in sys.modules and not is_library(home)))
     return False

@@ -105,6 +105,7 @@ class ModuleSnapshots:
 
     def look_for_changes(self) -> None:
         if changed := self._watches.changed():
+            self._cover(has_modules=False)
             self._refresh(changed, is_deep=False)
 
     # --- Records ---
@@ -113,7 +114,7 @@ class ModuleSnapshots:
         """Read the script. With `has_modules`, number the objects of all user modules and of the libraries' parts."""
         if (version := script_code.current_version()) != self.script.version:
             self.script = script_code.ScriptCode(version)
-        self._objects.mentioned = self.script.mentioned
+        self._objects.script = self.script
         if has_modules and len(self._covered) != len(sys.modules):
             for name in list(sys.modules):
                 if name not in self._covered and may_be_user_module(name) and name in sys.modules:

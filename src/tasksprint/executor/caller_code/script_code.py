@@ -34,6 +34,7 @@ class ScriptCode:
     def __init__(self, version: object = None) -> None:
         self.version = version
         self.written: set[Any] = set()  # The attributes and keys that the code assigns.
+        self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
         self.mentioned: set[str] = set()
         self.read: set[str] = set()  # The variables that it reads.
         self.in_functions: set[str] = set()  # The names in the functions that are not running now.
@@ -94,7 +95,9 @@ class ScriptCode:
             value = own_dict(value).get(name)  # This does not load a lazily imported module.
             self.qualified.add(f"{place.module}.{name}")
             is_data = has_identity(type(value)) and not hasattr(type(value), "__get__") and not name.startswith("__")
-            if is_library(place.module) and (is_data or (effect.action, position) == (ASSIGNS, len(effect.path))):
+            if (effect.action, position) == (ASSIGNS, len(effect.path)):
+                self.assigned.add(place)
+            if is_library(place.module) and (is_data or place in self.assigned):
                 self.places[place] = None
         if type(value) is ModuleType and (effect.action != ASSIGNS or "__dict__" in effect.path):
             self.passed.add(value.__name__)

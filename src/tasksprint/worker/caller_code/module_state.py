@@ -381,7 +381,8 @@ class ModuleState:
         if not is_first or (record.kind == graph.OBJECT and record.is_whole):
             return not self._keeps_own(number, step, own, MISSING, is_first=is_first)
         # Python and the import system add names to modules and classes.
-        is_added = not isinstance(step, str) or step.startswith("_") or isinstance(own, ModuleType)
+        unlisted = "__" if graph.LISTS_PRIVATE in record.fields else "_"
+        is_added = not isinstance(step, str) or step.startswith(unlisted) or isinstance(own, ModuleType)
         return record.is_whole and not is_added and not self._keeps_own(number, step, own, MISSING, is_first=True)
 
     def _chosen(self, holder: int, step: Step, item: Any, own: Any, *, is_first: bool) -> Any:

@@ -29,6 +29,8 @@ OPAQUE = 8  # An object that cannot be pickled. The reason.
 
 # The value of a field is an atom, or a list with the number of a record, or this marker for a field to be left alone.
 KEEP = [-1]
+# A module or class that has this field lists its private names too. Release 0.4 omits those that are left alone.
+LISTS_PRIVATE = "__doc__"
 ANY = ""  # The signature for which any object can stand.
 Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after a fresh import of their modules.
 
