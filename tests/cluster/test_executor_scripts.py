@@ -57,6 +57,49 @@ def test_the_checks_of_a_script_pass(cluster, tmp_path, name, where):
     assert done.stderr == ""
 
 
+@pytest.mark.parametrize("name", ["C", "C.UTF-8"])
+def test_calls_have_the_encoding_of_the_locale_that_the_script_sets(tmp_path, name):
+    text = """
+        import locale, sys
+        from tasksprint import Executor
+        locale.setlocale(locale.LC_ALL, sys.argv[1])
+        with Executor(1) as ex:
+            print(locale.getencoding(), ex.submit(lambda: locale.getencoding()).result())
+    """
+    in_script, in_call = script(tmp_path, text, name, LC_ALL="C.UTF-8", PYTHONUTF8="0").stdout.split()
+    assert in_call == in_script
+
+
+@pytest.mark.parametrize("change", ["", "models.add()", "models.Base.metadata.info['owner'] = 'lab'"])
+def test_the_models_of_a_module_stay_intact_and_cause_a_warning_only_if_they_have_changed(tmp_path, change):
+    pytest.importorskip("sqlalchemy")
+    models = """
+        from sqlalchemy import create_engine, select
+        from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+        class Base(DeclarativeBase): ...
+        class User(Base):
+            __tablename__ = "users"
+            id: Mapped[int] = mapped_column(primary_key=True)
+            name: Mapped[str] = mapped_column(unique=True)
+        def add():
+            Base.metadata.create_all(engine := create_engine("sqlite://"))
+            with Session(engine) as session:
+                session.add(User(name="ada"))
+                names = session.scalars(select(User.name)).all()
+            return names, Base.metadata.tables["users"] is User.__table__
+    """
+    (tmp_path / "models.py").write_text(textwrap.dedent(models))
+    text = f"""
+        import warnings, models
+        from tasksprint import Executor
+        {change}
+        with warnings.catch_warnings(record=True, action="always") as caught, Executor(1) as ex:
+            names, is_intact = ex.submit(models.add).result()
+        print(names, len(caught) or is_intact)
+    """
+    assert script(tmp_path, text).stdout == ("['ada'] 1\n" if "info" in change else "['ada'] True\n")
+
+
 def test_a_package_that_runs_with_dash_m_is_sent(cluster, tmp_path):
     (tmp_path / "study").mkdir()
     run = """

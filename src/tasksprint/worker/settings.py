@@ -5,6 +5,7 @@ A worker gets them from the script, and an actor's are saved with it. The keys o
 
 from __future__ import annotations
 
+import codecs
 import sys
 import warnings
 from collections.abc import Callable, Container, Iterator
@@ -53,12 +54,17 @@ def _call(module: Any, name: str, value: Any) -> None:
     getattr(module, name)(value)
 
 
+def _of_locale(locale: Any) -> dict[int, str]:
+    kinds = [locale.LC_NUMERIC, locale.LC_TIME, locale.LC_COLLATE, locale.LC_MONETARY]
+    # Python sets LC_CTYPE from the machine's environment, so it counts only if the encoding has changed since then.
+    if not sys.flags.utf8_mode and codecs.lookup(locale.getencoding()).name != sys.getfilesystemencoding():
+        kinds.append(locale.LC_CTYPE)
+    return {kind: locale.setlocale(kind) for kind in kinds}
+
+
 _BY_MODULE = {
     "csv": _Settings(_dialects, lambda it, name, value: it.register_dialect(name, **value)),
-    "locale": _Settings(
-        lambda it: {kind: it.setlocale(kind) for kind in (it.LC_NUMERIC, it.LC_TIME, it.LC_COLLATE, it.LC_MONETARY)},
-        lambda it, kind, value: it.setlocale(kind, value),
-    ),
+    "locale": _Settings(_of_locale, lambda it, kind, value: it.setlocale(kind, value)),
     "gmpy2": _Settings(lambda it: {"set_context": it.get_context()}, _call),
     "jax": _Settings(
         lambda it: {name: it.config.values[name] for name in ("jax_enable_x64", "jax_default_matmul_precision")},

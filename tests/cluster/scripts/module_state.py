@@ -362,22 +362,46 @@ def check_weak_registries_and_virtual_subclasses_arrive(ex):
 
 def check_the_spelling_of_a_name_does_not_keep_a_change_from_arriving(ex):
     text = """
-        __version__, _spare = "1", 1
-        class Limits: _rate_ = __rate__ = _spare = 1
+        __version__ = __build__ = __spare__ = _spare = 1
+        __all__ = ["a"]
+        class Limits: _rate_ = __rate__ = __tag__ = _spare = 1
         class Bare: spare = 1
         class CField: value = 1
         field = CField()
+        import ctypes
+        class Point(ctypes.Structure): _fields_ = [("xyz", ctypes.c_double * 3)]
+        def configure():
+            global __build__
+            __build__ = Limits.__tag__ = 2
         def look():
-            present = "_spare" in globals(), hasattr(Limits, "_spare"), hasattr(Bare, "spare")
-            return __version__, Limits._rate_, Limits.__rate__, field.value, present
+            present = {"_spare", "__spare__"} & globals().keys(), hasattr(Limits, "_spare"), hasattr(Bare, "spare")
+            values = {__version__, __build__, len(__all__), Limits._rate_, Limits.__rate__, Limits.__tag__}
+            return values, field.value, present
     """
-    assert module("spelled", text).look() == ("1", 1, 1, 1, (True, True, True))
+    assert module("spelled", text).look() == ({1}, 1, ({"_spare", "__spare__"}, True, True))
     import spelled
 
-    spelled.__version__, spelled.Limits._rate_, spelled.Limits.__rate__, spelled.field.value = "2", 2, 2, 2
-    del spelled._spare, spelled.Limits._spare, spelled.Bare.spare
+    spelled.__version__ = spelled.Limits._rate_ = spelled.Limits.__rate__ = spelled.field.value = 2
+    spelled.__all__.append("b")
+    spelled.configure()
+    del spelled._spare, spelled.__spare__, spelled.Limits._spare, spelled.Bare.spare
     with warned():
-        assert ex.submit(spelled.look).result() == ("2", 2, 2, 2, (False, False, False))
+        assert ex.submit(spelled.look).result() == ({2}, 2, (set(), False, False))
+        later = module("imported_later", "import spelled\ndef look(): return spelled.look()")
+        assert ex.submit(later.look).result() == spelled.look()
+
+
+def check_a_module_may_replace_itself_by_another_object(ex):
+    text = """
+        import sys
+        class Facade:
+            def __init__(self): self.__name__, self.__file__, self.__spec__ = __name__, __file__, __spec__
+            def half(self, number): return number / 2
+        sys.modules[__name__] = Facade()
+    """
+    module("facade", text)
+    user = module("facade_user", "def half(number):\n    import facade\n    return facade.half(number)")
+    assert ex.submit(user.half, 3).result() == 1.5
 
 
 def check_a_long_chain_of_objects_arrives(ex):

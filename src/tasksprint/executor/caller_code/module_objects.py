@@ -14,11 +14,12 @@ from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import Enum
-from functools import cached_property
+from functools import cached_property, lru_cache
 from types import CellType, FunctionType, GenericAlias, ModuleType, UnionType
 from typing import Any
 from weakref import WeakValueDictionary
 
+from tasksprint.executor.caller_code.imported_code import code_on_disk
 from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.worker.caller_code import object_graph as graph
@@ -33,6 +34,7 @@ OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
 CONTAINER_ITEMS = 2_000  # A longer container is a leaf, whatever it holds.
 INDEXED_ITEMS = 200_000  # A global of the script that is an item of a longer container is copied.
 _DESCRIPTORS = {staticmethod: "__func__", classmethod: "__func__", property: "fget", cached_property: "func"}
+_DATA = blobs.SIMPLE | {tuple, list, dict, set, frozenset}
 _REFERENCE = "reference"
 _PLAIN_MODULES = ("builtins", "collections", "types", "_thread", "_contextvars", "weakref")
 _NAMES = ("__name__", "__qualname__", "__module__")
@@ -236,8 +238,7 @@ class ModuleObjects:
         items: dict[Step, Any] = {}
         for step, each in found.items():
             if is_namespace and _is_left_alone(value, step, each, self.script.assigned):
-                if step == graph.LISTS_PRIVATE or not str(step).startswith("__"):
-                    items[step] = graph.KEEP
+                items[step] = graph.KEEP
             else:
                 items[step] = each if layout.is_atom(each) else [self._number(each, number, step)]
         return items
@@ -274,6 +275,8 @@ class ModuleObjects:
             found.parts.append(content := self._number(type(value), number, "__class__"))
         elif kind == graph.LEAF:
             kind, content = self._leaf(number, found)
+            # The script may have assigned a part that the pickle leaves out.
+            is_whole = id(value) not in self.script.written_into or issubclass(type(value), dict | list | tuple)
         elif kind == graph.OPAQUE:
             content, signature = "it belongs to the script's process", graph.ANY
         if kind in (graph.ROOT, graph.MODULE, graph.NAMED, graph.FUNCTION):
@@ -365,16 +368,34 @@ def _is_left_alone(holder: Any, step: Step, value: Any, assigned: set[Place]) ->
         return True
     if issubclass(type(holder), ModuleType):
         is_submodule = issubclass(kind, ModuleType) and layout.signature(value) == f"module {holder.__name__}.{name}"
-        is_special = name.startswith("__") and name.endswith("__") and Place(holder.__name__, "", name) not in assigned
-        return is_submodule or is_special or not name.isidentifier()
+        is_machinery = name[:2] == name[-2:] == "__" and kind not in _DATA
+        return is_submodule or is_machinery or name in graph.SET_BY_PYTHON or not name.isidentifier()
+    is_plain = kind in _DATA and name[:1] == name[-1:] == "_" and not _objects_in(value)
+    if is_plain and _is_assigned_by_user(holder, name, assigned):
+        return False
     inner = getattr(value, _DESCRIPTORS[kind]) if kind in _DESCRIPTORS else value
-    is_special = name[:1] == name[-1:] == "_" and Place(holder.__module__, holder.__qualname__, name) not in assigned
-    if kind in _DESCRIPTORS or is_special:
-        # Metaclasses and class decorators store their own data under such names. Unless the script assigns it, it
-        # counts as state only if the user has replaced it by a function from another module.
+    if kind in _DESCRIPTORS or name[:1] == name[-1:] == "_":
+        # Metaclasses and class decorators store their own data under such names.
+        # It counts as state only if the user has replaced it by a function from another module.
         home = inner.__globals__.get("__name__", "") if type(inner) is FunctionType else holder.__module__
         return home == holder.__module__ or not (home == "__main__" or (home in sys.modules and not is_library(home)))
     return False
+
+
+def _is_assigned_by_user(holder: Any, name: str, assigned: set[Place]) -> bool:
+    """Return whether the script, or the module of a class, assigns this attribute of the class."""
+    if name in graph.SET_BY_PYTHON or not issubclass(type(holder), type):
+        return False
+    module = holder.__module__
+    return Place(module, holder.__qualname__, name) in assigned or _stores(module, id(sys.modules.get(module)), name)
+
+
+@lru_cache(4_096)
+def _stores(module: str, identity: int, name: str) -> bool:
+    """Return whether a module's code assigns a name or an attribute. `identity` is only part of the cache key."""
+    codes = bytecode.nested(code) if (code := code_on_disk(module)) else ()
+    steps = (step for each in codes if name in each.co_names for step in bytecode.steps_of(each))
+    return any(step.argval == name and step.opname.startswith("STORE_") for step in steps)
 
 
 def _is_live(value: Any) -> bool:

@@ -34,6 +34,7 @@ class ScriptCode:
     def __init__(self, version: object = None) -> None:
         self.version = version
         self.written: set[Any] = set()  # The attributes and keys that the code assigns.
+        self.written_into: set[int] = set()  # The `id` of each object inside which it assigns something.
         self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
         self.mentioned: set[str] = set()
         self.read: set[str] = set()  # The variables that it reads.
@@ -89,6 +90,7 @@ class ScriptCode:
             if name == "__dict__" and is_module:
                 break
             if not (is_module or issubclass(type(value), type)) or not name.isidentifier():
+                self.written_into.update([id(value)] if effect.action == ASSIGNS else ())
                 return
             module, holder = (own_dict(value)["__name__"], "") if is_module else (value.__module__, value.__qualname__)
             place = Place(module, holder, name)

@@ -138,7 +138,8 @@ class ModuleState:
             for restore in filter(None, restorers):
                 restore()
             for number, value in values.items():
-                layout.set_fields(value, before[number])
+                deleted = {step: MISSING for step in self._originals.get(number, ()) if isinstance(step, str)}
+                layout.set_fields(value, deleted | before[number])
 
     # --- Finding and building objects ---
 
@@ -271,6 +272,8 @@ class ModuleState:
         record, own = self._records[number], self._objects.get(number, MISSING)
         digest, data = record.content
         if is_first and own is not MISSING and trial_copies.digest(own, lambda it: self._numbers.get(id(it))) == digest:
+            if not record.is_whole and (lost := _lost_by_pickle(own)):
+                self._records.report(number, None, f"its pickle leaves out {lost}")
             return own
         try:
             if data is None:
@@ -288,14 +291,22 @@ class ModuleState:
             trial_copies.are_equal(own, copy) or self._keeps_own(record.parent, record.step, own, copy, is_first=True)
         ):
             return own
-        with suppress(pickle.UnpicklingError):
-            if not hasattr(own, "__array_finalize__") and (lost := trial_copies.first_loss(own, [own])):
-                self._records.report(number, None, f"its pickle leaves out {lost}")
+        if lost := _lost_by_pickle(own):
+            if is_first and record.is_whole and self._is_like_its_copy(own, copy):
+                return own
+            self._records.report(number, None, f"its pickle leaves out {lost}")
         if trial_copies.overwrite(own, copy):
             return own
         if layout.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
             self._records.report(number, None, "it cannot be changed in place, so its library may keep the old one")
         return self._bind(number, copy)
+
+    def _is_like_its_copy(self, own: Any, copy: Any) -> bool:
+        """Return whether an object differs from the copy of the script's only in what its own copy would lose too."""
+        with suppress(Exception):
+            own_copy = self._load(trial_copies.dumps(own, lambda it: self._numbers.get(id(it))))
+            return trial_copies.are_equal(own_copy, copy)
+        return False
 
     def _load(self, data: Any) -> Any:
         try:
@@ -380,9 +391,10 @@ class ModuleState:
         record = self._records[number]
         if not is_first or (record.kind == graph.OBJECT and record.is_whole):
             return not self._keeps_own(number, step, own, MISSING, is_first=is_first)
-        # Python and the import system add names to modules and classes.
-        unlisted = "__" if graph.LISTS_PRIVATE in record.fields else "_"
-        is_added = not isinstance(step, str) or step.startswith(unlisted) or isinstance(own, ModuleType)
+        # Python and the import system add names to modules and classes, and libraries add special names to classes.
+        unlisted = "_" if graph.LISTS_ALL not in record.fields else "__" if record.kind != graph.ROOT else ()
+        is_added = not isinstance(step, str) or step.startswith(unlisted) or step in graph.SET_BY_PYTHON
+        is_added |= isinstance(own, ModuleType)
         return record.is_whole and not is_added and not self._keeps_own(number, step, own, MISSING, is_first=True)
 
     def _chosen(self, holder: int, step: Step, item: Any, own: Any, *, is_first: bool) -> Any:
@@ -440,6 +452,12 @@ class ModuleState:
                 return False
             number = record.parent
         return record.kind == graph.ROOT or record.parent in self._objects
+
+
+def _lost_by_pickle(value: Any) -> str | None:
+    with suppress(pickle.UnpicklingError):
+        return None if hasattr(value, "__array_finalize__") else trial_copies.first_loss(value, [value])
+    return None
 
 
 def _prime_cache(cached: Any, result: Any) -> None:

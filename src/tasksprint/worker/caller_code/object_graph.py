@@ -29,8 +29,14 @@ OPAQUE = 8  # An object that cannot be pickled. The reason.
 
 # The value of a field is an atom, or a list with the number of a record, or this marker for a field to be left alone.
 KEEP = [-1]
-# A module or class that has this field lists its private names too. Release 0.4 omits those that are left alone.
-LISTS_PRIVATE = "__doc__"
+# A module or class that has this field lists all its names. Release 0.4 omits the private ones that are left alone.
+LISTS_ALL = "__doc__"
+# The interpreter and the import system give these to modules and classes. They describe a definition or a process.
+SET_BY_PYTHON = frozenset([
+    "__annotations__", "__builtins__", "__cached__", "__conditional_annotations__", "__doc__", "__file__",
+    "__firstlineno__", "__loader__", "__module__", "__name__", "__package__", "__path__", "__qualname__", "__slots__",
+    "__spec__", "__static_attributes__", "__warningregistry__",
+])  # fmt: skip
 ANY = ""  # The signature for which any object can stand.
 Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after a fresh import of their modules.
 
@@ -42,7 +48,7 @@ class Record(NamedTuple):
     step: Step
     content: Any
     fields: dict[Step, Any]
-    is_whole: bool = True  # Whether the object has no other fields.
+    is_whole: bool = True  # Whether the object has no other fields, or a leaf's pickle is taken to show all changes.
     is_internal: bool = False  # Whether it is part of a library's object, and so of no concern to the user.
 
 

@@ -161,9 +161,14 @@ def _summary(value: Any, depth: int = 3) -> str:
     kind: type = type(value)
     if kind in blobs.SIMPLE:
         return repr(value)
-    parts = value if issubclass(kind, tuple) else [*own_dict(value).values()]
-    parts = [*islice(parts, SCALARS_PER_OBJECT), *(_read(each, value) for each in _layout(kind).slots.values())]
-    return f"{kind.__name__}({','.join(_summary(each, depth - 1) for each in parts if depth)})"
+    if not depth:
+        return kind.__name__
+    # Attributes may be stored in any order, and only one of the two objects may have filled its caches.
+    stored = stored_attributes(value)
+    names = sorted((it for it in stored if not (is_blank(stored[it]) or transient.is_cache(kind, it))), key=str)
+    parts = enumerate(value) if issubclass(kind, tuple) else ((name, stored[name]) for name in names)
+    texts = (f"{key}={_summary(each, depth - 1)}" for key, each in islice(parts, SCALARS_PER_OBJECT))
+    return f"{kind.__name__}({','.join(texts)})"
 
 
 class _Walk:
