@@ -165,7 +165,7 @@ def test_a_paused_process_is_not_taken_for_a_stalled_one() -> None:
 
 
 BUSY_DAEMON = """
-import asyncio, os, signal, threading
+import asyncio, signal, threading
 from tasksprint.cli.stalls import show_stalls
 
 def descend(depth):
@@ -176,12 +176,11 @@ async def main():
     show_stalls(asyncio.get_running_loop(), 0.001)
     idle = threading.Thread(target=threading.Event().wait, daemon=True)
     idle.start()
-    for _ in range(300):
+    while True:
         signal.pthread_kill(idle.ident, signal.SIGUSR1)
         for _ in range(5):
             descend(30)
         await asyncio.sleep(0)
-    os._exit(0)
 
 asyncio.run(main())
 """
@@ -189,9 +188,16 @@ asyncio.run(main())
 
 @pytest.mark.integration
 def test_dumping_the_stacks_of_running_threads_does_not_crash() -> None:
-    done = subprocess.run([sys.executable, "-c", BUSY_DAEMON], capture_output=True, timeout=LIMIT_S, check=False)
-    assert done.returncode == 0
-    assert b"in descend" in done.stderr
+    dumps, has_seen_busy_thread = 0, False
+    with subprocess.Popen([sys.executable, "-c", BUSY_DAEMON], stderr=subprocess.PIPE) as daemon:
+        try:
+            while dumps < 300 or not has_seen_busy_thread:
+                line = daemon.stderr.readline()
+                assert line, "the daemon has crashed"
+                dumps += line.startswith(b"Received SIGUSR1")
+                has_seen_busy_thread |= b"in descend" in line
+        finally:
+            daemon.kill()
 
 
 SIGNALLED_COMMAND = """
