@@ -59,6 +59,8 @@ from tasksprint import Cluster, Executor
 
 # Dask logs this traceback by itself if a worker is closed during its heartbeat.
 logging.getLogger("distributed.worker").addFilter(lambda record: "Failed to communicate" not in record.getMessage())
+# It logs this one now and then while it closes workers that have any plugin with a slow teardown.
+logging.getLogger("distributed.batched").addFilter(lambda record: "Batched Comm Closed" not in record.getMessage())
 with LocalCluster(n_workers=2, threads_per_worker=1, processes=False, dashboard_address=None, protocol="tcp") as dask:
     with Cluster.dask(dask) as cluster, Executor(cluster) as ex:
         ex.submit(abs, 1).result()
