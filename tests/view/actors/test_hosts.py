@@ -55,8 +55,17 @@ def test_an_actor_that_fits_no_client_starts_when_one_joins(needs):
     stage.join("a", memory=10)
     assert actor.row["state"] == "unplaceable"
     stage.join("b", 3, ["moon"], memory=11)
+    assert actor.row["reason"] == "", "the new client is blamed before it has been tried"
     stage.tick("a", "b")
     assert (actor.row["state"], actor.row["client"]) == ("busy", "b")
+
+
+def test_an_actor_says_so_if_the_only_client_with_room_has_failed_to_run_it():
+    stage, caller = stage_with("a", "b", slots=1)
+    first, second = ActorCaller(caller), ActorCaller(caller)
+    second.host.failed(second.number, kind="unfit")
+    stage.tick("a", "b")
+    assert first.row["client"] == "a" and "have failed to run it" in second.row["reason"]
 
 
 def test_an_actor_takes_its_gpus_from_queued_tasks_until_it_stops():

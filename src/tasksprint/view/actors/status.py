@@ -8,7 +8,7 @@ from tasksprint.limits import GRACE_MAX_S
 from tasksprint.view.actors import hosts, saved_states
 from tasksprint.view.placement import gpu_labels
 from tasksprint.view.state.cluster_state import ClusterState
-from tasksprint.view.state.records import AGAIN, Actor, JobState, SavedActor
+from tasksprint.view.state.records import AGAIN, Actor, JobState, SavedActor, Task
 from tasksprint.view.vocabulary import ActorState
 
 HOLDERS_NAMED = 4
@@ -64,7 +64,7 @@ def condition(state: ClusterState, job: JobState, actor: Actor) -> tuple[ActorSt
     if save is not None and save.lost_ms:
         return ActorState.RECOVERING, _without_state(state, job, save)
     if hosts.host_of(state, actor) is None and not job.counting(first).missing:
-        return _without_host(state, actor)
+        return _without_host(state, job, actor, first)
     return (ActorState.RECOVERING if first.state is AGAIN else ActorState.BUSY), ""
 
 
@@ -77,12 +77,14 @@ def _without_state(state: ClusterState, job: JobState, save: SavedActor) -> str:
     return f"{text} ({', '.join(absent[-HOLDERS_NAMED:])}){limit}"
 
 
-def _without_host(state: ClusterState, actor: Actor) -> tuple[ActorState, str]:
+def _without_host(state: ClusterState, job: JobState, actor: Actor, step: Task) -> tuple[ActorState, str]:
     clients, need = hosts.could_host(state, actor), actor.need
     if not state.live_clients:
         return ActorState.NO_CLIENT, "it cannot get a slot, because no client is alive"
     if not clients:
         return ActorState.UNPLACEABLE, f"it cannot get a slot, because no live client has {_needs(actor)}"
+    if hosts.best(hosts.usable(state, job, actor, step), actor, step) is not None:
+        return ActorState.WAITING, ""  # The next tick places it.
     if any(hosts.has_room(client, actor) for client in clients):
         return ActorState.WAITING, "it cannot get a slot, because the clients that have room have failed to run it"
     others = "streams" if actor.is_stream else "actors"
