@@ -8,7 +8,7 @@ import pytest
 from tests.loops import Play
 from tests.programs.witness import FakeNodeOwner
 
-from tasksprint.programs import user_process
+from tasksprint.programs import deadlines, user_process
 from tasksprint.programs.node_process import NodeProcess, Run
 from tasksprint.programs.processes import Processes
 
@@ -50,6 +50,13 @@ def test_an_sdk_node_runs_tasks_and_reports_logs_and_errors(play: Play, processe
         assert node.node.ended
 
     play(scenario())
+
+
+def test_the_guard_gets_a_deadline_without_rounding(monkeypatch):
+    monkeypatch.setattr(deadlines, "Companion", companion := Mock())
+    deadlines.Deadlines().set(7, 1000.0004)
+    (line,) = companion().send.call_args.args
+    assert float(line.split()[1]) == 1000.0004
 
 
 def test_the_guards_kill_is_no_crash_even_if_the_deadline_is_renewed_afterwards(

@@ -42,4 +42,4 @@ class Deadlines:
 
 
 def _line(pid: int, at_s: float | None) -> str:
-    return f"{pid} {at_s or 0:.3f}"
+    return f"{pid} {at_s or 0}"  # A rounded time could let the guard kill a node that is not overdue yet.
