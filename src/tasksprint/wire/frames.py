@@ -26,7 +26,7 @@ class FrameError(ValueError):
     """The stream contains an invalid frame. The message says what was wrong, and at which offset."""
 
 
-_allocate = pythonapi.PyByteArray_FromStringAndSize
+_allocate = pythonapi["PyByteArray_FromStringAndSize"]  # An attribute would be shared with the user's code.
 _allocate.argtypes, _allocate.restype = (c_char_p, c_ssize_t), py_object
 
 
