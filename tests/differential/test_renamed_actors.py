@@ -13,6 +13,7 @@ MODULE = """
 import decimal, os, tasksprint
 {shared} = {{}}
 class Model:
+    {of_class} = []
     def __init__(self):
         self.count, self.{table} = 0, {{}}
     def __getstate__(self):
@@ -28,10 +29,12 @@ BODIES = {
     "refilled": "if key not in self.{table}: self.{table}[key] = 2 * key\n        return self.{table}[key]",
     "dropped": "self.{table}[self.count] = key\n        return len(self.{table})",
     "global": "{shared}[self.count] = key\n        return len({shared})",
+    "class": "self.{of_class}.append(key)\n        return len(self.{of_class})",
     "copied": "{shared}[self.count] = decimal.Decimal(key)\n        return len({shared})",
     "uncopied": "return next({shared}.setdefault(0, (each for each in range(1, 9))))",
 }
 NAMES = [("totals", "rows", "step"), ("CACHE", "_cache", "register"), ("memo", "lazy_hash", "now")]
+NAMES += [("__totals__", "_rows_", "query"), ("_abc_totals", "__rows__", "eval")]
 
 
 @pytest.mark.parametrize("kind", BODIES)
@@ -39,7 +42,7 @@ def test_names_change_nothing(kind, tmp_path, monkeypatch, caplog):
     monkeypatch.syspath_prepend(tmp_path)
     outcomes = []
     for number, (shared, table, method) in enumerate(NAMES):
-        names = {"shared": shared, "table": table, "method": method}
+        names = {"shared": shared, "table": table, "method": method, "of_class": shared}
         (tmp_path / f"{kind}_{number}.py").write_text(MODULE.format(body=BODIES[kind].format(**names), **names))
     for number, (_, _, method) in enumerate(NAMES):
         caplog.clear()

@@ -12,7 +12,6 @@ import threading
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from enum import Enum
-from functools import lru_cache
 from importlib import import_module
 from itertools import islice
 from types import FunctionType, ModuleType
@@ -21,6 +20,7 @@ from typing import Any, NamedTuple
 from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker.actors.changed_settings import ChangedSettings
 from tasksprint.worker.actors.fingerprints import ExactTraversal
+from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.pickling import blobs, effects, transient
 from tasksprint.worker.pickling.layout import MISSING, has_identity
 from tasksprint.worker.pickling.module_locations import is_user_spec, may_be_user_module
@@ -28,6 +28,7 @@ from tasksprint.worker.pickling.module_locations import is_user_spec, may_be_use
 # The threads of these packages serve whoever uses them, and are started again on demand.
 _SERVICE_THREADS = ("tasksprint.", "concurrent.futures.", "multiprocessing.", "tqdm.", "joblib.", "loky.", "fsspec.")
 _POOL_MODULES = ("concurrent.futures.", "threading", "queue", "asyncio.", "tasksprint.")
+_NOT_STATE = SET_BY_PYTHON | {"_abc_impl"}
 ROUTES_MAX = 20_000
 
 # The way to an object: a module's name, and then the names of attributes, or keys in tuples of their own.
@@ -80,13 +81,12 @@ def _is_in_main_thread(_: str) -> bool:
     return threading.current_thread() is threading.main_thread()
 
 
-@lru_cache(4096)
-def _is_watched(name: object) -> bool:
-    return isinstance(name, str) and not name.startswith(("__", "_abc_"))
+def _function_of(value: Any) -> Any:
+    return value.__func__ if type(value) in (staticmethod, classmethod) else value
 
 
 def content_of(value: Any, traversal: ExactTraversal) -> Content:
-    inner = value.__func__ if type(value) in (staticmethod, classmethod) else value
+    inner = _function_of(value)
     if type(inner) is FunctionType:
         parts = (inner.__defaults__, inner.__kwdefaults__, inner.__closure__, vars(inner))
         return Content(value, traversal.digest(parts, 0) if any(parts) else b"")
@@ -167,12 +167,16 @@ class OutsideState:
         while self._modules[0] != len(sys.modules):  # `_is_users` may import a module, and so may the hooks of that.
             self._modules = len(sys.modules), [*filter(_is_users, list(sys.modules.values()))]
         found: dict[Place, Content] = {}
+        special: dict[Place, Any] = {}
         traversal, owners = ExactTraversal(), list[Any](dict.fromkeys([sys.modules["__main__"], *self._modules[1]]))
         for owner in owners:
             module = owner.__module__ if isinstance(owner, type) else owner.__name__
             for name, value in list(vars(owner).items()):
                 kind: Any = type(value)
-                if not _is_watched(name) or issubclass(kind, ModuleType):
+                if type(name) is not str or name in _NOT_STATE or issubclass(kind, ModuleType):
+                    continue
+                if name[:2] == name[-2:] == "__":
+                    special[Place(owner, name)] = value
                     continue
                 if transient.is_handle(kind) and not issubclass(kind, threading.local):
                     continue
@@ -180,6 +184,11 @@ class OutsideState:
                 is_own_class = issubclass(kind, type) and value.__module__ == module and not issubclass(value, Enum)
                 if is_own_class and value not in owners:
                     owners.append(value)
+        # Libraries keep their own data under special names, so such data counts only if a function uses it.
+        if data := {place: value for place, value in special.items() if not hasattr(type(value), "__get__")}:
+            functions = map(_function_of, [*special.values(), *(each.value for each in found.values())])
+            used = {name for each in functions if type(each) is FunctionType for name in each.__code__.co_names}
+            found |= {place: content_of(value, traversal) for place, value in data.items() if place.name in used}
         return found
 
     @contextmanager
@@ -208,7 +217,7 @@ def _routes(values: Mapping[Place, Any]) -> dict[int, Route]:
             items = value.items() if kind is dict else enumerate(value)
             inner = (((key,), each) for key, each in items if type(key) in (str, int))
         elif is_instance and is_users_class(kind):  # A library's object may be laid out differently once it is loaded.
-            inner = ((name, each) for name, each in getattr(value, "__dict__", {}).items() if _is_watched(name))
+            inner = ((name, each) for name, each in getattr(value, "__dict__", {}).items() if type(name) is str)
         parts += [((*route, key), each) for key, each in islice(inner, max(ROUTES_MAX - len(parts), 0))]
     return found
 
