@@ -23,9 +23,10 @@ check:              ## Check style, types and import layers.
 fuzz:               ## Feed INPUTS mutated inputs to each decoder.
 	python -m tests.fuzz --inputs $(INPUTS)
 
-differential:       ## Compare generated programs on a process pool and on Executors, twice for MINUTES minutes.
+differential:       ## Compare generated programs on a process pool and on Executors, twice for MINUTES minutes, and then under many names.
 	python -m tests.differential.module_runs --minutes $(MINUTES)
 	python -m tests.differential --minutes $(MINUTES)
+	python -m tests.differential.renaming --all
 
 actors:             ## Compare actors with plain objects while real processes are killed, for MINUTES minutes.
 	python -m tests.cluster.actors --minutes $(MINUTES)

@@ -74,11 +74,12 @@ def test_calls_have_the_encoding_of_the_locale_that_the_script_sets(tmp_path, na
 def test_the_models_of_a_module_stay_intact_and_cause_a_warning_only_if_they_have_changed(tmp_path, change):
     pytest.importorskip("sqlalchemy")
     models = """
-        from sqlalchemy import create_engine, select
+        from sqlalchemy import Index, UniqueConstraint, create_engine, select
         from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
         class Base(DeclarativeBase): ...
         class User(Base):
             __tablename__ = "users"
+            __table_args__ = (UniqueConstraint("id", "name"), Index("by_name", "name"))
             id: Mapped[int] = mapped_column(primary_key=True)
             name: Mapped[str] = mapped_column(unique=True)
         def add():
@@ -98,6 +99,20 @@ def test_the_models_of_a_module_stay_intact_and_cause_a_warning_only_if_they_hav
         print(names, len(caught) or is_intact)
     """
     assert script(tmp_path, text).stdout == ("['ada'] 1\n" if "info" in change else "['ada'] True\n")
+
+
+def test_a_module_of_c_bindings_causes_no_warning(tmp_path):
+    bindings = """
+        from ctypes import *
+        Callback = CFUNCTYPE(c_int, c_int)
+        class Node(Structure): pass
+        Node._fields_ = [("next", POINTER(Node)), ("call", Callback), ("grid", c_int * 2 * 2)]
+        def look(): return dict(Node._fields_)["call"] is Callback
+    """
+    (tmp_path / "bindings.py").write_text(textwrap.dedent(bindings))
+    text = "import bindings, tasksprint\nwith tasksprint.Executor(1) as ex: print(ex.submit(bindings.look).result())"
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("True\n", "")
 
 
 def test_a_package_that_runs_with_dash_m_is_sent(cluster, tmp_path):
@@ -422,6 +437,43 @@ def test_what_methods_change_in_an_imported_global_arrives_or_is_reported(tmp_pa
         "",
         1,
     )
+
+
+@pytest.mark.parametrize("name", ["table", "_table"])
+def test_a_global_that_only_a_workers_import_defines_is_kept_unless_the_script_deletes_it(cluster, tmp_path, name):
+    module = f"""
+        import os
+        if os.getenv("IS_SCRIPT"):
+            open("imported", "w").close()  # This keeps the script from looking at a fresh import.
+        else:
+            {name} = {{}}
+        {name}_too = {{}}
+        def look(): return "{name}" in globals(), "{name}_too" in globals()
+    """
+    (tmp_path / "lab.py").write_text(textwrap.dedent(module))
+    text = f"""
+        import lab, tasksprint
+        del lab.{name}_too
+        with tasksprint.Executor("{cluster.address}") as ex:
+            print(ex.submit(lab.look).result())
+    """
+    done = script(tmp_path, text, IS_SCRIPT="1", **cluster.variables)
+    assert (done.stdout, done.stderr) == ("(True, False)\n", "")
+
+
+@pytest.mark.slow
+def test_a_call_finds_a_notebooks_private_global_by_its_text_but_not_the_output_of_cells(tmp_path):
+    pytest.importorskip("IPython")
+    look = "lambda: [globals().get(name) for name in ('_rate', '_2', '_i1')]"
+    cells = [
+        "import tasksprint\n_rate = 3",
+        "'output'",
+        f"with tasksprint.Executor(1) as ex: print(ex.submit({look}).result())",
+    ]
+    text = (
+        f"import IPython\nfor cell in {cells!r}: IPython.InteractiveShell.instance().run_cell(cell, store_history=True)"
+    )
+    assert script(tmp_path, text, IPYTHONDIR=str(tmp_path)).stdout.splitlines()[-1] == "[3, None, None]"
 
 
 def test_a_remote_cluster_repeats_no_effect_of_an_import_on_the_scripts_machine(cluster, tmp_path):

@@ -19,7 +19,7 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
 from tasksprint.worker.actors import array_views
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.pickling import blobs, by_value
-from tasksprint.worker.pickling.layout import has_identity, path_to
+from tasksprint.worker.pickling.layout import has_identity, is_array, path_to
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 PATHS_MAX = 10  # Finding the path to a part is slow, so it is done only for this many parts of a global.
@@ -93,7 +93,7 @@ def has_inner(parts: Parts, value: Any) -> bool:
 
 def root_of_view(value: Any) -> Any:
     """Return the array whose memory this object is a view of, or None."""
-    if type(value).__name__ != "ndarray" or value.base is None or value.dtype.hasobject:
+    if not is_array(value) or value.base is None or value.dtype.hasobject:
         return None
     root = array_views.root_of(value)
     return root if root is not value and type(root) is type(value) and root.flags.forc else None

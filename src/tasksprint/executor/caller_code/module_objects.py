@@ -14,12 +14,11 @@ from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import Enum
-from functools import cached_property, lru_cache
+from functools import cached_property
 from types import CellType, FunctionType, GenericAlias, ModuleType, UnionType
 from typing import Any
 from weakref import WeakValueDictionary
 
-from tasksprint.executor.caller_code.imported_code import code_on_disk
 from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.worker.caller_code import object_graph as graph
@@ -34,7 +33,6 @@ OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
 CONTAINER_ITEMS = 2_000  # A longer container is a leaf, whatever it holds.
 INDEXED_ITEMS = 200_000  # A global of the script that is an item of a longer container is copied.
 _DESCRIPTORS = {staticmethod: "__func__", classmethod: "__func__", property: "fget", cached_property: "func"}
-_DATA = blobs.SIMPLE | {tuple, list, dict, set, frozenset}
 _REFERENCE = "reference"
 _PLAIN_MODULES = ("builtins", "collections", "types", "_thread", "_contextvars", "weakref")
 _NAMES = ("__name__", "__qualname__", "__module__")
@@ -237,7 +235,7 @@ class ModuleObjects:
         is_namespace = node.kind in (graph.ROOT, graph.NAMED) and node.place is None
         items: dict[Step, Any] = {}
         for step, each in found.items():
-            if is_namespace and _is_left_alone(value, step, each, self.script.assigned):
+            if is_namespace and _is_left_alone(value, str(step), each, self.script):
                 items[step] = graph.KEEP
             else:
                 items[step] = each if layout.is_atom(each) else [self._number(each, number, step)]
@@ -266,7 +264,7 @@ class ModuleObjects:
             # Version 2 is the last in which equal code gives equal bytes.
             content = value.__globals__["__name__"], None if _is_plain_def(value) else marshal.dumps(value.__code__, 2)
             if content[0] == "__main__":
-                found.names |= bytecode.globals_used(value.__code__)
+                found.names |= bytecode.globals_used(value)
                 found.modules |= bytecode.imports(value.__code__, "")
         elif kind == graph.OBJECT and (self._setup_flags(node) or _is_live(value)):
             # Its private parts must stay consistent with each other.
@@ -355,47 +353,30 @@ def _is_plain_def(function: FunctionType) -> bool:
     return is_own and is_in_file and function.__qualname__ == code.co_qualname and "<lambda>" not in code.co_qualname
 
 
-def _is_left_alone(holder: Any, step: Step, value: Any, assigned: set[Place]) -> bool:
+def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) -> bool:
     """Return whether an attribute of a module or class is part of its definition, and not of its state."""
-    kind, name = type(value), str(step)
-    if kind.__name__ == "property" and kind.__module__ == "enum":
+    kind, made_by = type(value), layout.library_name(type(value))
+    if (made_by, kind.__module__) == ("property", "enum") or made_by in _MADE_BY_PYTHON or name in graph.SET_BY_PYTHON:
         return True
-    is_made_by_python = kind.__name__ in _MADE_BY_PYTHON and kind.__module__ in sys.stdlib_module_names
-    if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType) or is_made_by_python:
+    if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType):
         return True
-    is_pool = kind.__name__ == "Pool" and (is_library(kind.__module__) or layout.is_of_executor(kind))
-    if is_pool or issubclass(kind, Executor):  # No call uses the pool that runs it.
-        return True
+    if made_by == "Pool" or (kind.__name__ == "Pool" and layout.is_of_executor(kind)) or issubclass(kind, Executor):
+        return True  # No call uses the pool that runs it.
     if issubclass(type(holder), ModuleType):
         is_submodule = issubclass(kind, ModuleType) and layout.signature(value) == f"module {holder.__name__}.{name}"
-        is_machinery = name[:2] == name[-2:] == "__" and kind not in _DATA
-        return is_submodule or is_machinery or name in graph.SET_BY_PYTHON or not name.isidentifier()
-    is_plain = kind in _DATA and name[:1] == name[-1:] == "_" and not _objects_in(value)
-    if is_plain and _is_assigned_by_user(holder, name, assigned):
+        return is_submodule or not name.isidentifier()
+    is_reserved = name[:1] == name[-1:] == "_"  # Metaclasses and class decorators store their own data under these.
+    if not (is_reserved or kind in _DESCRIPTORS):
+        return False
+    if Place(holder.__module__, holder.__qualname__, name) in script_code.assigned:
         return False
     inner = getattr(value, _DESCRIPTORS[kind]) if kind in _DESCRIPTORS else value
-    if kind in _DESCRIPTORS or name[:1] == name[-1:] == "_":
-        # Metaclasses and class decorators store their own data under such names.
-        # It counts as state only if the user has replaced it by a function from another module.
-        home = inner.__globals__.get("__name__", "") if type(inner) is FunctionType else holder.__module__
-        return home == holder.__module__ or not (home == "__main__" or (home in sys.modules and not is_library(home)))
-    return False
-
-
-def _is_assigned_by_user(holder: Any, name: str, assigned: set[Place]) -> bool:
-    """Return whether the script, or the module of a class, assigns this attribute of the class."""
-    if name in graph.SET_BY_PYTHON or not issubclass(type(holder), type):
-        return False
-    module = holder.__module__
-    return Place(module, holder.__qualname__, name) in assigned or _stores(module, id(sys.modules.get(module)), name)
-
-
-@lru_cache(4_096)
-def _stores(module: str, identity: int, name: str) -> bool:
-    """Return whether a module's code assigns a name or an attribute. `identity` is only part of the cache key."""
-    codes = bytecode.nested(code) if (code := code_on_disk(module)) else ()
-    steps = (step for each in codes if name in each.co_names for step in bytecode.steps_of(each))
-    return any(step.argval == name and step.opname.startswith("STORE_") for step in steps)
+    if type(inner) is not FunctionType:
+        return hasattr(kind, "__get__") or not script_code.is_assigned_by_user(name)
+    # A method is state only if the user has replaced it.
+    if (home := inner.__globals__.get("__name__", "")) != holder.__module__:
+        return not (home == "__main__" or (home in sys.modules and not is_library(home)))
+    return kind in _DESCRIPTORS or not _is_plain_def(inner) or inner.__qualname__ == f"{holder.__qualname__}.{name}"
 
 
 def _is_live(value: Any) -> bool:

@@ -90,6 +90,7 @@ class ModuleSnapshots:
             return b"", {}
         records = {number: each.record for number, each in self._base.items()}
         steps = {step[0] if isinstance(step, tuple) else step for it in records.values() for step in it.fields}
+        steps.update(place.name for place in self.script.assigned)  # The script may have deleted these.
         main = map(id, list(vars(sys.modules["__main__"]).values()))
         taken = frozenset(self._objects.numbers[each] for each in main if each in self._objects.numbers)
         script, only = self.script, frozenset[Any](steps).intersection

@@ -15,12 +15,12 @@ from functools import lru_cache
 from types import BuiltinFunctionType, CodeType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-from tasksprint.executor.caller_code.imported_code import functions_of
+from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
 from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.worker import settings
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
-from tasksprint.worker.pickling.layout import has_identity, own_dict
+from tasksprint.worker.pickling.layout import global_at, has_identity, own_dict
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
 # The modules of the standard library that have a registry which is not among the known settings.
@@ -52,6 +52,10 @@ class ScriptCode:
             self._read(effects.of(code, namespace.get("__package__") or ""), namespace)
         # A function that is not running may be an initializer or a call.
         self.unrepeated = {each for each in self.unrepeated if each[1] not in self.in_functions}
+
+    def is_assigned_by_user(self, name: str) -> bool:
+        """Return whether the script or one of the user's modules assigns a variable or attribute with this name."""
+        return name in self.written or any(_assigns(*each, name) for each in _user_modules(self.version))
 
     def changed_modules(self) -> set[str]:
         """Return the user modules whose data the code may assign."""
@@ -151,6 +155,23 @@ def _codes() -> dict[CodeType, tuple[dict[str, Any], bool]]:
     return {each: (scope, each in started) for code, scope in outer.items() for each in bytecode.nested(code)}
 
 
+@lru_cache(1)
+def _user_modules(version: object) -> list[tuple[str, int]]:
+    """Return the name of each, and a number that changes when it is reloaded."""
+    return [(name, id(global_at(name, "__spec__"))) for name in list(sys.modules) if may_be_user_module(name)]
+
+
+@lru_cache(4_096)
+def _codes_of(module: str, identity: int) -> list[CodeType]:
+    return list(bytecode.nested(code)) if (code := code_on_disk(module)) else []
+
+
+@lru_cache(1 << 16)
+def _assigns(module: str, identity: int, name: str) -> bool:
+    codes = (each for each in _codes_of(module, identity) if name in each.co_names or name in each.co_consts)
+    return any(it.action == ASSIGNS and it.path[-1] == name for each in codes for it in effects.of(each))
+
+
 @lru_cache(4_096)
 def _compiled(text: str) -> CodeType | None:
     with suppress(SyntaxError, ValueError):
@@ -163,7 +184,7 @@ def _compiled(text: str) -> CodeType | None:
 def _changed_by(function: FunctionType, *, is_for_effect: bool) -> list[Place]:
     """Return the globals of a library's function if it stores what it is given, or only stores constants."""
     outer, namespace = function.__code__, function.__globals__
-    assigned, used = bytecode.globals_assigned(outer), bytecode.globals_used(outer)
+    assigned, used = bytecode.globals_assigned(outer), bytecode.globals_used(function)
     data = {name for name in used if has_identity(type(namespace.get(name))) and not callable(namespace.get(name))}
     found = [(it, effects.local_variables(code)) for code in bytecode.nested(outer) for it in effects.of(code)]
     is_setter = (

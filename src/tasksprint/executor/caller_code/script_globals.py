@@ -28,6 +28,7 @@ from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
 from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelling
 from tasksprint.worker.caller_code import script
+from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.script_import import SOURCE
 from tasksprint.worker.pickling import by_value, bytecode, trial_copies
 from tasksprint.worker.pickling.blobs import SIMPLE
@@ -198,12 +199,13 @@ class ScriptGlobals:
         found: Checked = {}
         if bytecode.ANY_GLOBAL not in wildcards and bytecode.ANY_CLASS not in wildcards:
             return found
-        is_notebook = "get_ipython" in _namespace()
+        # IPython records the variables that it sets, and those of its startup files.
+        hidden = getattr(getattr(sys.modules.get("IPython"), "get_ipython", object)(), "user_ns_hidden", {})
         for name, value in list(_namespace().items()):
             is_wanted = bytecode.ANY_GLOBAL in wildcards or issubclass(type(value), type)
-            if not is_wanted or self._too_large.get(name) == id(value) or name.startswith("__"):
+            if not is_wanted or self._too_large.get(name) == id(value) or name in SET_BY_PYTHON:
                 continue
-            if is_notebook and (name.startswith("_") or name in _OF_IPYTHON):
+            if hidden.get(name, _ABSENT) is value and (name.startswith("_") or name in _OF_IPYTHON):
                 continue
             try:
                 found |= self._reach([name], checked, is_optional=True)
@@ -422,7 +424,7 @@ def _inner_candidates(subject: Subject, wanted: set[int]) -> list[str]:
     """Return the wanted globals that the script's functions use, and the data attributes of a class."""
     names = [name for name, value in list(_namespace().items()) if id(value) in wanted and value is not subject.value]
     functions = functions_of(sys.modules["__main__"]) if names else ()
-    names = sorted({name for each in functions for name in bytecode.globals_used(each.__code__)}.intersection(names))
+    names = sorted({name for each in functions for name in bytecode.globals_used(each)}.intersection(names))
     if issubclass(type(subject.value), type):
         attributes = vars(subject.value).items()
         data = (key for key, each in attributes if not key[0] == key[-1] == "_" and _is_data(each, subject.value))

@@ -85,7 +85,7 @@ class Watches:
             contents = _Contents([vars(value)] if type(vars(value)) is dict else gc.get_referents(vars(value)), [])
         elif node.kind == graph.OBJECT or (kind is set and len(value) <= layout.ITEMS_MAX):
             contents = _Contents([value, vars(value)] if kind.__dictoffset__ else [value], [])
-        elif kind.__name__ == "ndarray" and value.nbytes <= ARRAY_BYTES:
+        elif layout.is_array(value) and value.nbytes <= ARRAY_BYTES:
             contents = _Contents([], [value])
         else:
             return

@@ -192,7 +192,7 @@ class Pickler(by_value.Pickler):
         # Make the unpickled function use the node's `__main__` namespace, instead of giving it a private copy of the
         # script's globals.
         make, (code, _, *rest), (attributes, slots), *others = reduced
-        self._pickled.names |= bytecode.globals_used(code)
+        self._pickled.names |= bytecode.globals_used(value)
         self._pickled.assigned |= bytecode.globals_assigned(code)
         return make, (code, _MAIN_NAMESPACE, *rest), (attributes, {**slots, "__globals__": {}}), *others
 
@@ -204,7 +204,7 @@ class Pickler(by_value.Pickler):
     def _sentinel(self, value: object) -> Any:
         """Preserve the identity of a bare `object()` that is a global of the script."""
         for name, each in list(vars(self._main).items()) if self._main is not None else ():
-            if each is value and not name.startswith("__"):
+            if each is value:
                 self._pickled.names.add(name)
                 return script.lookup, (name,)
         return NotImplemented
@@ -308,7 +308,7 @@ def unchanging(function: Any, *, shares_globals: bool = False) -> tuple[Any, ...
         return ()
     if type(function) is not FunctionType or function.__closure__ or function.__dict__ or function.__kwdefaults__:
         return None
-    names = () if shares_globals else bytecode.globals_used(function.__code__)
+    names = () if shares_globals else bytecode.globals_used(function)
     used = tuple(map(function.__globals__.get, names))
     values = (*used, *(function.__defaults__ or ()))
     if not values or all(type(value) in blobs.SIMPLE or isinstance(value, ModuleType) for value in values):

@@ -183,7 +183,7 @@ class _StatePickler(ResultPickler):
             self._lenders.add(id(root.base.obj))
         self.arrays.setdefault(id(root), []).append(value)
         if id(root) in self._shared:
-            if type(value).__name__ not in ("ndarray", "memmap"):
+            if type(value) not in (self._ndarray, sys.modules["numpy"].memmap):
                 raise NotSaveable(f"it holds a {type(value).__name__} that shares memory with another array")
             if value is not root:
                 return array_views.reduce_view(value, root)

@@ -282,7 +282,9 @@ class ModuleState:
         except _Unavailable as error:
             if own is MISSING:
                 raise
-            if not self._keeps_own(record.parent, record.step, own, record, is_first=is_first):
+            # A class that compiled code has made, such as `ctypes.c_int * 3`, is described by its name.
+            is_made = is_first and type(own) is not type and isinstance(own, type) and layout.is_native(type(own))
+            if not (is_made or self._keeps_own(record.parent, record.step, own, record, is_first=is_first)):
                 self._records.report(number, None, f"it cannot be sent, because {error}")
             return own
         if own is MISSING:
@@ -389,13 +391,22 @@ class ModuleState:
 
     def _is_deleted(self, number: int, step: Step, own: Any, *, is_first: bool) -> bool:
         record = self._records[number]
-        if not is_first or (record.kind == graph.OBJECT and record.is_whole):
-            return not self._keeps_own(number, step, own, MISSING, is_first=is_first)
-        # Python and the import system add names to modules and classes, and libraries add special names to classes.
-        unlisted = "_" if graph.LISTS_ALL not in record.fields else "__" if record.kind != graph.ROOT else ()
-        is_added = not isinstance(step, str) or step.startswith(unlisted) or step in graph.SET_BY_PYTHON
-        is_added |= isinstance(own, ModuleType)
-        return record.is_whole and not is_added and not self._keeps_own(number, step, own, MISSING, is_first=True)
+        if is_first and not record.is_whole:
+            return False
+        if is_first and record.kind != graph.OBJECT and self._may_be_unlisted(record, step, own):
+            return False
+        return not self._keeps_own(number, step, own, MISSING, is_first=is_first)
+
+    def _may_be_unlisted(self, record: Record, step: Step, own: Any) -> bool:
+        """Return whether a module's or class's record may lack an attribute that the script has not deleted."""
+        if not isinstance(step, str) or step in graph.SET_BY_PYTHON or isinstance(own, ModuleType):
+            return True
+        if graph.LISTS_ALL not in record.fields:
+            return step.startswith("_")
+        # Libraries add special names to classes, as `pickle` does with `__slotnames__`.
+        is_special = record.kind != graph.ROOT and step.startswith("__")
+        is_written = step in self._records.snapshot.intent.written
+        return is_special and not (is_written or self._own_values.code.is_used_by_a_function(step))
 
     def _chosen(self, holder: int, step: Step, item: Any, own: Any, *, is_first: bool) -> Any:
         """Return the value that a field should have. `own` is its present value."""

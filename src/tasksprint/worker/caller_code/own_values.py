@@ -61,7 +61,9 @@ class OwnValues:
             if there is None and is_constant and not may_be_changed and not self.code.has_literal(module, top):
                 records.report(holder, step, "it may depend on the machine, so each worker keeps its own value")
                 return True
-            return there == fingerprint(other)
+            # A script of release 0.4 does not say which globals it deletes.
+            is_added = other is layout.MISSING and not steps and graph.LISTS_ALL in records[root].fields
+            return is_added and not may_be_changed if there is None else there == fingerprint(other)
         if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
             if may_be_changed or top in intent.mentioned - intent.in_functions:
                 records.report(holder, step, "it is created without a seed, so each worker keeps its own")
@@ -82,13 +84,14 @@ class OwnValues:
         return self._imports[key][route].get(step, 0) if route in self._imports[key] else None
 
     def _may_assign(self, top: Step, name: object) -> bool:
-        """Return whether a function that is in use, other than a constructor, may assign a field inside a global."""
+        """Return whether a function that is in use, other than a special method, may assign a field in a global."""
         code, mentioned = self.code, self.records.snapshot.intent.mentioned
         functions = (each for module in code.modules.keys() & sys.modules.keys() for each in code.functions(module))
         return any(
             _assigns(effect, top, name) and effect.path[0] not in (effects.local_variables(each) & {top})
             for each in functions
-            if not each.co_name.startswith("__") and {top, name, "globals"} & {*each.co_names, *each.co_consts}
+            if {top, name, "globals"} & {*each.co_names, *each.co_consts}
+            if not (each.co_name.endswith("__") and each.co_qualname != each.co_name)
             if each.co_name in mentioned or code.is_used_by_a_function(each.co_name)
             for effect in effects.of(each)
         )

@@ -300,12 +300,16 @@ def tracked_class(identifier: str, make: Callable[..., type], arguments: tuple[A
     return known
 
 
+def _is_c_field(kind: type) -> bool:
+    return kind.__name__ == "CField" and kind.__module__ in ("ctypes", "_ctypes")
+
+
 def class_state(value: type) -> dict[str, Any]:
     """Return the attributes to set on the skeleton of a class."""
     state: dict[str, Any] = internals._class_getstate(value)[0]
     state.pop("__slotnames__", None)  # This is a cache that pickle adds to the class.
     if "_fields_" in state:  # ctypes recreates the field descriptors of a structure from _fields_.
-        state = {name: each for name, each in state.items() if type(each).__name__ != "CField"}
+        state = {name: each for name, each in state.items() if not _is_c_field(type(each))}
     if isinstance(value, EnumType):
         members: Any = value.__members__
         made_by_enum = (

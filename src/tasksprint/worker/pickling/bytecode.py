@@ -6,7 +6,10 @@ import dis
 import re
 from collections.abc import Iterator
 from functools import lru_cache
-from types import CodeType
+from itertools import pairwise
+from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
+
+from tasksprint.worker.pickling.module_locations import is_library
 
 # Wildcards that take the place of a global's name. ANY_GLOBAL means that the code may look up any of the script's
 # globals at run time, and ANY_CLASS that it may look up any of the script's classes.
@@ -14,6 +17,7 @@ ANY_GLOBAL, ANY_CLASS = "*", "*class"
 
 _CACHED = 4_096
 _ASSIGNS = ("STORE_GLOBAL", "DELETE_GLOBAL")
+_LOOKUPS = frozenset(["globals", "eval", "exec"])
 _PICKLE_LIBRARIES = frozenset(["pickle", "cloudpickle", "dill", "joblib", "torch"])
 _PICKLE_LOADERS = frozenset(["load", "loads", "Unpickler"])
 
@@ -31,15 +35,39 @@ def _operands(code: CodeType, *operations: str) -> frozenset[str]:
     return frozenset(step.argval for step in steps if step.opname in operations)
 
 
-@lru_cache(_CACHED)
-def globals_used(code: CodeType) -> frozenset[str]:
+def globals_used(function: FunctionType) -> frozenset[str]:
     """Return the globals that a function may read or assign, with ANY_GLOBAL or ANY_CLASS for dynamic lookups."""
+    code, namespace = function.__code__, function.__globals__
+    if _LOOKUPS.isdisjoint(names_in(code)):
+        return _globals_used(code, frozenset(), False)
+    # The user may have a function named `eval`, and a model's `eval` method does not read its caller's globals.
+    lookups = (name for name in _LOOKUPS if name not in namespace or _is_of_library(namespace[name]))
+    return _globals_used(code, frozenset(lookups), any(_is_of_library(namespace.get(it)) for it in _before_eval(code)))
+
+
+def _is_of_library(value: object) -> bool:
+    if issubclass(type(value), ModuleType):
+        return is_library(object.__getattribute__(value, "__name__"))
+    return type(value) in (FunctionType, BuiltinFunctionType) and is_library(str(value.__module__))
+
+
+@lru_cache(_CACHED)
+def _before_eval(code: CodeType) -> list[str]:
+    """Return the `x` of each `x.eval`."""
+    pairs = (pair for each in nested(code) for pair in pairwise(steps_of(each)))
+    return [one.argval for one, other in pairs if other.argval == "eval" and one.opname == "LOAD_GLOBAL"]
+
+
+@lru_cache(_CACHED)
+def _globals_used(code: CodeType, lookups: frozenset[str], has_eval_of_library: bool) -> frozenset[str]:
     names = _operands(code, "LOAD_GLOBAL", "LOAD_NAME", *_ASSIGNS)
     mentioned = names_in(code)
-    if mentioned & {"query", "eval"}:  # pandas looks up the names in an expression among its caller's globals.
+    # pandas looks up `@name` among its caller's globals, and `pandas.eval` looks up any name.
+    if mentioned & {"query", "eval"}:
+        is_any = has_eval_of_library or "eval" in names & lookups or {"pandas", "eval"} <= mentioned
         texts = (it for each in nested(code) for it in each.co_consts if isinstance(it, str))
-        names |= {name for text in texts for name in re.findall(r"\w+" if "eval" in mentioned else r"@(\w+)", text)}
-    if names & {"globals", "eval", "exec"} or {"sys", "modules"} <= mentioned or "__main__" in mentioned:
+        names |= {name for text in texts for name in re.findall(r"\w+" if is_any else r"@(\w+)", text)}
+    if names & lookups or {"sys", "modules"} <= mentioned or "__main__" in mentioned:
         return names | {ANY_GLOBAL}
     unpickles = names & _PICKLE_LOADERS or (mentioned & _PICKLE_LOADERS and mentioned & _PICKLE_LIBRARIES)
     if unpickles or mentioned & {"read_pickle", "get_type_hints", "__subclasses__"}:

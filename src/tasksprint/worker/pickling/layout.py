@@ -76,8 +76,7 @@ def has_identity(kind: type) -> bool:
     """Return whether it can matter that two references are to the same instance of this class."""
     if issubclass(kind, type | ModuleType | Enum | BuiltinFunctionType) or kind in blobs.SIMPLE:
         return False
-    top = str(kind.__module__).partition(".")[0]
-    if top in ("tasksprint", "typing") or (kind.__name__ in _NEVER_SHARED and is_library(top)):
+    if str(kind.__module__).partition(".")[0] in ("tasksprint", "typing") or library_name(kind) in _NEVER_SHARED:
         return False
     if kind.__hash__ is None or kind.__hash__ is object.__hash__:
         return True
@@ -101,6 +100,16 @@ def is_native(kind: type) -> bool:
         or (type(each) is BuiltinFunctionType and each.__self__ is kind)
         for each in vars(kind).values()
     )
+
+
+@once_per_class
+def library_name(kind: type) -> str:
+    """Return the name of a library's class, which need not be imported to be recognized. A user's class has ""."""
+    return kind.__name__ if is_library(str(kind.__module__).partition(".")[0]) else ""
+
+
+def is_array(value: Any) -> bool:
+    return type(value) is global_at("numpy", "ndarray")
 
 
 def is_of_executor(kind: type) -> bool:

@@ -38,7 +38,7 @@ class _Pickler(by_value.Pickler):
 
 class _ContentsPickler(_Pickler):
     def reducer_override(self, value: Any) -> Any:
-        if type(value) is io.TextIOWrapper or type(value).__name__ == "memmap":
+        if type(value) is io.TextIOWrapper or layout.library_name(type(value)) == "memmap":
             raise TypeError("it refers to an open file")  # The pickle would hold the file's contents.
         if layout.is_of_executor(type(value)):
             raise TypeError("it belongs to an Executor, so pass it as an argument")
@@ -111,7 +111,7 @@ def _may_lose(kind: type) -> bool:
     if hasattr(kind, "__get__"):  # A method or property is part of a class's definition.
         return False
     if not layout.is_open(kind):
-        return kind.__name__ not in _FAITHFUL
+        return layout.library_name(kind) not in _FAITHFUL
     hooks = (getattr(kind, name, None) for name in ("__new__", "__getattr__"))  # Unpickling calls these too.
     return layout.has_own_pickling(kind) or any(type(each) is FunctionType for each in hooks)
 
@@ -126,7 +126,7 @@ def restorer(value: Any) -> Callable[[], object] | None:
     if type(value) in (list, dict, set, deque):
         items, copy = gc.get_referents(value), value.copy()
         return lambda: list(map(id, gc.get_referents(value))) == list(map(id, items)) or overwrite(value, copy)
-    if type(value).__name__ == "ndarray" and value.nbytes <= CHECKED_BYTES:
+    if layout.is_array(value) and value.nbytes <= CHECKED_BYTES:
         copy = value.copy()
         return lambda: value.tobytes() == copy.tobytes() or overwrite(value, copy)
     return None
@@ -150,9 +150,9 @@ def overwrite(own: Any, copy: Any) -> bool:
         elif isinstance(own, deque | bytearray):
             own.clear()
             own.extend(copy)
-        elif kind.__name__ == "ndarray" and (own.shape, own.dtype) == (copy.shape, copy.dtype):
+        elif layout.is_array(own) and (own.shape, own.dtype) == (copy.shape, copy.dtype):
             own[...] = copy
-        elif kind.__name__ == "Generator":
+        elif layout.library_name(kind) == "Generator":
             own.bit_generator.state = copy.bit_generator.state
         elif is_generator(own):
             own.__setstate__(copy.__getstate__())
