@@ -64,6 +64,11 @@ CASES = {
         "lab.Box.FIELD = lab.other",
         "lab.Box().FIELD()",
     ),
+    "replaced property": (
+        "class Box: FIELD = property(lambda self: 1)\ndef other(self): return 2",
+        "lab.Box.FIELD = property(lab.other)",
+        "lab.Box().FIELD",
+    ),
     "class": ("class NAME: size = 1\nbox = NAME()", "lab.box.size = lab.NAME.rate = 2", "lab.box.size, lab.box.rate"),
     "subclass of set": ("class NAME(set): pass\nbox = NAME()", "lab.box.add(2)", "sorted(lab.box)"),
     "class with own pickling": (

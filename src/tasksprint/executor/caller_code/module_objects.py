@@ -368,15 +368,15 @@ def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) 
     is_reserved = name[:1] == name[-1:] == "_"  # Metaclasses and class decorators store their own data under these.
     if not (is_reserved or kind in _DESCRIPTORS):
         return False
-    if Place(holder.__module__, holder.__qualname__, name) in script_code.assigned:
-        return False
+    is_assigned = Place(holder.__module__, holder.__qualname__, name) in script_code.assigned
     inner = getattr(value, _DESCRIPTORS[kind]) if kind in _DESCRIPTORS else value
     if type(inner) is not FunctionType:
-        return hasattr(kind, "__get__") or not script_code.is_assigned_by_user(name)
+        return not is_assigned and (hasattr(kind, "__get__") or not script_code.is_assigned_by_user(name))
     # A method is state only if the user has replaced it.
     if (home := inner.__globals__.get("__name__", "")) != holder.__module__:
-        return not (home == "__main__" or (home in sys.modules and not is_library(home)))
-    return kind in _DESCRIPTORS or not _is_plain_def(inner) or inner.__qualname__ == f"{holder.__qualname__}.{name}"
+        return not (is_assigned or home == "__main__" or (home in sys.modules and not is_library(home)))
+    is_in_place = inner.__code__.co_qualname == f"{holder.__qualname__}.{name}"
+    return is_in_place or not (is_assigned or (inner is value and _is_plain_def(inner)))
 
 
 def _is_live(value: Any) -> bool:

@@ -34,12 +34,12 @@ class ModuleSnapshots:
     """The state of the user's modules that calls need, and of the parts of libraries that the script names."""
 
     def __init__(self, owner: Owner | None) -> None:
-        self._owner, self.script = owner, script_code.ScriptCode()
+        self._owner = owner
         self._reset(1)
 
     def _reset(self, generation: int) -> None:
         """Forget all records, because a module has been reloaded."""
-        self.generation = generation
+        self.generation, self.script = generation, script_code.ScriptCode()
         self._objects = ModuleObjects(has_script=self._owner is not None)
         self._base: dict[int, Described] = {}
         self._changes: dict[int, Described] = {}

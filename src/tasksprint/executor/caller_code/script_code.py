@@ -11,7 +11,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from types import BuiltinFunctionType, CodeType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any
 
@@ -46,6 +46,7 @@ class ScriptCode:
         # For each user module that the code imports after other statements, the names that those have used.
         self.used_before: dict[str, frozenset[str]] = {}
         self.places: dict[Place, None] = {}  # The parts of libraries that the code may change.
+        self._is_assigned: dict[str, bool] = {}
         for code, (namespace, has_run) in _codes().items() if version else ():
             self.mentioned.update(code.co_names)
             self.in_functions.update(() if has_run else code.co_names)
@@ -55,7 +56,16 @@ class ScriptCode:
 
     def is_assigned_by_user(self, name: str) -> bool:
         """Return whether the script or one of the user's modules assigns a variable or attribute with this name."""
-        return name in self.written or any(_assigns(*each, name) for each in _user_modules(self.version))
+        if name not in self._is_assigned:
+            codes = (each for each in self._module_codes if name in each.co_names or name in each.co_consts)
+            found = (it.path[-1] for each in codes for it in effects.of(each) if it.action == ASSIGNS)
+            self._is_assigned[name] = name in self.written or name in found
+        return self._is_assigned[name]
+
+    @cached_property
+    def _module_codes(self) -> list[CodeType]:
+        modules = filter(may_be_user_module, list(sys.modules))
+        return [code for name in modules for code in _codes_of(name, id(global_at(name, "__spec__")))]
 
     def changed_modules(self) -> set[str]:
         """Return the user modules whose data the code may assign."""
@@ -155,21 +165,10 @@ def _codes() -> dict[CodeType, tuple[dict[str, Any], bool]]:
     return {each: (scope, each in started) for code, scope in outer.items() for each in bytecode.nested(code)}
 
 
-@lru_cache(1)
-def _user_modules(version: object) -> list[tuple[str, int]]:
-    """Return the name of each, and a number that changes when it is reloaded."""
-    return [(name, id(global_at(name, "__spec__"))) for name in list(sys.modules) if may_be_user_module(name)]
-
-
 @lru_cache(4_096)
 def _codes_of(module: str, identity: int) -> list[CodeType]:
+    """Return a module's code objects. `identity` is part of the cache key, and changes when the module is reloaded."""
     return list(bytecode.nested(code)) if (code := code_on_disk(module)) else []
-
-
-@lru_cache(1 << 16)
-def _assigns(module: str, identity: int, name: str) -> bool:
-    codes = (each for each in _codes_of(module, identity) if name in each.co_names or name in each.co_consts)
-    return any(it.action == ASSIGNS and it.path[-1] == name for each in codes for it in effects.of(each))
 
 
 @lru_cache(4_096)

@@ -283,7 +283,7 @@ class ModuleState:
             if own is MISSING:
                 raise
             # A class that compiled code has made, such as `ctypes.c_int * 3`, is described by its name.
-            is_made = is_first and type(own) is not type and isinstance(own, type) and layout.is_native(type(own))
+            is_made = is_first and type in type(own).__mro__[1:] and layout.is_native(type(own))
             if not (is_made or self._keeps_own(record.parent, record.step, own, record, is_first=is_first)):
                 self._records.report(number, None, f"it cannot be sent, because {error}")
             return own
