@@ -391,6 +391,39 @@ def check_the_spelling_of_a_name_does_not_keep_a_change_from_arriving(ex):
         assert ex.submit(later.look).result() == spelled.look()
 
 
+def check_a_value_that_resembles_the_modules_own_arrives(ex):
+    module("resembled_too", "class Model(set): ...")
+    text = """
+        import collections, functools, math, resembled_too
+        class Model(set):
+            def one(self): return 1
+            def two(self): return 2
+        def one(): return 1
+        def two(): return 2
+        def make(is_changed):
+            calls = [(one, two), (lambda: 1, lambda: 2), (Model().one, Model().two), (Model, resembled_too.Model)]
+            kind, order = (float, -1) if is_changed else (int, 1)
+            return [
+                *(functools.partial(each[is_changed]) for each in calls),
+                functools.partial((math.sin, math.cos)[is_changed], 0),
+                collections.deque([calls[3][is_changed]()]),
+                [kind(each) for each in range(600)],
+                {kind(1)},
+                dict.fromkeys(range(600)[::order]),
+            ]
+        values = make(False)
+        def look():
+            found = (each() if callable(each) else next(iter(each)) for each in values)
+            return [(type(each).__module__, repr(each)) for each in found]
+    """
+    resembled = module("resembled", text)
+    before = resembled.look()
+    resembled.values[:] = resembled.make(True)
+    assert all(one != other for one, other in zip(before, resembled.look(), strict=True))
+    with warned():
+        assert (found := ex.submit(resembled.look).result()) == resembled.look(), found
+
+
 def check_a_module_may_replace_itself_by_another_object(ex):
     text = """
         import sys

@@ -31,7 +31,7 @@ from types import (
 from typing import Any, NamedTuple, cast
 
 from tasksprint.worker.pickling import blobs, transient
-from tasksprint.worker.pickling.layout import MISSING, is_native, own_dict
+from tasksprint.worker.pickling.layout import MISSING, is_native, own_dict, signature
 
 BUDGET_OBJECTS = 20_000
 BYTES_PER_OBJECT = 4_096  # Comparing this much memory costs about as much as visiting one object,
@@ -48,6 +48,7 @@ _SHOW_ALL = (GeneratorType, GetSetDescriptorType, MemberDescriptorType)  # Their
 
 # A path is None for the root, or else the parent's path, a format and the name or key to put in it.
 Path = tuple[Any, str, Any] | None
+_Visit = Callable[[Any, Any, Path], None]
 _ATTRIBUTE, _ITEM, _SAME = ".{}", "[{}]", ""
 
 
@@ -68,13 +69,29 @@ def lost_state(original: Any, copy: Any, *, budget: int = BUDGET_OBJECTS) -> lis
     return compare(original, copy, budget=budget).lost
 
 
-def compare(
-    original: Any, copy: Any, *, budget: int = BUDGET_OBJECTS, visit: Callable[[Any, Any, Path], None] | None = None
-) -> Comparison:
+def compare(original: Any, copy: Any, *, budget: int = BUDGET_OBJECTS, visit: _Visit | None = None) -> Comparison:
     """Like `lost_state`, but also say what could not be compared. `visit` gets each pair of objects of one type."""
     walk = _Walk(budget, visit)
     walk.run(original, copy)
     return Comparison(_texts(walk.lost), _texts(walk.opaque), walk.budget >= 0)
+
+
+def is_interchangeable(one: Any, other: Any, *, budget: int) -> bool:
+    """Return whether two objects are known to be equal, even if neither is a copy of the other.
+
+    A copy has the code, the types and the order of its original, so `compare` does not spend time on those.
+    """
+    walk = _Walk(budget, None, is_exact=True, is_ordered=issubclass(type(one), _CONTAINERS))
+    walk.run(one, other)
+    return walk.budget >= 0 and not walk.lost and not walk.opaque and not compare(other, one).lost
+
+
+def _definition(value: Any) -> Any:
+    """Return what tells a function, a method or a class from another, or else the name of the object's class."""
+    kind = type(value)
+    if kind is MethodType:
+        return _definition(value.__func__)
+    return signature(value), value.__code__ if kind is FunctionType else kind is BuiltinFunctionType and value.__name__
 
 
 def path_text(path: Path) -> str:
@@ -174,8 +191,8 @@ def _summary(value: Any, depth: int = 3) -> str:
 class _Walk:
     """One comparison. In its methods, `old` is a part of the original, and `new` is the same part of the copy."""
 
-    def __init__(self, budget: int, visit: Callable[[Any, Any, Path], None] | None) -> None:
-        self.budget = budget
+    def __init__(self, budget: int, visit: _Visit | None, *, is_exact: bool = False, is_ordered: bool = False) -> None:
+        self.budget, self._is_exact, self._is_ordered = budget, is_exact, is_ordered
         self.lost: list[Path] = []
         self.opaque: list[Path] = []
         self._visit = visit
@@ -224,6 +241,9 @@ class _Walk:
             if transient.state_of_handle(old) != transient.state_of_handle(new):
                 self._differs()
             return
+        if self._is_exact and _definition(old) != _definition(new):
+            self._differs()
+            return
         if issubclass(kind, type) or kind.__name__ != type(new).__name__:
             self._other_type(old, new)
             return
@@ -270,7 +290,7 @@ class _Walk:
         kind = type(old)
         if issubclass(kind, dict):
             base: Any = OrderedDict if issubclass(kind, OrderedDict) else dict
-            self._mapping(base.items(old), base.items(new), is_ordered=base is OrderedDict)
+            self._mapping(base.items(old), base.items(new), is_ordered=self._is_ordered or base is OrderedDict)
         elif issubclass(kind, set | frozenset):
             self._set(old, new)
         elif issubclass(kind, _CONTAINERS):
@@ -301,13 +321,17 @@ class _Walk:
         else:
             self._extension(old, new, native)
 
+    def _are_flat_and_equal(self, old: Any, new: Any) -> bool:
+        is_equal = _is_flat(old) and _is_flat(new) and old == new
+        return is_equal and not (self._is_exact and list(map(type, old)) != list(map(type, new)))
+
     def _sequence(self, old: Iterable[Any], new: Iterable[Any], length: int, new_length: int) -> None:
         if length != new_length:
             self._differs()
             return
         count = min(length, (max(self.budget, 0) + 1) * SCALARS_PER_OBJECT)
         olds, news = list(islice(old, count)), list(islice(new, count))
-        if _is_flat(olds) and _is_flat(news) and olds == news:
+        if self._are_flat_and_equal(olds, news):
             self.budget -= count // SCALARS_PER_OBJECT
             return
         for index in range(self._affordable(length)):
@@ -339,7 +363,7 @@ class _Walk:
         if self._affordable(len(old), SCALARS_PER_OBJECT) < len(old):
             return
         self.budget -= len(old) // SCALARS_PER_OBJECT
-        if (_is_flat(old) and _is_flat(new) and old == new) or self._affordable(len(old)) < len(old):
+        if self._are_flat_and_equal(old, new) or self._affordable(len(old)) < len(old):
             return
         groups: dict[str, tuple[list[Any], list[Any]]] = {}
         for side, members in enumerate((old, new)):

@@ -58,10 +58,9 @@ def digest(value: Any, number_of: NumberOf) -> bytes:
 
 def are_equal(own: Any, copy: Any) -> bool:
     """Return whether the copy of the script's object is known to equal the worker's own."""
-    from tasksprint.worker.pickling.copy_check import compare
+    from tasksprint.worker.pickling.copy_check import is_interchangeable
 
-    found = compare(own, copy, budget=COMPARED_OBJECTS)
-    return found.is_complete and not found.lost and not found.opaque and not compare(copy, own).lost
+    return is_interchangeable(own, copy, budget=COMPARED_OBJECTS)
 
 
 def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
