@@ -101,6 +101,34 @@ def test_the_models_of_a_module_stay_intact_and_cause_a_warning_only_if_they_hav
     assert script(tmp_path, text).stdout == ("['ada'] 1\n" if "info" in change else "['ada'] True\n")
 
 
+def test_another_thread_may_add_modules_and_globals_while_a_call_is_submitted(tmp_path):
+    # A garbage collection can let another thread run in the middle of `list(sys.modules.items())`. A callback stands in
+    # for that thread.
+    (tmp_path / "lab.py").write_text("rate = 1")
+    text = """
+        import collections, gc, sys, types
+        import lab
+        from tasksprint import Executor
+        visits, pairs = collections.Counter(), []
+        def intrude(*_):
+            frame = sys._getframe().f_back
+            if frame and frame.f_globals["__name__"].startswith("tasksprint.executor"):
+                visits[place := (frame.f_code, frame.f_lasti)] += 1
+                if "items" in frame.f_code.co_names and visits[place] < 8:
+                    name = f"added{len(sys.modules)}"
+                    sys.modules[name], globals()[name], vars(lab)[name] = sys, 0, 0
+                    pairs.extend((each, each) for each in range(2_000))  # Reused tuples would start no collection.
+        lab.rate = 2
+        gc.set_threshold(10)
+        gc.callbacks.append(intrude)
+        with Executor(1) as ex:
+            future = ex.submit(lambda: globals()["lab"].rate)
+            gc.callbacks.clear()
+            print(future.result())
+    """
+    assert script(tmp_path, text).stdout == "2\n"
+
+
 def test_a_module_of_c_bindings_causes_no_warning(tmp_path):
     bindings = """
         from ctypes import *

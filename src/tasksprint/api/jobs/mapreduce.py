@@ -81,7 +81,7 @@ def _modules_in(folder: Path, modules_before: Collection[str]) -> Iterator[str]:
     However, the calling script or notebook may have imported a needed module earlier. So a module in `modules_before`
     also counts if its dotted name matches its path relative to `folder`.
     """
-    for name, module in list(sys.modules.items()):
+    for name, module in sys.modules.copy().items():
         path = Path(getattr(module, "__file__", None) or "/")
         if path.suffix != ".py" or not path.is_relative_to(folder) or "site-packages" in path.parts:
             continue

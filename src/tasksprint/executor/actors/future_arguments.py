@@ -117,7 +117,7 @@ class FutureArguments:
 
     def _use_copies(self, given: dict[int, Any]) -> None:
         """Replace the ordinary futures among the inputs of a step by their copies."""
-        for number, each in list(given.items()):
+        for number, each in given.copy().items():
             if not isinstance(each, Call) or isinstance(each, HeldOutcome) or each.is_kept:
                 continue
             if each not in self._copies:

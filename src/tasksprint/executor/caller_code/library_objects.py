@@ -37,7 +37,7 @@ def place_of(value: Any) -> Place | None:
     if len(sys.modules) != len(_indexed):
         _extend()
     module = _modules.get(id(value), "")
-    found = list(own_dict(sys.modules[module]).items()) if is_library(module) else []
+    found = own_dict(sys.modules[module]).copy().items() if is_library(module) else []
     name = next((key for key, each in found if each is value and not key.startswith("_")), "")
     # The path of a private module may be different in another version of the library.
     while global_at(module.rpartition(".")[0], name) is value:

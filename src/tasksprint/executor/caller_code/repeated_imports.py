@@ -56,7 +56,7 @@ def _hosts_of_library(top: str, *, is_for_effect: bool) -> set[str]:
     if top in sys.stdlib_module_names:
         return set()
     prefix = f"{top}."
-    modules = [module for name, module in list(sys.modules.items()) if name == top or name.startswith(prefix)]
+    modules = [module for name, module in sys.modules.copy().items() if name == top or name.startswith(prefix)]
     is_small = len(modules) <= PLUGIN_MODULES
     values = (it for each in modules if is_small or is_for_effect for it in list(layout.own_dict(each).values()))
     names = set(map(_home, values))

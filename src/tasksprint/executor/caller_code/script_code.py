@@ -69,7 +69,7 @@ class ScriptCode:
 
     def changed_modules(self) -> set[str]:
         """Return the user modules whose data the code may assign."""
-        namespaces = {name: vars(each) for name, each in list(sys.modules.items()) if type(each) is ModuleType}
+        namespaces = {name: vars(each) for name, each in sys.modules.copy().items() if type(each) is ModuleType}
         found = (
             name for name, it in namespaces.items() if not all(callable(it[key]) for key in self.written & it.keys())
         )

@@ -201,7 +201,7 @@ class ScriptGlobals:
             return found
         # IPython records the variables that it sets, and those of its startup files.
         hidden = getattr(getattr(sys.modules.get("IPython"), "get_ipython", object)(), "user_ns_hidden", {})
-        for name, value in list(_namespace().items()):
+        for name, value in _namespace().copy().items():
             is_wanted = bytecode.ANY_GLOBAL in wildcards or issubclass(type(value), type)
             if not is_wanted or self._too_large.get(name) == id(value) or name in SET_BY_PYTHON:
                 continue
@@ -330,7 +330,7 @@ class ScriptGlobals:
             if id(_value_of(name)) in wanted and name not in checked and name not in self._in_progress:
                 self._check(name, checked)
         references: dict[int, Any] = {}
-        for name, other in list(self._globals.items()):
+        for name, other in self._globals.copy().items():
             if name in self._in_progress or _value_of(name) is _ABSENT or other.parts.keys().isdisjoint(wanted):
                 continue
             lender = checked.get(name) or self._check(name, checked)
@@ -422,7 +422,7 @@ def _is_generated(value: Any) -> bool:
 
 def _inner_candidates(subject: Subject, wanted: set[int]) -> list[str]:
     """Return the wanted globals that the script's functions use, and the data attributes of a class."""
-    names = [name for name, value in list(_namespace().items()) if id(value) in wanted and value is not subject.value]
+    names = [name for name, value in _namespace().copy().items() if id(value) in wanted and value is not subject.value]
     functions = functions_of(sys.modules["__main__"]) if names else ()
     names = sorted({name for each in functions for name in bytecode.globals_used(each)}.intersection(names))
     if issubclass(type(subject.value), type):

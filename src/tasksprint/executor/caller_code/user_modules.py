@@ -63,7 +63,7 @@ class UserModules:
         self._module_count = 0
         # Read the sources now, because the files may be edited before the first call needs them.
         self._sources: dict[str, tuple[Any, SourceFile | None]] = {}
-        for name, module in list(sys.modules.items()):
+        for name, module in sys.modules.copy().items():
             if (location := location_of(name)) and location.file.endswith(".py") and is_user_module(name, location):
                 self._sources[name] = (getattr(module, "__spec__", None), read_source(location.file))
 
@@ -121,7 +121,7 @@ class UserModules:
             return ()
         paths = location.folders if location.folders is not None else (location.file,)
         self.packages[top] = tuple(path for path in paths if is_user_path(path, 0))
-        inside = ((name, module) for name, module in list(sys.modules.items()) if name.startswith(f"{top}."))
+        inside = ((name, module) for name, module in sys.modules.copy().items() if name.startswith(f"{top}."))
         return [name for name, module in inside if type(getattr(module, "__loader__", None)) is SourceFileLoader]
 
     def _current(self, name: str, location: Location, known: _Imported | None) -> _Imported:

@@ -203,7 +203,7 @@ class Pickler(by_value.Pickler):
 
     def _sentinel(self, value: object) -> Any:
         """Preserve the identity of a bare `object()` that is a global of the script."""
-        for name, each in list(vars(self._main).items()) if self._main is not None else ():
+        for name, each in vars(self._main).copy().items() if self._main is not None else ():
             if each is value:
                 self._pickled.names.add(name)
                 return script.lookup, (name,)

@@ -104,7 +104,7 @@ class ReportRelay:
         Update the counts, and remove the calls that are complete.
         """
         found, skipped = [], []
-        for call, count in list(counts.items()):
+        for call, count in counts.copy().items():
             if (history := call.history) is not None and history.count > count:
                 new = history.after(count)
                 found += [(call, values) for values in new]
@@ -215,7 +215,7 @@ class ReportRelay:
     def _complete_calls(self, log: LogPoller) -> None:
         """Stop waiting for the calls that will get no more reports."""
         now_s = self._job.thread.loop.time()
-        for call, ending in list(self._incomplete.items()):
+        for call, ending in self._incomplete.copy().items():
             is_fetched = log.has_read(ending.client, ending.round)
             if is_fetched or (now_s > ending.deadline_s and log.rounds > ending.round):
                 del self._incomplete[call]

@@ -94,7 +94,7 @@ class NestedCallTracker:
     def kill(self, call: Call[Any]) -> None:
         """Kill all running nested calls of `call`."""
         self._restarted = {task: waiting for task, waiting in self._restarted.items() if waiting.call is not call}
-        for task, (parent, _, _) in list(self._groups.items()):
+        for task, (parent, _, _) in self._groups.copy().items():
             if parent.call is call:
                 del self._groups[task]
                 self._job.calls.kill(task)

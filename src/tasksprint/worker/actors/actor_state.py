@@ -244,7 +244,7 @@ def _reduce_sentinel(value: object) -> Any:
 def _sentinels_of_libraries(_module_count: int) -> dict[int, tuple[ModuleType, str]]:
     """Return a module and a name for the `id` of each sentinel. They are looked up again after an import."""
     modules = [each for each in list(sys.modules.values()) if type(each) is ModuleType and is_library(each)]
-    globals_ = ((module, name, each) for module in modules for name, each in list(vars(module).items()))
+    globals_ = ((module, name, each) for module in modules for name, each in vars(module).copy().items())
     return {id(each): (module, name) for module, name, each in globals_ if type(each) is object}
 
 

@@ -171,7 +171,7 @@ class OutsideState:
         traversal, owners = ExactTraversal(), list[Any](dict.fromkeys([sys.modules["__main__"], *self._modules[1]]))
         for owner in owners:
             module = owner.__module__ if isinstance(owner, type) else owner.__name__
-            for name, value in list(vars(owner).items()):
+            for name, value in vars(owner).copy().items():
                 kind: Any = type(value)
                 if type(name) is not str or name in _NOT_STATE or issubclass(kind, ModuleType):
                     continue
