@@ -448,7 +448,9 @@ def test_a_shuffle_has_two_tasks_for_each_partition_and_moves_each_row_once(bund
     assert sum(future.end.size for _, future in bundles if future.end) < 3 * frame.memory_usage().sum()
 
 
-@pytest.mark.parametrize("way", ["cache", "retries", "posttask", "deadline", "lock"])
+@pytest.mark.parametrize(
+    "way", ["cache", "retries", "posttask", "deadline", pytest.param("lock", marks=pytest.mark.warns)]
+)
 def test_a_shuffle_works_however_its_tasks_are_sent(executor, monkeypatch, way):
     lock = threading.Lock()
     groups = db.range(60, npartitions=5).groupby((lambda n: lock and n % 7) if way == "lock" else (7).__rmod__)
