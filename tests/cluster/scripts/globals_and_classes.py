@@ -64,6 +64,17 @@ class Packed(ctypes.Structure):
     _fields_ = (("count", ctypes.c_int),)
 
 
+class Linked(ctypes.Structure):
+    pass
+
+
+Linked._fields_ = (
+    ("grid", Packed * 2 * 3),
+    ("next", ctypes.POINTER(Linked)),
+    ("visit", ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_double)),
+)
+
+
 class Step: ...
 
 
@@ -170,6 +181,15 @@ def check_a_metaclass_does_not_run_again(ex):
 def check_enum_and_ctypes_classes_work_in_calls(ex):
     found = ex.submit(lambda: (Unit(1), Unit.METRE.label, Unit.METRE.hex(), Packed(4).count)).result()
     assert found == (Unit.METRE, "m", "01", 4)
+
+
+def check_a_ctypes_structure_may_have_arrays_pointers_and_callbacks(ex):
+    def follow():
+        first = Linked(next=ctypes.pointer(Linked()), visit=ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_double)(int))
+        first.next.contents.grid[2] = (Packed * 2)(Packed(1), Packed(2))
+        return ctypes.sizeof(first), first.next.contents.grid[2][1].count, first.visit(3.5)
+
+    assert ex.submit(follow).result() == follow()
 
 
 def check_subclasses_that_the_call_does_not_name(ex):

@@ -12,6 +12,7 @@ import threading
 import types
 import typing
 import weakref
+from abc import ABCMeta
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from enum import EnumType
@@ -80,6 +81,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         reduced = super().reducer_override(value)
         if reduced is NotImplemented or len(reduced) == 2:  # The class is importable or built in.
             return reduced
+        if made := reduce_c_type(value):
+            return made
         identifier = internals._get_or_create_tracker_id(value)
         return tracked_class, (identifier, *skeleton_of(value)), class_state(value), None, None, fill_new_class
 
@@ -300,6 +303,21 @@ def tracked_class(identifier: str, make: Callable[..., type], arguments: tuple[A
     return known
 
 
+def reduce_c_type(value: Any) -> Any:
+    """Return the call with which ctypes has made a class, such as `c_int * 3`, or None. ctypes caches these classes."""
+    reduced: Any = None
+    with suppress(AttributeError, KeyError, TypeError):
+        ctypes = sys.modules["ctypes"]
+        if value.__base__ is ctypes.Array:
+            reduced = operator.mul, (value._type_, value._length_)
+        elif value.__base__ is ctypes._Pointer:
+            reduced = ctypes.POINTER, (value._type_,)
+        elif value.__base__ is ctypes._CFuncPtr:
+            reduced = ctypes.CFUNCTYPE, (value._restype_, *value._argtypes_)
+        return reduced if reduced and reduced[0](*reduced[1]) is value else None
+    return None
+
+
 def _is_c_field(kind: type) -> bool:
     return kind.__name__ == "CField" and kind.__module__ in ("ctypes", "_ctypes")
 
@@ -330,7 +348,10 @@ def fill_class(value: Any, state: dict[str, Any]) -> None:
     _empty.discard(value)
     for name, attributes in state.get(_MEMBERS, {}).items():
         vars(value[name]).update(attributes)
-    internals._class_setstate(value, ({name: each for name, each in state.items() if name != _MEMBERS}, {}))
+    state = {name: each for name, each in state.items() if name != _MEMBERS}
+    if "_abc_impl" in state and not isinstance(value, ABCMeta):  # cloudpickle would take it for a list of subclasses.
+        value._abc_impl = state.pop("_abc_impl")
+    internals._class_setstate(value, (state, {}))
 
 
 def fill_new_class(value: type, state: dict[str, Any]) -> None:
