@@ -70,7 +70,9 @@ def test_calls_have_the_encoding_of_the_locale_that_the_script_sets(tmp_path, na
     assert in_call == in_script
 
 
-@pytest.mark.parametrize("change", ["", "models.add()", "models.Base.metadata.info['owner'] = 'lab'"])
+@pytest.mark.parametrize(
+    "change", ["hasattr(models.User, '__table__')", "models.add()", "models.Base.metadata.info['owner'] = 'lab'"]
+)
 def test_the_models_of_a_module_stay_intact_and_cause_a_warning_only_if_they_have_changed(tmp_path, change):
     pytest.importorskip("sqlalchemy")
     models = """
@@ -101,6 +103,32 @@ def test_the_models_of_a_module_stay_intact_and_cause_a_warning_only_if_they_hav
     assert script(tmp_path, text).stdout == ("['ada'] 1\n" if "info" in change else "['ada'] True\n")
 
 
+@pytest.mark.parametrize(("change", "warnings"), [("", 0), ("models.BOOKS.columns.title = 'name'", 1)])
+def test_a_cached_property_of_a_library_is_reported_only_if_the_script_names_it(tmp_path, change, warnings):
+    framework = """
+        import functools
+        class Columns:
+            def __init__(self): self.title, self.done = "title", (each for each in ())
+        class Model:
+            @functools.cached_property
+            def columns(self): return Columns()
+            def query(self): return self.columns.title
+    """
+    (library := tmp_path / "site-packages").mkdir()
+    (library / "framework.py").write_text(textwrap.dedent(framework))
+    (tmp_path / "models.py").write_text("import framework\nBOOKS = framework.Model()\ndef find(): return BOOKS.query()")
+    text = f"""
+        import warnings, models
+        from tasksprint import Executor
+        models.find()
+        {change}
+        with warnings.catch_warnings(record=True, action="always") as caught, Executor(1) as ex:
+            found = ex.submit(models.find).result()
+        print(found, len(caught))
+    """
+    assert script(tmp_path, text, PYTHONPATH=str(library)).stdout == f"title {warnings}\n"
+
+
 def test_another_thread_may_add_modules_and_globals_while_a_call_is_submitted(tmp_path):
     # A garbage collection can let another thread run in the middle of `list(sys.modules.items())`. A callback stands in
     # for that thread.
@@ -127,6 +155,39 @@ def test_another_thread_may_add_modules_and_globals_while_a_call_is_submitted(tm
             print(future.result())
     """
     assert script(tmp_path, text).stdout == "2\n"
+
+
+def test_a_flag_that_a_library_keeps_in_a_class_is_not_sent_because_a_string_names_it(tmp_path):
+    framework = """
+        class Model:
+            __is_built__ = False
+            @classmethod
+            def check(cls):
+                if not cls.__is_built__:
+                    cls.__is_built__, cls.__checks__ = True, ["checked"]
+                return cls.__checks__
+    """
+    (library := tmp_path / "site-packages").mkdir()
+    (library / "framework.py").write_text(textwrap.dedent(framework))
+    (tmp_path / "models.py").write_text("import framework\nclass Book(framework.Model): pass")
+    text = """
+        import models, tasksprint
+        models.Book.check()
+        with tasksprint.Executor(1) as ex:
+            print(getattr(models.Book, "__is_built__"), ex.submit(models.Book.check).result())
+    """
+    assert script(tmp_path, text, PYTHONPATH=str(library)).stdout == "True ['checked']\n"
+
+
+def test_a_docstring_that_the_script_assigns_arrives(tmp_path):
+    (tmp_path / "lab.py").write_text("'Old'\nclass Tool: 'Old'")
+    text = """
+        import lab, tasksprint
+        lab.__doc__ = lab.Tool.__doc__ = "New"
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(lambda: lab.__doc__ + lab.Tool.__doc__).result())
+    """
+    assert script(tmp_path, text).stdout == "NewNew\n"
 
 
 def test_a_module_of_c_bindings_causes_no_warning(tmp_path):

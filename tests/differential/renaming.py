@@ -20,7 +20,7 @@ import tasksprint
 
 SHAPES = ["plain", "_private", "trailing_", "_sunder_", "__hidden", "__special__", "__", "UPPER"]
 WORDS = ["query", "eval", "load", "modules", "ndarray", "memmap", "Generator", "Random", "CField", "Pool", "partial"]
-WORDS += ["instancemethod"]
+WORDS += ["instancemethod", "_ih", "_abc_impl"]
 # Each copy of a case has its own version of these names, so that one is no evidence about another.
 NUMBERED = ["lab", "held", "Box", "box", "start", "rate", "fill", "size", "table"]
 BATCH = 40  # Only the first 50 modules of a script are read for their imports.
@@ -58,6 +58,18 @@ CASES = {
         "lab.Box.put([2])",
         "lab.Box.FIELD",
     ),
+    "attribute from a metaclass": (
+        "class Meta(type):\n    def __prepare__(name, bases): return {'NAME': []}\nclass Box(metaclass=Meta): pass",
+        "lab.Box.NAME.append(2)",
+        "lab.Box.NAME",
+    ),
+    "attribute from a keyword": (
+        "class Box: pass\ndef fill(**table):\n    for each in table.items(): setattr(Box, *each)",
+        "lab.fill(NAME=2)",
+        "lab.Box.NAME",
+    ),
+    "attribute of a member": ("import enum\nclass Box(enum.Enum): one = 1", "lab.Box.one.NAME = 2", "lab.Box.one.NAME"),
+    "thread's attribute": ("import threading\nbox = threading.local()", "lab.box.NAME = 2", "lab.box.NAME"),
     "deleted class attribute": ("class Box: FIELD = 1", "del lab.Box.FIELD", "hasattr(lab.Box, 'FIELD')"),
     "replaced method": (
         "class Box:\n    def FIELD(self): return 1\ndef other(self): return 2",

@@ -267,8 +267,10 @@ class ModuleObjects:
                 found.names |= bytecode.globals_used(value)
                 found.modules |= bytecode.imports(value.__code__, "")
         elif kind == graph.OBJECT and (self._setup_flags(node) or _is_live(value)):
-            # Its private parts must stay consistent with each other.
-            fields, is_whole = {step: it for step, it in fields.items() if not str(step).startswith("_")}, False
+            # The private parts that a library manages must stay consistent with each other.
+            private, is_whole = {step for step in fields if str(step).startswith("_")}, False
+            own = set() if _is_of_library(value) else set(filter(self.script.is_assigned_by_user, map(str, private)))
+            fields = {step: it for step, it in fields.items() if step not in private - own}
         elif kind == graph.OBJECT:
             found.parts.append(content := self._number(type(value), number, "__class__"))
         elif kind == graph.LEAF:
@@ -356,27 +358,41 @@ def _is_plain_def(function: FunctionType) -> bool:
 def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) -> bool:
     """Return whether an attribute of a module or class is part of its definition, and not of its state."""
     kind, made_by = type(value), layout.library_name(type(value))
-    if (made_by, kind.__module__) == ("property", "enum") or made_by in _MADE_BY_PYTHON or name in graph.SET_BY_PYTHON:
+    is_module = not issubclass(type(holder), type)  # A module may have replaced itself by any object.
+    home = (layout.own_dict(holder).get("__name__", ""), "") if is_module else (holder.__module__, holder.__qualname__)
+    is_assigned = Place(home[0], home[1], name) in script_code.assigned
+    if name in graph.SET_BY_PYTHON:
+        return not (is_assigned and name == "__doc__")
+    if (made_by, kind.__module__) == ("property", "enum") or made_by in _MADE_BY_PYTHON:
         return True
     if kind.__module__ in ("typing", "sys") or kind in (GenericAlias, UnionType):
         return True
     if made_by == "Pool" or (kind.__name__ == "Pool" and layout.is_of_executor(kind)) or issubclass(kind, Executor):
         return True  # No call uses the pool that runs it.
-    if issubclass(type(holder), ModuleType):
-        is_submodule = issubclass(kind, ModuleType) and layout.signature(value) == f"module {holder.__name__}.{name}"
+    if is_module:
+        is_submodule = issubclass(kind, ModuleType) and layout.signature(value) == f"module {home[0]}.{name}"
         return is_submodule or not name.isidentifier()
     is_reserved = name[:1] == name[-1:] == "_"  # Metaclasses and class decorators store their own data under these.
     if not (is_reserved or kind in _DESCRIPTORS):
         return False
-    is_assigned = Place(holder.__module__, holder.__qualname__, name) in script_code.assigned
     inner = getattr(value, _DESCRIPTORS[kind]) if kind in _DESCRIPTORS else value
     if type(inner) is not FunctionType:
-        return not is_assigned and (hasattr(kind, "__get__") or not script_code.is_assigned_by_user(name))
+        return not is_assigned and (hasattr(kind, "__get__") or not _is_set_by_user(holder, name, script_code))
     # A method is state only if the user has replaced it.
-    if (home := inner.__globals__.get("__name__", "")) != holder.__module__:
-        return not (is_assigned or home == "__main__" or (home in sys.modules and not is_library(home)))
+    if (origin := inner.__globals__.get("__name__", "")) != holder.__module__:
+        return not (is_assigned or origin == "__main__" or (origin in sys.modules and not is_library(origin)))
     is_in_place = inner.__code__.co_qualname == f"{holder.__qualname__}.{name}"
     return is_in_place or not (is_assigned or (inner is value and _is_plain_def(inner)))
+
+
+def _is_set_by_user(holder: type, name: str, script_code: ScriptCode) -> bool:
+    """Return whether the user's code, and not a library, may have created an attribute of a class."""
+    if script_code.is_assigned_by_user(name):
+        return True
+    # A string may also be used to read what a library has stored, as in `hasattr(kind, "__table__")`.
+    if name not in script_code.strings or any(name in vars(it) and is_library(it.__module__) for it in holder.__mro__):
+        return False
+    return not any(map(_is_of_library, [value := vars(holder).get(name), *_objects_in(value)]))
 
 
 def _is_live(value: Any) -> bool:

@@ -47,7 +47,8 @@ class ScriptCode:
         self.used_before: dict[str, frozenset[str]] = {}
         self.places: dict[Place, None] = {}  # The parts of libraries that the code may change.
         self._is_assigned: dict[str, bool] = {}
-        for code, (namespace, has_run) in _codes().items() if version else ():
+        self._own_codes = _codes() if version else {}
+        for code, (namespace, has_run) in self._own_codes.items():
             self.mentioned.update(code.co_names)
             self.in_functions.update(() if has_run else code.co_names)
             self._read(effects.of(code, namespace.get("__package__") or ""), namespace)
@@ -61,6 +62,12 @@ class ScriptCode:
             found = (it.path[-1] for each in codes for it in effects.of(each) if it.action == ASSIGNS)
             self._is_assigned[name] = name in self.written or name in found
         return self._is_assigned[name]
+
+    @cached_property
+    def strings(self) -> set[str]:
+        """The strings and the keywords of calls in the script and the user's modules. Each may name an attribute."""
+        constants = [each for code in [*self._own_codes, *self._module_codes] for each in code.co_consts]
+        return {it for each in constants for it in (each if type(each) is tuple else [each]) if type(it) is str}
 
     @cached_property
     def _module_codes(self) -> list[CodeType]:
@@ -134,7 +141,13 @@ class ScriptCode:
 
 def current_version() -> tuple[int, int]:
     """Return a value that changes when the script may have more code."""
-    return len(sys.modules), len(vars(sys.modules["__main__"]).get("_ih", ()))
+    return len(sys.modules), len(_cells())
+
+
+def _cells() -> list[str]:
+    """Return the text of each cell that has run, if the script is a notebook."""
+    namespace = vars(sys.modules["__main__"])
+    return namespace["_ih"] if "get_ipython" in namespace and type(namespace.get("_ih")) is list else []
 
 
 def module_of(name: str) -> str:
@@ -155,8 +168,7 @@ def running_frames() -> Iterator[FrameType]:
 def _codes() -> dict[CodeType, tuple[dict[str, Any], bool]]:
     """Return the script's code objects, each with its globals and whether it has been started."""
     main = sys.modules["__main__"]
-    cells = map(_compiled, vars(main).get("_ih", ()) if "get_ipython" in vars(main) else ())
-    started = dict.fromkeys(filter(None, cells), vars(main))
+    started = dict.fromkeys(filter(None, map(_compiled, _cells())), vars(main))
     for frame in running_frames():
         name = frame.f_globals.get("__name__")
         if frame.f_globals is vars(main) or (name in sys.modules and may_be_user_module(name)):

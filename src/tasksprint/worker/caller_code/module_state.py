@@ -25,7 +25,7 @@ from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import one_time_setups, script
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.own_values import OwnValues
-from tasksprint.worker.pickling import by_value, bytecode, given, layout, trial_copies, unpickling
+from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
 from tasksprint.worker.pickling.layout import MISSING, Step
 from tasksprint.worker.pickling.unsendable import Unsendable
 
@@ -431,7 +431,11 @@ class ModuleState:
         try:
             return self._obtain(number)
         except _Unavailable as error:
-            self._records.report(holder, step, f"the script's value cannot be sent, because {error}")
+            # A library computes a cached property again, unless the script may have changed it.
+            kind: type = type(self._objects[holder])
+            is_cache = own is MISSING and record.is_internal and step in transient.derived(kind)
+            if not is_cache or step in self._records.snapshot.intent.mentioned:
+                self._records.report(holder, step, f"the script's value cannot be sent, because {error}")
             return own
 
     # --- Values that belong to this process ---

@@ -131,8 +131,8 @@ class Script:
                 return self._take(name)
             if self._depth:
                 raise
-            text = f"the global {name!r} of the script fails with {type(error).__name__}: {error}. {unsendable.REMEDY}"
-            raise pickle.UnpicklingError(text) from error
+            text = f"the global {name!r} of the script fails with {type(error).__name__}: {error}".removesuffix(".")
+            raise pickle.UnpicklingError(f"{text}. {unsendable.REMEDY}") from error
 
     def _load(self, name: str) -> Any:
         unpickler = self.open(self._table[name])
