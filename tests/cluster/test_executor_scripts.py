@@ -179,6 +179,21 @@ def test_a_flag_that_a_library_keeps_in_a_class_is_not_sent_because_a_string_nam
     assert script(tmp_path, text, PYTHONPATH=str(library)).stdout == "True ['checked']\n"
 
 
+@pytest.mark.parametrize("length", [10, 3_000])
+def test_a_workers_import_sees_a_list_as_it_was_before_the_script_changed_it(tmp_path, length):
+    (tmp_path / "table.py").write_text(f"rows = ['name', *range({length})]\ndef first(): return rows[0]")
+    (tmp_path / "report.py").write_text(
+        "import table\ntitle = table.rows[0].upper()\ndef look(): return title, table.first()"
+    )
+    text = """
+        import table, report, tasksprint
+        table.rows[0] = 7
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(table.first).result(), ex.submit(report.look).result())
+    """
+    assert script(tmp_path, text).stdout == "7 ('NAME', 7)\n"
+
+
 def test_a_docstring_that_the_script_assigns_arrives(tmp_path):
     (tmp_path / "lab.py").write_text("'Old'\nclass Tool: 'Old'")
     text = """

@@ -15,7 +15,7 @@ import marshal
 import pickle
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from importlib import import_module
 from types import CodeType, FunctionType, ModuleType
@@ -46,6 +46,7 @@ class ModuleState:
         self._numbers: dict[int, int] = {}  # The inverse of `_objects`, by `id`.
         self._applied: dict[int, Record] = {}  # The version of its record that each object has been compared with.
         self._originals: dict[int, dict[Step, Any]] = {}  # The fields of each object before its comparison.
+        self._rewinders: dict[int, Callable[[], object] | None] = {}  # Each gives a leaf its original items back.
         self._buildable: set[int] = set()
         self._failed_imports: dict[str, str] = {}
         self._deferred: list[int] = []
@@ -128,8 +129,10 @@ class ModuleState:
         """
         values = {number: self._objects[number] for number in self._originals.keys() & self._objects.keys()}
         before = {number: layout.fields_of(value) for number, value in values.items()}
-        are_leaves = (number for number, record in self._applied.items() if record.kind == graph.LEAF)
-        restorers = [trial_copies.restorer(self._objects.get(number)) for number in are_leaves]
+        leaves = [number for number, record in self._applied.items() if record.kind == graph.LEAF]
+        restorers = [trial_copies.restorer(self._objects.get(number)) for number in leaves]
+        for rewind in filter(None, map(self._rewinders.get, leaves)) if rewinds else ():
+            rewind()
         for number, value in values.items() if rewinds else ():
             layout.set_fields(value, self._originals[number])
         try:
@@ -164,6 +167,7 @@ class ModuleState:
     def _bind(self, number: int, value: Any) -> Any:
         if number in self._objects:
             self._numbers.pop(id(self._objects[number]), None)
+            self._rewinders.pop(number, None)
         self._objects[number] = value
         if layout.has_identity(type(value)) and self._records[number].kind not in (graph.NAMED, graph.SCRIPT):
             self._numbers[id(value)] = number
@@ -297,6 +301,8 @@ class ModuleState:
             if is_first and record.is_whole and self._is_like_its_copy(own, copy):
                 return own
             self._records.report(number, None, f"its pickle leaves out {lost}")
+        if number not in self._rewinders:
+            self._rewinders[number] = trial_copies.restorer(own)
         if trial_copies.overwrite(own, copy):
             return own
         if layout.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
