@@ -194,6 +194,22 @@ def test_a_workers_import_sees_a_list_as_it_was_before_the_script_changed_it(tmp
     assert script(tmp_path, text).stdout == "7 ('NAME', 7)\n"
 
 
+@pytest.mark.parametrize("length", [10, 3_000])
+def test_a_workers_import_sees_what_an_earlier_import_has_registered(tmp_path, length):
+    (tmp_path / "table.py").write_text(f"rows = [*range({length})]\ndef size(): return len(rows)")
+    plugin = "import table\nhost = table\nhost.rows.append('name')\nhost.tag = 's'\ndef look(): return 1"
+    (tmp_path / "plugin.py").write_text(plugin)
+    report = "import plugin, table\ntitle = table.rows[-1].upper() + table.tag\ndef look(): return title, table.size()"
+    (tmp_path / "report.py").write_text(report)
+    text = """
+        import table, plugin, report, tasksprint
+        table.rows.append(7)
+        with tasksprint.Executor(1) as ex:
+            print(*(ex.submit(each).result() for each in (table.size, plugin.look, report.look)))
+    """
+    assert script(tmp_path, text).stdout == f"{length + 2} 1 ('NAMEs', {length + 2})\n"
+
+
 def test_a_docstring_that_the_script_assigns_arrives(tmp_path):
     (tmp_path / "lab.py").write_text("'Old'\nclass Tool: 'Old'")
     text = """

@@ -17,6 +17,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import partial
 from importlib import import_module
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
@@ -46,7 +47,8 @@ class ModuleState:
         self._numbers: dict[int, int] = {}  # The inverse of `_objects`, by `id`.
         self._applied: dict[int, Record] = {}  # The version of its record that each object has been compared with.
         self._originals: dict[int, dict[Step, Any]] = {}  # The fields of each object before its comparison.
-        self._rewinders: dict[int, Callable[[], object] | None] = {}  # Each gives a leaf its original items back.
+        # Each gives an object the state that the imports alone have given it.
+        self._rewinders: dict[int, Callable[[], object] | None] = {}
         self._buildable: set[int] = set()
         self._failed_imports: dict[str, str] = {}
         self._deferred: list[int] = []
@@ -74,6 +76,7 @@ class ModuleState:
         for number in earlier.keys() - changes.keys() - self._records.snapshot.records.keys():
             self._applied.pop(number, None)
             self._originals.pop(number, None)
+            self._rewinders.pop(number, None)
             self._numbers.pop(id(self._objects.pop(number, None)), None)
         for number in sorted((earlier.keys() | changes.keys()) & self._applied.keys()):
             with suppress(_Unavailable):
@@ -125,24 +128,33 @@ class ModuleState:
     def unchanged(self, *, rewinds: bool) -> Iterator[None]:
         """Undo what an import in the block does to the compared objects. The script's state includes its effects.
 
-        With `rewinds`, the import sees those objects as they were before the comparison, as it did in the script.
+        With `rewinds`, the import sees those objects as the earlier imports have left them, as it did in the script.
         """
         values = {number: self._objects[number] for number in self._originals.keys() & self._objects.keys()}
         before = {number: layout.fields_of(value) for number, value in values.items()}
         leaves = [number for number, record in self._applied.items() if record.kind == graph.LEAF]
         restorers = [trial_copies.restorer(self._objects.get(number)) for number in leaves]
-        for rewind in filter(None, map(self._rewinders.get, leaves)) if rewinds else ():
+        rewound = [number for number in [*leaves, *values] if rewinds and number in self._rewinders]
+        for rewind in filter(None, map(self._rewinders.get, rewound)):
             rewind()
-        for number, value in values.items() if rewinds else ():
-            layout.set_fields(value, self._originals[number])
         try:
             yield
         finally:
+            for number in rewound:
+                self._remember(number)
             for restore in filter(None, restorers):
                 restore()
             for number, value in values.items():
                 deleted = {step: MISSING for step in self._originals.get(number, ()) if isinstance(step, str)}
                 layout.set_fields(value, deleted | before[number])
+
+    def _remember(self, number: int, fields: dict[Step, Any] | None = None) -> None:
+        """Make the present state of an object, which has these fields, the one to which an import rewinds it."""
+        value = self._objects[number]
+        if number in self._originals:
+            self._rewinders[number] = partial(layout.set_fields, value, fields or layout.fields_of(value))
+        else:
+            self._rewinders[number] = trial_copies.restorer(value)
 
     # --- Finding and building objects ---
 
@@ -302,7 +314,7 @@ class ModuleState:
                 return own
             self._records.report(number, None, f"its pickle leaves out {lost}")
         if number not in self._rewinders:
-            self._rewinders[number] = trial_copies.restorer(own)
+            self._remember(number)
         if trial_copies.overwrite(own, copy):
             return own
         if layout.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
@@ -350,8 +362,9 @@ class ModuleState:
         if not record.fields and (record.kind not in (graph.ROOT, graph.OBJECT) or not record.is_whole):
             return
         own = layout.fields_of(value)
-        if record.kind != graph.FUNCTION and (own or record.parent >= 0):
-            self._originals.setdefault(number, own)
+        if record.kind != graph.FUNCTION and (own or record.parent >= 0) and number not in self._originals:
+            self._originals[number] = own
+            self._remember(number, own)
         left = self._left_to_worker(number) if old is None else set()
         wanted = {step: item for step, item in record.fields.items() if step not in left}
         if old is not None:
