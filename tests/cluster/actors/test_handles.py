@@ -114,6 +114,7 @@ def test_named_actors_call_each_other_in_a_later_script(cluster):
 
 
 @pytest.mark.slow
+@pytest.mark.warns
 def test_an_async_actor_has_one_loop_and_its_reads_overlap(ex):
     service, counter = ex.actor(Service), ex.actor(Counter)
     assert service.is_same_loop().result()
