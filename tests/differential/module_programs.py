@@ -258,5 +258,10 @@ def generate(seed):
     calls = [f"call{number}" for number in range(rng.randint(3, 6))]
     for name in calls:
         script.function(name, rng.choice([0, 0, 1, 2]))
+    # One call makes its worker import the script. There, the lines before `import plugin` would see its effects.
+    if rng.random() < 0.6 and "plugin.py" not in files:
+        script.lines.append("import sqlite3\nLINK = sqlite3.connect(':memory:')")
+        script.lines.append("def connect():\n    return LINK.execute('select 1').fetchall()")
+        calls.insert(rng.randrange(len(calls)), "connect")
     files["script.py"] = "\n".join(script.lines) + ENDING.format("prepare" * has_initializer, ", ".join(calls))
     return ModuleProgram(files, uses_library)

@@ -17,7 +17,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from tasksprint.sdk import inheritance, seeding
-from tasksprint.worker import lifecycle
+from tasksprint.worker import lifecycle, settings
 from tasksprint.worker.caller_code import context, script
 from tasksprint.worker.caller_code.context import Blob, Context, Setup
 from tasksprint.worker.caller_code.imported_modules import ImportedModules
@@ -63,7 +63,7 @@ class Worker:
         self._caller: str | None = None
         self._code = UserCode(self._folder)
         self._imported = ImportedModules(self._code, self._scripts_environment)
-        self._script = script.Script(given.raw, self._imported.value)
+        self._script = script.Script(given.raw, self._imported.value, self._importing_script)
         self._changes = b""  # The digest of the script's changes to modules that are in effect.
         self._context: Blob | None = None
         self._table: Blob = ""
@@ -210,6 +210,15 @@ class Worker:
             raise failure from error
         finally:
             warnings.filters = filters
+
+    @contextmanager
+    def _importing_script(self) -> Iterator[None]:
+        """Undo the side effects of the script, so that no result depends on whether its worker has imported it."""
+        restore_generators = seeding.save_states()
+        with self._imported.importing_script(), settings.preserved():
+            yield
+        self._work._seed(self._work.seed)  # This is for the generators that the script has imported first.
+        restore_generators()
 
     # --- Applying a new context ---
 

@@ -6,10 +6,11 @@ A worker gets them from the script, and an actor's are saved with it. The keys o
 from __future__ import annotations
 
 import codecs
+import os
 import sys
 import warnings
 from collections.abc import Callable, Container, Iterator
-from contextlib import suppress
+from contextlib import ExitStack, chdir, contextmanager, suppress
 from typing import Any, NamedTuple
 
 
@@ -152,3 +153,24 @@ def write(name: str, settings: dict[Any, Any]) -> list[str]:
                 if key in present:  # Otherwise the machine has another version of the library.
                     failures.append(f"the setting {key!r} of {name} cannot be {value!r} in the workers: {error}")
     return failures
+
+
+@contextmanager
+def preserved() -> Iterator[None]:
+    """Undo the block's changes to settings, the directory, warning filters, and existing variables and loggers."""
+    import logging
+
+    named = (each for each in list(logging.root.manager.loggerDict.values()) if isinstance(each, logging.Logger))
+    loggers = {each: (each.level, each.propagate, each.disabled, each.handlers[:]) for each in (logging.root, *named)}
+    variables, before = dict(os.environ), {name: read(name) for name in MODULES & sys.modules.keys()}
+    disabled_level = logging.root.manager.disable
+    with ExitStack() as stack, warnings.catch_warnings(action="ignore"):
+        with suppress(OSError):  # The directory may have been deleted.
+            stack.enter_context(chdir(os.curdir))
+        yield
+    os.environ.update(variables)
+    for logger, state in loggers.items():
+        logger.level, logger.propagate, logger.disabled, logger.handlers = state
+    logging.disable(disabled_level)  # This also clears the loggers' caches of their levels.
+    for name, settings in before.items():
+        write(name, settings)

@@ -103,6 +103,14 @@ class ImportedModules:
                 notices.warn(f"the script's use of {function} does not reach the workers: repeat it in an initializer")
 
     @contextmanager
+    def importing_script(self) -> Iterator[None]:
+        """Undo what the script does to modules in the block. Their state includes its effects and its later changes."""
+        with self._working(), self._keeping_state(rewinds=True):
+            yield
+        self._state.end_rewinding()
+        self.catch_up()
+
+    @contextmanager
     def _working(self) -> Iterator[None]:
         """Keep the imports in the block from starting the same work again."""
         self._user_imports += 1

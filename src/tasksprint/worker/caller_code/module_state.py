@@ -130,12 +130,13 @@ class ModuleState:
 
         With `rewinds`, the import sees those objects as the earlier imports have left them, as it did in the script.
         """
-        values = {number: self._objects[number] for number in self._originals.keys() & self._objects.keys()}
+        values = {number: self._objects[number] for number in self._originals if number in self._objects}
         before = {number: layout.fields_of(value) for number, value in values.items()}
         leaves = [number for number, record in self._applied.items() if record.kind == graph.LEAF]
         restorers = [trial_copies.restorer(self._objects.get(number)) for number in leaves]
         rewound = [number for number in [*leaves, *values] if rewinds and number in self._rewinders]
-        for rewind in filter(None, map(self._rewinders.get, rewound)):
+        # A library has a record for each global, and the earliest has seen none of the script's changes.
+        for rewind in filter(None, map(self._rewinders.get, reversed(rewound))):
             rewind()
         try:
             yield
@@ -147,6 +148,10 @@ class ModuleState:
             for number, value in values.items():
                 deleted = {step: MISSING for step in self._originals.get(number, ()) if isinstance(step, str)}
                 layout.set_fields(value, deleted | before[number])
+
+    def end_rewinding(self) -> None:
+        """Let later imports see the present state, because all imports at the top of the script have run."""
+        self._rewinders = dict.fromkeys(self._rewinders)
 
     def _remember(self, number: int, fields: dict[Step, Any] | None = None) -> None:
         """Make the present state of an object, which has these fields, the one to which an import rewinds it."""

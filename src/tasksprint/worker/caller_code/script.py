@@ -9,11 +9,12 @@ itself runs only if a copy fails (`script_import`). `executor.caller_code.script
 
 from __future__ import annotations
 
+import gc
 import io
 import pickle
 import sys
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from functools import partial, reduce
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
@@ -48,15 +49,18 @@ class Script:
     """The worker's replica of the caller's `__main__` module."""
 
     def __init__(
-        self, open_input: Callable[[int], tuple[Any, blobs.Buffers]], module_object: Callable[[int], Any]
+        self,
+        open_input: Callable[[int], tuple[Any, blobs.Buffers]],
+        module_object: Callable[[int], Any],
+        undoing: Callable[[], AbstractContextManager[None]],
     ) -> None:
         """Create an empty module.
 
         `open_input` returns the pickle and the buffers of an input of the current call. `module_object` returns the
-        object of a module that has this number.
+        object of a module that has this number. `undoing` takes back what an import of the script does to the process.
         """
         self.module = ModuleType("__main__")
-        self._open_input, self._module_object = open_input, module_object
+        self._open_input, self._module_object, self._undoing = open_input, module_object, undoing
         self._table: Mapping[str, Definition] = {}
         self._loaded: dict[str, tuple[bytes, Any]] = {}  # The globals loaded so far: name → (digest, value).
         self._parts: dict[str, dict[int, Any]] = {}  # The objects in each global that others may refer to.
@@ -114,7 +118,8 @@ class Script:
             return self._loaded[name][1]
         definition, top = self._table[name], name.partition(".")[0]
         is_class = SOURCE in self._table and name != SOURCE and top in self.value(SOURCE)[2]
-        if is_class and (self._imported is not None or (self.value(SOURCE)[2][top] and not definition.is_optional)):
+        is_imported = self._imported is not None and top not in self._classes
+        if is_class and (is_imported or (self.value(SOURCE)[2][top] and not definition.is_optional)):
             with suppress(_NotImported):
                 return self._take(name)
         try:
@@ -155,22 +160,25 @@ class Script:
         if SOURCE not in self._table or self.value(SOURCE)[1].get(top, ()) is None:
             raise _NotImported
         if self._imported is None:
-            code, _, generated = self.value(SOURCE)
-            copied = {key: each[1] for key, each in self._classes.items() if not by_value.is_generated(each[1])}
-            try:
-                self._imported = script_import.run(code, vars(self.module), copied)
-            except (Exception, SystemExit) as error:
-                self._imported = {}  # The script must not run again for each call.
-                notices.warn(f"importing the script for its global {top!r} has failed in a worker with {error!r}")
-            for key, each in self._imported.items():
-                if issubclass(type(each), type) and name_in(self.module, each) == key and key not in generated:
-                    self._classes.setdefault(key, (0, each, {}))
-            for key in generated.keys() & self._loaded.keys():  # The imported objects belong to the imported classes.
-                with suppress(_NotImported):
-                    self._take(key)
+            self._imported = {}  # The script must not run again for each call, even if it fails.
+            with self._undoing():
+                self._import(top)
+            gc.collect()  # A registry may have held the second version of a kept class until now.
         if top not in self._imported:
             raise _NotImported
-        return reduce(getattr, rest, self._imported[top])
+        return self._imported[name] if name in self._imported else reduce(getattr, rest, self._imported[top])
+
+    def _import(self, wanted: str) -> None:
+        code, _, generated = self.value(SOURCE)
+        kept = {name: kind for name, (_, kind, _) in self._classes.items()}
+        try:
+            self._imported = script_import.run(code, vars(self.module), kept)
+        except (Exception, SystemExit) as error:
+            notices.warn(f"importing the script for its global {wanted!r} has failed in a worker with {error!r}")
+            return
+        for name, each in self._imported.items():
+            if issubclass(type(each), type) and name_in(self.module, each) == name and name not in generated:
+                self._classes.setdefault(name, (0, each, {}))
 
     def _take(self, name: str) -> Any:
         value = self._from_import(name)

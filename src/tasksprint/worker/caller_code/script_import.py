@@ -6,6 +6,7 @@ This happens only when a copy has failed to load, or when a call uses a placehol
 
 from __future__ import annotations
 
+import gc
 import marshal
 import pickle
 from collections import OrderedDict, defaultdict, deque
@@ -14,6 +15,7 @@ from contextlib import suppress
 from functools import reduce
 from types import FunctionType
 from typing import Any
+from weakref import WeakSet
 
 from tasksprint.worker.pickling import layout, notices, trial_copies
 from tasksprint.worker.pickling.layout import Step
@@ -29,26 +31,55 @@ class _Namespace(dict[str, Any]):
 
     def __init__(self, namespace: dict[str, Any], kept: Mapping[str, type]) -> None:
         self._namespace, self._kept = namespace, kept
+        self._replaced: WeakSet[type] = WeakSet()
 
     def __getitem__(self, name: str) -> Any:
+        # A replaced class appears in `__subclasses__()` until it is collected. It is usually in a young generation.
+        for generation in (1, 2):
+            if self._replaced:
+                gc.collect(generation)
+        self._replaced.clear()
         return self._namespace[name]
 
     def __setitem__(self, name: str, value: Any) -> None:
-        self._namespace[name] = self._kept.get(name, value) if issubclass(type(value), type) else value
+        if issubclass(type(value), type) and self._kept.get(name, value) is not value:
+            _reset(self._kept[name], value)
+            self._replaced.add(value)
+            value = self._kept[name]
+        self._namespace[name] = value
 
     def __delitem__(self, name: str) -> None:
         del self._namespace[name]
 
 
+def _reset(kept: type, new: type) -> None:
+    """Give a class the data with which it has just been defined again, and all attributes that it has not loaded."""
+    for name, value in vars(new).items():
+        is_data = not (name[0] == name[-1] == "_" or hasattr(type(value), "__get__"))
+        if name not in vars(kept) or (is_data and not issubclass(type(value), new | type)):
+            layout.set_field(kept, name, value)
+            if type(value) is FunctionType and value.__code__.co_freevars == ("__class__",) and value.__closure__:
+                value.__closure__[0].cell_contents = kept  # `super()` reads this.
+
+
 def run(code: bytes, namespace: dict[str, Any], kept: Mapping[str, type]) -> dict[str, Any]:
-    """Execute the script and return its globals. Those that `namespace` already has keep their values there."""
-    before = dict(namespace)
+    """Execute the script and return its globals. Those that `namespace` already has keep their values there.
+
+    So do the attributes of the kept classes. One that contains a placeholder is returned too, as "Class.attribute".
+    """
+    before, imported = dict(namespace), dict[str, Any]()
+    attributes = [(top, name, value) for top, kind in kept.items() for name, value in vars(kind).items()]
     namespace["__name__"] = "__mp_main__"
     try:
         exec(marshal.loads(code), namespace, _Namespace(namespace, kept))
-        imported = dict(namespace)
+        imported |= namespace
     finally:
         namespace.update(before)
+        for top, name, value in attributes:
+            if (new := vars(kept[top]).get(name, layout.MISSING)) is not value and type(value) is not Unsendable:
+                layout.set_field(kept[top], name, value)
+                if any(type(part) is Unsendable for *_, part in layout.walk(value)):
+                    imported[f"{top}.{name}"] = new
     for value in imported.values():
         if issubclass(type(value), type | FunctionType) and value.__module__ == "__mp_main__":
             value.__module__ = "__main__"
@@ -89,7 +120,8 @@ def follow(value: Any, step: Step) -> Any:
 def graft(copy: Any, original: Any) -> Iterator[tuple[Unsendable, Any]]:
     """Replace the placeholders in a copy by the same parts of the imported object, and yield each pair."""
     for route, holder, part in [each for each in layout.walk(copy) if type(each[2]) is Unsendable]:
-        if (real := layout.follow(original, route)) is not layout.MISSING and not layout.is_atom(real):
+        real = layout.follow(original, route)
+        if real is not layout.MISSING and real is not part and not layout.is_atom(real):
             if route and not isinstance(route[-1], int):
                 layout.set_field(holder, route[-1], real)
             yield part, real
