@@ -210,15 +210,15 @@ def test_a_workers_import_sees_what_an_earlier_import_has_registered(tmp_path, l
     assert script(tmp_path, text).stdout == f"{length + 2} 1 ('NAMEs', {length + 2})\n"
 
 
-def test_a_docstring_that_the_script_assigns_arrives(tmp_path):
+def test_a_docstring_or_a_name_that_the_script_assigns_arrives(tmp_path):
     (tmp_path / "lab.py").write_text("'Old'\nclass Tool: 'Old'")
     text = """
         import lab, tasksprint
-        lab.__doc__ = lab.Tool.__doc__ = "New"
+        lab.__doc__ = lab.Tool.__doc__ = lab.Tool.__name__ = "New"
         with tasksprint.Executor(1) as ex:
-            print(ex.submit(lambda: lab.__doc__ + lab.Tool.__doc__).result())
+            print(ex.submit(lambda: lab.__doc__ + lab.Tool.__doc__ + lab.Tool.__name__).result())
     """
-    assert script(tmp_path, text).stdout == "NewNew\n"
+    assert script(tmp_path, text).stdout == "NewNewNew\n"
 
 
 def test_a_module_of_c_bindings_causes_no_warning(tmp_path):

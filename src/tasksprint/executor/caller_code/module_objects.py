@@ -239,6 +239,8 @@ class ModuleObjects:
                 items[step] = graph.KEEP
             else:
                 items[step] = each if layout.is_atom(each) else [self._number(each, number, step)]
+        if node.kind == graph.NAMED and value.__name__ != value.__qualname__.rpartition(".")[2]:
+            items["__name__"] = value.__name__
         return items
 
     def describe(self, number: int) -> Described:
