@@ -168,3 +168,25 @@ def test_the_import_sees_a_library_as_it_was_before_the_script_changed_it(tmp_pa
     """
     done = script(tmp_path, text, PYTHONPATH=str(library))
     assert (done.stdout, done.stderr) == ("(('a1b2',), 'a1', 'b2')\n", "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("initializer", ["None", "connect"])
+def test_threads_wait_for_one_import_and_the_user_learns_what_they_may_have_seen(tmp_path, initializer):
+    text = f"""
+        import concurrent.futures, sqlite3, threading, time, tasksprint
+        time.sleep(0.2)
+        LINK = sqlite3.connect(":memory:", check_same_thread=False)
+        def connect(barrier=None):
+            if barrier:
+                barrier.wait()
+            return LINK.total_changes
+        def in_threads():
+            with concurrent.futures.ThreadPoolExecutor(3) as threads:
+                return list(threads.map(connect, [threading.Barrier(3)] * 3))
+        if __name__ == "__main__":
+            with tasksprint.Executor(1, initializer={initializer}) as ex:
+                print(ex.submit(in_threads).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr.count("while other threads")) == ("[0, 0, 0]\n", initializer == "None")

@@ -13,6 +13,7 @@ import gc
 import io
 import pickle
 import sys
+import threading
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, suppress
 from functools import partial, reduce
@@ -73,6 +74,7 @@ class Script:
         self._taken: dict[str, TakenGlobal] = {}  # Those of them that have been used instead of copies.
         self._originals: dict[int, tuple[Unsendable, Any]] = {}  # What each placeholder stands for, by its `id`.
         self._depth = 0  # The number of definitions that are being loaded.
+        self._lock = threading.RLock()
 
     def offer(self, table: Mapping[str, Definition]) -> None:
         """Make `table` the source of the globals that pickles refer to."""
@@ -171,6 +173,11 @@ class Script:
     def _import(self, wanted: str) -> None:
         code, _, generated = self.value(SOURCE)
         kept = {name: kind for name, (_, kind, _) in self._classes.items()}
+        if script_import.is_in_use_by_threads(vars(self.module)):
+            notices.warn(
+                f"a worker has imported the script for its global {wanted!r} while other threads were running, which "
+                "may have seen the first values of globals: use it once in an initializer, or move it into a module"
+            )
         try:
             self._imported = script_import.run(code, vars(self.module), kept)
         except (Exception, SystemExit) as error:
@@ -193,13 +200,14 @@ class Script:
 
     def original(self, placeholder: Unsendable) -> Any:
         """Return the object for which a placeholder stands, from an import of the script, or None."""
-        is_wanted = id(placeholder) not in self._originals and not self._depth
-        for name in [name for name, each in self._table.items() if each.is_partial and is_wanted]:
-            copy = self._loaded[name][1] if name in self._loaded else None
-            if any(part is placeholder for *_, part in layout.walk(copy)):
-                with suppress(_NotImported):
-                    imported = self._take(name) if copy is placeholder else self._from_import(name)
-                    self._originals |= {id(pair[0]): pair for pair in script_import.graft(copy, imported)}
+        with self._lock:  # Other threads wait until the import is complete.
+            is_wanted = id(placeholder) not in self._originals and not self._depth
+            for name in [name for name, each in self._table.items() if each.is_partial and is_wanted]:
+                copy = self._loaded[name][1] if name in self._loaded else None
+                if any(part is placeholder for *_, part in layout.walk(copy)):
+                    with suppress(_NotImported):
+                        imported = self._take(name) if copy is placeholder else self._from_import(name)
+                        self._originals |= {id(pair[0]): pair for pair in script_import.graft(copy, imported)}
         return self._originals.get(id(placeholder), (None, None))[1]
 
     def _referred(self, borrower: str, reference: Any) -> Any:

@@ -9,6 +9,8 @@ from __future__ import annotations
 import gc
 import marshal
 import pickle
+import sys
+import threading
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -60,6 +62,14 @@ def _reset(kept: type, new: type) -> None:
             layout.set_field(kept, name, value)
             if type(value) is FunctionType and value.__code__.co_freevars == ("__class__",) and value.__closure__:
                 value.__closure__[0].cell_contents = kept  # `super()` reads this.
+
+
+def is_in_use_by_threads(namespace: dict[str, Any]) -> bool:
+    """Return whether another thread is executing a function of the script."""
+    from traceback import walk_stack
+
+    others = (top for thread, top in sys._current_frames().items() if thread != threading.get_ident())
+    return any(frame.f_globals is namespace for top in others for frame, _ in walk_stack(top))
 
 
 def run(code: bytes, namespace: dict[str, Any], kept: Mapping[str, type]) -> dict[str, Any]:
