@@ -129,14 +129,15 @@ class LocalCaller:
 
 
 def _datagram(logger: str, record: Any) -> bytes:
-    from logging import Formatter
+    from logging import Formatter, getLogger
 
     trace = record.exc_text or (Formatter().formatException(record.exc_info) if record.exc_info else None)
     fields = {**vars(record), "msg": record.getMessage(), "args": None, "exc_info": None, "exc_text": trace}
     plain = {key: it if isinstance(it, str | int | float | None) else str(it) for key, it in fields.items()}
-    data = pickle.dumps((logger, plain))
+    filtered = len(getLogger(record.name).filters)  # The filters that the imports have added here too.
+    data = pickle.dumps((logger, filtered, plain))
     if len(data) > RECORD_BYTES:
         data = pickle.dumps(
-            (logger, {key: it[:_TEXT_CHARS] if isinstance(it, str) else it for key, it in plain.items()})
+            (logger, filtered, {key: it[:_TEXT_CHARS] if isinstance(it, str) else it for key, it in plain.items()})
         )
     return data

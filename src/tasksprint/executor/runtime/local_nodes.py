@@ -50,8 +50,13 @@ class LocalNodes:
         """Pass the received log records to the script's logging handlers."""
         with contextlib.suppress(BlockingIOError):
             while True:
-                logger, fields = pickle.loads(self.records.recv(RECORD_BYTES))
-                record = logging.makeLogRecord(fields)
+                logger, filtered, fields = pickle.loads(self.records.recv(RECORD_BYTES))
+                record, rest = logging.makeLogRecord(fields | {"args": ()}), logging.Filterer()
+                rest.filters = logging.getLogger(record.name).filters[filtered:]
+                with contextlib.suppress(Exception):
+                    if not (kept := rest.filter(record)):
+                        continue
+                    record = kept if isinstance(kept, logging.LogRecord) else record
                 for handler in logging.getLogger(logger).handlers:
                     if record.levelno >= handler.level:
                         # An exception in the script's log filters must not break the Executor.
