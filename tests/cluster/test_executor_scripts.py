@@ -5,14 +5,13 @@ import json
 import os
 import re
 import shutil
-import subprocess
-import sys
 import textwrap
 import zipfile
 from pathlib import Path
 
 import pytest
 from tests.cluster.isolated import isolated_cluster
+from tests.cluster.running import python, script
 
 SCRIPTS = Path(__file__).with_name("scripts")
 CHECKS = [
@@ -20,25 +19,12 @@ CHECKS = [
     for path in sorted(SCRIPTS.glob("*.py"))
     for check in re.findall(r"^def (check_\w+)", path.read_text(), re.MULTILINE)
 ]
-TIMEOUT_S = 280
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     with isolated_cluster(tmp_path_factory.mktemp("scripts")) as cluster:
         yield cluster
-
-
-def python(folder, *args, **variables):
-    options = {"cwd": folder, "env": os.environ | variables, "timeout": TIMEOUT_S}
-    done = subprocess.run([sys.executable, *args], capture_output=True, text=True, check=False, **options)
-    assert done.returncode == 0, done.stderr
-    return done
-
-
-def script(folder, text, *arguments, **variables):
-    (folder / "script.py").write_text(textwrap.dedent(text))
-    return python(folder, "script.py", *arguments, **variables)
 
 
 @pytest.mark.parametrize("where", ["local", "remote"])
@@ -647,3 +633,19 @@ def test_the_only_mutable_part_of_a_tuple_stays_shared(tmp_path, first):
             print(ex.submit(lambda: Holder.table).result())
     """
     assert script(tmp_path, text).stdout == "[1]\n"
+
+
+@pytest.mark.parametrize("definition", ["BUFFER = io.StringIO()", "from lab import BUFFER"])
+def test_inspecting_a_global_does_not_count_as_changing_it(tmp_path, definition):
+    (tmp_path / "lab.py").write_text("import io\nBUFFER = io.StringIO()")
+    text = f"""
+        import functools, io, tasksprint
+        {definition}
+        TOOLS = [functools.partial(int, base=2)]
+        def add(): return BUFFER.write("x"), TOOLS.append(1), BUFFER.getvalue(), len(TOOLS)
+        with tasksprint.Executor(1, initializer=add) as ex:
+            print(ex.submit(add).result()[2:])
+            vars(BUFFER), vars(TOOLS[0])
+            print(ex.submit(add).result()[2:])
+    """
+    assert script(tmp_path, text).stdout == "('xx', 3)\n('xxx', 4)\n"

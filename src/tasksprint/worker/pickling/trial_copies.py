@@ -9,6 +9,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from copy import deepcopy
 from functools import partial
 from types import FunctionType
 from typing import Any
@@ -42,6 +43,7 @@ class _ContentsPickler(_Pickler):
             raise TypeError("it refers to an open file")  # The pickle would hold the file's contents.
         if layout.is_of_executor(type(value)):
             raise TypeError("it belongs to an Executor, so pass it as an argument")
+        layout.settle(value)
         return super().reducer_override(value)
 
 
@@ -120,14 +122,18 @@ def is_generator(value: Any) -> bool:
     return kind.__name__ in layout.GENERATORS and kind.__module__.partition(".")[0] in ("random", "numpy")
 
 
-def restorer(value: Any) -> Callable[[], object] | None:
-    """For a container or a small array, return a function that undoes any change to its items."""
+def restorer(value: Any, *, is_large_kept: bool = False) -> Callable[[], object] | None:
+    """Return a function that undoes any change to an object's items and attributes, or to a generator's state."""
+    if is_generator(value) and digest(value, lambda _: None):
+        return partial(overwrite, value, deepcopy(value))
     if type(value) in (list, dict, set, deque):
         items, copy = gc.get_referents(value), value.copy()
         return lambda: list(map(id, gc.get_referents(value))) == list(map(id, items)) or overwrite(value, copy)
-    if layout.is_array(value) and value.nbytes <= CHECKED_BYTES:
+    if layout.is_array(value) and (is_large_kept or value.nbytes <= CHECKED_BYTES):
         copy = value.copy()
         return lambda: value.tobytes() == copy.tobytes() or overwrite(value, copy)
+    if layout.is_open(type(value)) and layout.has_identity(type(value)):
+        return partial(layout.set_fields, value, layout.fields_of(value))
     return None
 
 
@@ -153,7 +159,7 @@ def overwrite(own: Any, copy: Any) -> bool:
             own[...] = copy
         elif layout.library_name(kind) == "Generator":
             own.bit_generator.state = copy.bit_generator.state
-        elif is_generator(own):
+        elif is_generator(own) or kind in (io.StringIO, io.BytesIO):
             own.__setstate__(copy.__getstate__())
         else:
             return False
