@@ -2,9 +2,10 @@
 
 import json
 import re
+import textwrap
 
 import pytest
-from tests.cluster.test_executor_scripts import script
+from tests.cluster.running import script
 
 MODULE = """
 ITEMS, COUNT, HOOKS, PLUGINS = [], 0, [], []
@@ -16,7 +17,7 @@ class Plugin:
         PLUGINS.append(cls)
 """
 SCRIPT = """
-import concurrent.futures, csv, decimal, enum, json, logging, multiprocessing, os, sqlite3, sys, warnings
+import csv, decimal, enum, logging, os, sqlite3, warnings
 import lab, numpy
 
 lab.ITEMS.append(1)
@@ -71,9 +72,12 @@ def look():
 def connect():
     links = LINK, Store.link, Store.spare, Store.tools["link"]
     return [each.execute("select 1").fetchone() for each in links], look()
-
 if __name__ == "__main__":
     configure(20)
+"""
+ENDING = """
+if __name__ == "__main__":
+    import concurrent.futures, json, multiprocessing, sys
     if sys.argv[1] == "fork":
         pool = concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("fork"), prepare)
     else:
@@ -82,13 +86,177 @@ if __name__ == "__main__":
     with pool:
         print(json.dumps([pool.submit(globals()[name]).result() for name in sys.argv[2:]]))
 """
+ORDERS = pytest.mark.parametrize("calls", ["look connect look connect", "connect look connect"], ids=["later", "first"])
 
 
-@pytest.mark.parametrize("calls", [("look", "connect", "look"), ("connect", "look")], ids=["later", "first"])
+def compare_with_fork(folder, text, calls):
+    """Assert that the calls have the results of a process pool, and return what TaskSprint prints."""
+    text = textwrap.dedent(text) + ENDING
+    expected, found = (script(folder, text, where, *calls.split()) for where in ("fork", "local"))
+    assert json.loads(found.stdout) == json.loads(expected.stdout)
+    return found.stderr
+
+
+@ORDERS
 def test_the_lines_outside_the_guard_do_not_take_effect_twice(tmp_path, calls):
     (tmp_path / "lab.py").write_text(MODULE)
-    expected, found = (script(tmp_path, SCRIPT, where, *calls) for where in ("fork", "local"))
-    assert (json.loads(found.stdout), found.stderr) == (json.loads(expected.stdout), "")
+    assert compare_with_fork(tmp_path, SCRIPT, calls) == ""
+
+
+@ORDERS
+def test_the_lines_outside_the_guard_do_not_change_a_modules_data_twice(tmp_path, calls):
+    module = """
+        import collections, random, numpy
+        LARGE, COUNTS, DICE = numpy.zeros(1 << 20), collections.Counter(), random.Random(1)
+    """
+    (tmp_path / "lab.py").write_text(textwrap.dedent(module))
+    text = """
+        import sqlite3, lab
+        lab.LARGE += 1
+        lab.COUNTS["a"] += 1
+        LINK = sqlite3.connect(":memory:")
+        LINK.execute(f"create view made as select {lab.COUNTS['a']}, {lab.DICE.randrange(1000)}")
+        def prepare(): lab.COUNTS["b"] += 1
+        def look(): return lab.LARGE.sum(), lab.COUNTS, lab.DICE.random()
+        def connect(): return LINK.execute("select * from made").fetchone(), look()
+    """
+    assert compare_with_fork(tmp_path, text, calls) == ""
+
+
+def test_the_import_has_the_directory_and_the_variables_with_which_the_worker_started(tmp_path):
+    (tmp_path / "other").mkdir()
+    text = """
+        import os, sqlite3
+        LINK = sqlite3.connect(os.environ.get("DATABASE", "main.db"))
+        def prepare():
+            os.environ["DATABASE"] = "other.db"
+            os.chdir("other")
+        def connect(): return LINK.execute("pragma database_list").fetchone(), os.getcwd(), os.environ["DATABASE"]
+    """
+    assert compare_with_fork(tmp_path, text, "connect") == ""
+
+
+@ORDERS
+def test_an_imported_object_shares_the_globals_that_it_holds(tmp_path, calls):
+    text = """
+        import csv, io, sqlite3, numpy
+        BUFFER, QUERIES, WEIGHTS, STATE = io.StringIO(), [], numpy.ones(2), {"rows": [], "calls": 0}
+        WRITER, LINK = csv.writer(BUFFER), sqlite3.connect(":memory:")
+        LINK.set_trace_callback(QUERIES.append)
+        def sums(weights, rows):
+            while True:
+                rows.append(1)
+                yield weights.sum()
+        SUMS, ALL = sums(WEIGHTS, STATE["rows"]), [QUERIES, WEIGHTS]
+        class Counter:
+            def __init__(self):
+                self.count, self.steps = 0, self.run()
+            def run(self):
+                while True:
+                    self.count += 1
+                    yield
+            def step(self):
+                self.count += 10
+                next(self.steps)
+                return self.count
+        COUNTER = Counter()
+        def wrap():
+            def inner():
+                inner.calls += 1
+            inner.calls = 0
+            return inner
+        WRAPPED = wrap()
+        LINK.create_function("wrapped", 0, WRAPPED)
+        def prepare():
+            BUFFER.write("header;")
+            WEIGHTS[0] = 5
+        def look():
+            STATE["calls"] += 1
+            are_same = ALL[0] is QUERIES, ALL[1] is WEIGHTS
+            return BUFFER.getvalue(), QUERIES, STATE, COUNTER.count, WRAPPED.calls, are_same
+        def connect():
+            WRITER.writerow([1, 2]), LINK.execute("select wrapped()")
+            return next(SUMS), COUNTER.step(), look()
+    """
+    assert compare_with_fork(tmp_path, text, calls) == ""
+
+
+def test_an_imported_object_follows_changes_to_a_global_that_it_holds_but_not_a_new_value(tmp_path):
+    text = """
+        import tasksprint
+        def sums(*lists):
+            while True:
+                yield [sum(each) for each in lists]
+        CHANGED, REPLACED = [1], [1]
+        SUMS = sums(CHANGED, REPLACED)
+        def look(): return next(SUMS), CHANGED, REPLACED
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                print(ex.submit(look).result())
+                CHANGED.append(2)
+                REPLACED = [5]
+                print(ex.submit(look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("([1, 1], [1], [1])\n([3, 1], [1, 2], [5])\n", "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("use", ["queries = QUERIES", "HOLDER"])
+def test_a_global_that_cannot_be_shared_with_an_imported_object_is_reported(tmp_path, use):
+    text = f"""
+        import sqlite3, tasksprint
+        QUERIES, LINK = [], sqlite3.connect(":memory:")
+        HOLDER = (QUERIES,)
+        LINK.set_trace_callback(QUERIES.append)
+        def connect():
+            {use}
+            LINK.execute("select 1")
+            return QUERIES
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                ex.submit(connect).result()
+    """
+    assert "holds its own copy of QUERIES" in script(tmp_path, text).stderr
+
+
+@pytest.mark.warns
+def test_a_connection_that_the_script_gives_to_a_module_comes_from_the_import(tmp_path):
+    (tmp_path / "lab.py").write_text("link = None\ndef configure(new):\n    global link\n    link = new")
+    text = """
+        import sqlite3, lab
+        LINK = sqlite3.connect(":memory:")
+        lab.configure(LINK)
+        def prepare(): ...
+        def connect(): return LINK.execute("select 1").fetchone(), lab.link is LINK
+    """
+    assert "lab.link is not the same" in compare_with_fork(tmp_path, text, "connect")
+
+
+@ORDERS
+def test_the_filters_of_the_scripts_loggers_apply_once(tmp_path, calls):
+    module = """
+        import logging
+        def mark(record):
+            record.msg = "lab " + record.msg
+            return True
+        logging.getLogger("lab").addFilter(mark)
+    """
+    (tmp_path / "lab.py").write_text(textwrap.dedent(module))
+    text = """
+        import logging, sqlite3, lab
+        logging.basicConfig(format="%(message)s")
+        def redact(record):
+            record.msg = record.msg.replace("secret", "***") + "!"
+            record.args = tuple(record.args)
+            return "noise" not in record.msg
+        LOG, LINK = logging.getLogger("lab"), sqlite3.connect(":memory:")
+        LOG.addFilter(redact)
+        def prepare(): ...
+        def look(): LOG.warning("secret %d", len(lab.__name__)), LOG.warning("noise")
+        def connect(): LINK.execute("select 1"), look()
+    """
+    assert compare_with_fork(tmp_path, text, calls) == "lab *** 3!\n" * len(calls.split())
 
 
 def test_a_module_that_the_script_loads_first_gets_the_scripts_later_changes(tmp_path):
@@ -190,3 +358,47 @@ def test_threads_wait_for_one_import_and_the_user_learns_what_they_may_have_seen
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr.count("while other threads")) == ("[0, 0, 0]\n", initializer == "None")
+
+
+@ORDERS
+def test_the_scripts_models_work_with_a_base_class_from_a_module(tmp_path, calls):
+    pytest.importorskip("sqlalchemy")
+    (tmp_path / "lab.py").write_text("from sqlalchemy.orm import DeclarativeBase\nclass Base(DeclarativeBase): ...")
+    text = """
+        from sqlalchemy import Column, ForeignKey, Integer, create_engine
+        from sqlalchemy.orm import Session, relationship
+        from lab import Base
+        class Owner(Base):
+            __tablename__, id, pets = "owner", Column(Integer, primary_key=True), relationship("Pet")
+        class Pet(Base):
+            __tablename__, id, owner = "pet", Column(Integer, primary_key=True), Column(ForeignKey("owner.id"))
+        def prepare(): ...
+        def look(): return list(Base.metadata.tables)
+        def connect():
+            Base.metadata.create_all(engine := create_engine("sqlite://"))
+            with Session(engine) as session:
+                session.add(Owner(pets=[Pet(), Pet()]))
+                return session.query(Owner).join(Pet).count(), Base.metadata.tables["pet"] is Pet.__table__
+    """
+    assert compare_with_fork(tmp_path, text, calls) == ""
+
+
+def test_the_script_can_change_an_object_that_its_own_imported_part_holds(tmp_path):
+    text = """
+        import tasksprint
+        class Counter:
+            def __init__(self):
+                self.step, self.values = 1, self.run()
+            def run(self):
+                while True:
+                    yield self.step
+        COUNTER = Counter()
+        def look(): return next(COUNTER.values)
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                for step in (1, 2, 3):
+                    COUNTER.step = step
+                    print(ex.submit(look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("1\n2\n3\n", "")

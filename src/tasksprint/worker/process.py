@@ -69,6 +69,7 @@ class Worker:
         self._table: Blob = ""
         self._packages: list[str] = []  # The directory of the installed requirements, if there are any.
         self._job_directory: JobDirectory | None = None  # The working directory, unless it is the script's.
+        self._start = self._folder, self._base_environment  # The directory and variables before any user code ran.
         self._filters_warnings = False
         self._may_restart = True
         self._calls, self._calls_limit = 0, math.inf
@@ -215,7 +216,7 @@ class Worker:
     def _importing_script(self) -> Iterator[None]:
         """Undo the side effects of the script, so that no result depends on whether its worker has imported it."""
         restore_generators = seeding.save_states()
-        with self._imported.importing_script(), settings.preserved():
+        with self._imported.importing_script(), settings.preserved(*self._start):
             yield
         self._work._seed(self._work.seed)  # This is for the generators that the script has imported first.
         restore_generators()
@@ -294,6 +295,7 @@ class Worker:
             context.apply_filters(setup.warning_filters)
             self._filters_warnings = True
         context.apply_loggers(setup, None if self.local is None else self.local.log_handler)
+        self._start = os.getcwd(), dict(os.environ)
 
     def _install(self, requirements: Sequence[str]) -> None:
         if requirements:

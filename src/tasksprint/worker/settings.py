@@ -9,7 +9,7 @@ import codecs
 import os
 import sys
 import warnings
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import ExitStack, chdir, contextmanager, suppress
 from typing import Any, NamedTuple
 
@@ -156,21 +156,32 @@ def write(name: str, settings: dict[Any, Any]) -> list[str]:
 
 
 @contextmanager
-def preserved() -> Iterator[None]:
-    """Undo the block's changes to settings, the directory, warning filters, and existing variables and loggers."""
+def preserved(folder: str, variables: Mapping[str, str]) -> Iterator[None]:
+    """Run a block in this directory and environment. Undo what it does to settings, variables and existing loggers."""
     import logging
 
     named = (each for each in list(logging.root.manager.loggerDict.values()) if isinstance(each, logging.Logger))
-    loggers = {each: (each.level, each.propagate, each.disabled, each.handlers[:]) for each in (logging.root, *named)}
-    variables, before = dict(os.environ), {name: read(name) for name in MODULES & sys.modules.keys()}
+    loggers = {
+        each: (each.level, each.propagate, each.disabled, each.handlers[:], each.filters[:])
+        for each in (logging.root, *named)
+    }
+    present, before = dict(os.environ), {name: read(name) for name in MODULES & sys.modules.keys()}
     disabled_level = logging.root.manager.disable
+    _set_variables(variables)
     with ExitStack() as stack, warnings.catch_warnings(action="ignore"):
-        with suppress(OSError):  # The directory may have been deleted.
-            stack.enter_context(chdir(os.curdir))
+        with suppress(OSError):  # Either directory may have been deleted.
+            stack.enter_context(chdir(folder))
         yield
-    os.environ.update(variables)
+    # The imported objects may read the new variables later.
+    _set_variables({name: value for name, value in os.environ.items() if name not in variables} | present)
     for logger, state in loggers.items():
-        logger.level, logger.propagate, logger.disabled, logger.handlers = state
+        logger.level, logger.propagate, logger.disabled, logger.handlers, logger.filters = state
     logging.disable(disabled_level)  # This also clears the loggers' caches of their levels.
     for name, settings in before.items():
         write(name, settings)
+
+
+def _set_variables(variables: Mapping[str, str]) -> None:
+    for name in os.environ.keys() - variables.keys():
+        del os.environ[name]
+    os.environ.update(variables)

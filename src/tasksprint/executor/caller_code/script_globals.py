@@ -131,7 +131,7 @@ class ScriptGlobals:
         if not doubtful or (source := script_source.source()) is None:
             return None
         classes = {name: each.needs_import for name, each in needed.items() if _is_generated(_value_of(name))}
-        made = plain((source.code, source.changes(doubtful), classes))
+        made = plain((source.code, source.changes(doubtful), classes, source.rebound()))
         return self._entry(SOURCE, replace(made, modules=source.modules))
 
     def _entry(self, name: str, made: Pickled) -> _Global:
@@ -283,6 +283,7 @@ class ScriptGlobals:
             found.needs_import = True
         elif watches.stamp(value) is None:
             self._link(subject, found, checked)
+        found.is_doubtful |= found.is_partial and bool(found.generation)  # A module may lack the object too.
         found.is_partial &= Unsendable.__name__.encode() in found.pickled.data
         found.is_doubtful |= any(each.is_doubtful or each.is_partial for each in found.lenders.values())
         found.pickled = travelling(found.pickled, self._owner)

@@ -30,6 +30,10 @@ class Source(NamedTuple):
         """Return the later changes to these globals. Any other that may have been changed gets None."""
         return {name: _changes(name, found) if name in names else None for name, found in self.later.items()}
 
+    def rebound(self) -> list[str]:
+        """Return the globals to which the guarded code or a function may assign another object."""
+        return [name for name, found in self.later.items() if any(len(each.path) == 1 for each in found)]
+
 
 def source() -> Source | None:
     """Return the script if a worker may import it, which is so while it runs under its guard."""

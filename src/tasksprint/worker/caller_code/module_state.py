@@ -49,6 +49,7 @@ class ModuleState:
         self._originals: dict[int, dict[Step, Any]] = {}  # The fields of each object before its comparison.
         # Each gives an object the state that the imports alone have given it.
         self._rewinders: dict[int, Callable[[], object] | None] = {}
+        self._unsent: dict[int, set[Step]] = defaultdict(set)  # The attributes and keys that could not be set.
         self._buildable: set[int] = set()
         self._failed_imports: dict[str, str] = {}
         self._deferred: list[int] = []
@@ -133,7 +134,7 @@ class ModuleState:
         values = {number: self._objects[number] for number in self._originals if number in self._objects}
         before = {number: layout.fields_of(value) for number, value in values.items()}
         leaves = [number for number, record in self._applied.items() if record.kind == graph.LEAF]
-        restorers = [trial_copies.restorer(self._objects.get(number)) for number in leaves]
+        restorers = list(map(self._restorer, leaves))
         rewound = [number for number in [*leaves, *values] if rewinds and number in self._rewinders]
         # A library has a record for each global, and the earliest has seen none of the script's changes.
         for rewind in filter(None, map(self._rewinders.get, reversed(rewound))):
@@ -147,7 +148,34 @@ class ModuleState:
                 restore()
             for number, value in values.items():
                 deleted = {step: MISSING for step in self._originals.get(number, ()) if isinstance(step, str)}
-                layout.set_fields(value, deleted | before[number])
+                # The import's value is better than none, for a field that the script has failed to send.
+                made = {
+                    step: layout.fields_of(value).get(step, MISSING)
+                    for step in self._unsent.get(number, ())
+                    if before[number].get(step) is self._originals[number].get(step)
+                }
+                self._put_back(number, deleted | before[number] | made)
+
+    def _restorer(self, number: int) -> Callable[[], object] | None:
+        """Return a function that undoes what an import does to a leaf."""
+        value, is_changed = self._objects.get(number), number in self._rewinders
+        kind = type(value)
+        is_instance = kind not in (list, dict) and layout.is_open(kind) and layout.has_identity(kind)
+        if is_instance and not is_changed:
+            return None
+        # Comparing takes a copy, which must be small and must not release the resources of the original.
+        if not is_instance or isinstance(self._applied[number].content[1], int) or hasattr(kind, "__del__"):
+            return trial_copies.restorer(value, is_large_kept=is_changed)
+        # If the import arrives at the same state, its objects are the better ones, because its classes refer to them.
+        layout.set_fields(before := layout.new_empty(kind), layout.fields_of(value))
+        return lambda: self._is_like_its_copy(value, before) or trial_copies.overwrite(value, before)
+
+    def _put_back(self, number: int, fields: dict[Step, Any]) -> None:
+        value, record = self._objects[number], self._records[number]
+        if record.kind == graph.OBJECT and not record.is_whole:  # Its library manages the fields that are not listed.
+            unlisted = {step: it for step, it in layout.fields_of(value).items() if step not in record.fields}
+            fields = unlisted | {step: it for step, it in fields.items() if step in record.fields}
+        layout.set_fields(value, fields)
 
     def end_rewinding(self) -> None:
         """Let later imports see the present state, because all imports at the top of the script have run."""
@@ -157,7 +185,7 @@ class ModuleState:
         """Make the present state of an object, which has these fields, the one to which an import rewinds it."""
         value = self._objects[number]
         if number in self._originals:
-            self._rewinders[number] = partial(layout.set_fields, value, fields or layout.fields_of(value))
+            self._rewinders[number] = partial(self._put_back, number, fields or layout.fields_of(value))
         else:
             self._rewinders[number] = trial_copies.restorer(value)
 
@@ -455,6 +483,7 @@ class ModuleState:
         try:
             return self._obtain(number)
         except _Unavailable as error:
+            self._unsent[holder].update(() if isinstance(step, int) else [step])
             # A library computes a cached property again, unless the script may have changed it.
             kind: type = type(self._objects[holder])
             is_cache = own is MISSING and record.is_internal and step in transient.derived(kind)

@@ -21,6 +21,7 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import script_import
+from tasksprint.worker.caller_code.held_globals import HeldGlobals, Pair
 from tasksprint.worker.caller_code.script_import import SOURCE, TakenGlobal
 from tasksprint.worker.pickling import blobs, by_value, exceptions, given, layout, notices, unpickling, unsendable
 from tasksprint.worker.pickling.unsendable import Unsendable
@@ -73,6 +74,7 @@ class Script:
         self._imported: dict[str, Any] | None = None  # The globals that an import of the script has created.
         self._taken: dict[str, TakenGlobal] = {}  # Those of them that have been used instead of copies.
         self._originals: dict[int, tuple[Unsendable, Any]] = {}  # What each placeholder stands for, by its `id`.
+        self._held = HeldGlobals()
         self._depth = 0  # The number of definitions that are being loaded.
         self._lock = threading.RLock()
 
@@ -97,16 +99,20 @@ class Script:
                 self._loaded[name] = (definition.digest, None)
                 vars(self.module).pop(name, None)
                 continue
-            before = self._loaded.copy()
-            try:
-                self.value(name)
-            except BaseException as error:
-                for each in [each for each, loaded in self._loaded.items() if before.get(each) is not loaded]:
-                    del self._loaded[each]  # The value may be only partly built.
-                if not (definition.is_optional and isinstance(error, Exception)):
-                    raise
+            self._load_whole(name)
         for name in self._taken.keys() & self._table.keys() if SOURCE in self._table else ():
             self._update_taken(name)
+        self._share_held()
+
+    def _load_whole(self, name: str) -> None:
+        before = self._loaded.copy()
+        try:
+            self.value(name)
+        except BaseException as error:
+            for each in [each for each, loaded in self._loaded.items() if before.get(each) is not loaded]:
+                del self._loaded[each]  # The value may be only partly built.
+            if not (self._table[name].is_optional and isinstance(error, Exception)):
+                raise
 
     def open(self, definition: Definition) -> unpickling.Unpickler:
         blob = definition.blob
@@ -171,7 +177,7 @@ class Script:
         return self._imported[name] if name in self._imported else reduce(getattr, rest, self._imported[top])
 
     def _import(self, wanted: str) -> None:
-        code, _, generated = self.value(SOURCE)
+        code, _, generated, self._held.rebound = self.value(SOURCE)
         kept = {name: kind for name, (_, kind, _) in self._classes.items()}
         if script_import.is_in_use_by_threads(vars(self.module)):
             notices.warn(
@@ -188,7 +194,7 @@ class Script:
                 self._classes.setdefault(name, (0, each, {}))
 
     def _take(self, name: str) -> Any:
-        value = self._from_import(name)
+        self._held.add(value := self._from_import(name))
         if "." not in name:
             self._taken.setdefault(name, TakenGlobal(value))
             self._update_taken(name)
@@ -201,14 +207,43 @@ class Script:
     def original(self, placeholder: Unsendable) -> Any:
         """Return the object for which a placeholder stands, from an import of the script, or None."""
         with self._lock:  # Other threads wait until the import is complete.
-            is_wanted = id(placeholder) not in self._originals and not self._depth
-            for name in [name for name, each in self._table.items() if each.is_partial and is_wanted]:
-                copy = self._loaded[name][1] if name in self._loaded else None
-                if any(part is placeholder for *_, part in layout.walk(copy)):
-                    with suppress(_NotImported):
-                        imported = self._take(name) if copy is placeholder else self._from_import(name)
-                        self._originals |= {id(pair[0]): pair for pair in script_import.graft(copy, imported)}
+            if id(placeholder) not in self._originals and not self._depth and SOURCE in self._table:
+                self._find_originals(placeholder)
+                self._share_held()
         return self._originals.get(id(placeholder), (None, None))[1]
+
+    def _find_originals(self, placeholder: Unsendable) -> None:
+        # A global that is not partial has a placeholder if it refers to a module's object that cannot be sent.
+        names = [name for name in self._table if name in self._loaded]
+        for name in sorted(names, key=lambda each: not self._table[each].is_partial):
+            copy = self._loaded[name][1]
+            is_searched = self._table[name].is_partial or id(placeholder) not in self._originals
+            if is_searched and any(part is placeholder for *_, part in layout.walk(copy)):
+                with suppress(_NotImported):
+                    self._graft(copy, self._take(name) if copy is placeholder else self._from_import(name))
+
+    def _graft(self, copy: Any, imported: Any) -> None:
+        for placeholder, original in script_import.graft(copy, imported):
+            self._originals[id(placeholder)] = placeholder, original
+            self._held.add(original)
+
+    def _share_held(self) -> None:
+        """Search the globals that have been loaded since the last time for what the imported objects hold."""
+        if not self._imported:
+            return
+        names = [name for name, it in self._loaded.items() if name in self._imported and type(it[1]) is not Unsendable]
+        partials = {name for name in names if name in self._table and self._table[name].is_partial}
+        for name in self._held.unsearched(partials):  # A twin must not get placeholders in place of its parts.
+            try:
+                self._graft(self._loaded[name][1], self._from_import(name))
+            except _NotImported:
+                names.remove(name)
+        for name in self._held.unsearched(names):
+            holder = self._classes[name.partition(".")[0]][1] if "." in name else self.module
+            self._held.search(Pair(name, holder, self._loaded[name][1], self._imported[name]), name in partials)
+        if twins := self._held.replace(self._parts.values()):
+            self._loaded = {name: (it[0], twins.get(id(it[1]), it[1])) for name, it in self._loaded.items()}
+        self._held.report_copies_in_use()
 
     def _referred(self, borrower: str, reference: Any) -> Any:
         """Return the object of a module, or the part of another global, to which a definition refers."""
@@ -233,6 +268,7 @@ class Script:
             if "." not in name:  # Otherwise it is an attribute of a class.
                 vars(self.module)[name] = value
             self._fallbacks.clear()
+            self._held.searched.discard(name)
         return self._loaded[name][1]
 
     def _is_loaded(self, name: str) -> bool:

@@ -75,7 +75,7 @@ def is_in_use_by_threads(namespace: dict[str, Any]) -> bool:
 def run(code: bytes, namespace: dict[str, Any], kept: Mapping[str, type]) -> dict[str, Any]:
     """Execute the script and return its globals. Those that `namespace` already has keep their values there.
 
-    So do the attributes of the kept classes. One that contains a placeholder is returned too, as "Class.attribute".
+    So do the attributes of the kept classes. Their imported values are returned too, as "Class.attribute".
     """
     before, imported = dict(namespace), dict[str, Any]()
     attributes = [(top, name, value) for top, kind in kept.items() for name, value in vars(kind).items()]
@@ -88,7 +88,10 @@ def run(code: bytes, namespace: dict[str, Any], kept: Mapping[str, type]) -> dic
         for top, name, value in attributes:
             if (new := vars(kept[top]).get(name, layout.MISSING)) is not value and type(value) is not Unsendable:
                 layout.set_field(kept[top], name, value)
-                if any(type(part) is Unsendable for *_, part in layout.walk(value)):
+                # A reference to a replaced class, or to its instance, would keep it in `__subclasses__()`.
+                kinds = (it if issubclass(type(it), type) else type(it) for *_, it in layout.walk(new))
+                has_placeholder = any(type(part) is Unsendable for *_, part in layout.walk(value))
+                if has_placeholder or all(each.__module__ != "__mp_main__" for each in kinds):
                     imported[f"{top}.{name}"] = new
     for value in imported.values():
         if issubclass(type(value), type | FunctionType) and value.__module__ == "__mp_main__":

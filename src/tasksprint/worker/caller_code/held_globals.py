@@ -1,0 +1,121 @@
+"""Keeps a global shared with the imported objects that hold it, as in `writer = csv.writer(buffer)`.
+
+An import of the script creates a *twin* of each global of which the worker has a copy. An object that is taken from the
+import may hold such a twin, often in compiled code, where it cannot be replaced. So the twin gets the state of the
+copy, and then takes its place.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from types import CellType, FunctionType, ModuleType, SimpleNamespace
+from typing import Any, NamedTuple
+
+from tasksprint.worker.pickling import blobs, layout, notices, trial_copies
+
+SEARCHED_COPIES = 100  # Finding all holders of an object takes a pass over the heap.
+
+
+class Pair(NamedTuple):
+    name: str  # The global that has the copy.
+    holder: Any
+    copy: Any
+    twin: Any
+
+
+class HeldGlobals:
+    """What the objects from the import hold. Call `search`, `replace` and `report_copies_in_use` in turn."""
+
+    def __init__(self) -> None:
+        self.rebound: Sequence[str] = ()  # The globals that may be other objects by now, and so have no twins.
+        self.searched: set[str] = set()
+        self._held: dict[int, Any] = {}
+        self._found: list[Pair] = []
+
+    def add(self, taken: Any) -> None:
+        """Note what an object from the import holds, without going through modules, classes or globals."""
+        waiting = [taken]
+        for value in islice(waiting, layout.SEARCHED_OBJECTS):
+            is_closed = issubclass(type(value), type | ModuleType) or (type(value) is dict and "__spec__" in value)
+            if id(value) not in self._held and not is_closed:
+                self._held[id(value)] = value
+                self.searched.clear()
+                waiting += (each for each in gc.get_referents(value) if type(each) not in blobs.SIMPLE)
+
+    def unsearched(self, names: Iterable[str]) -> list[str]:
+        return [name for name in names if name not in self.searched and name not in self.rebound]
+
+    def search(self, start: Pair, is_partial: bool) -> None:
+        """Find the parts of a global whose twins are held. An instance just shares its attributes with its twin."""
+        self.searched.add(start.name)
+        waiting, seen = [start], set()
+        for pair in islice(waiting, layout.SEARCHED_OBJECTS):
+            name, _, copy, twin = pair
+            if copy is twin or (kind := type(copy)) is not type(twin) or id(copy) in seen or issubclass(kind, type):
+                continue
+            seen.add(id(copy))
+            # Compiled code may hold a callback without telling the garbage collector.
+            is_held = kind is FunctionType or (id(twin) in self._held and layout.has_identity(kind))
+            is_held &= kind is not CellType
+            is_container = issubclass(kind, dict | list | tuple | SimpleNamespace | CellType)
+            is_instance = not is_container and (kind is FunctionType or not layout.library_name(kind))
+            # A library's cached function, or its object with placeholders, has no state that could replace the twin's.
+            has_state = is_container or is_instance or not (callable(copy) or (is_partial and layout.is_open(kind)))
+            if is_instance or (is_container and not is_held):
+                twins = layout.fields_of(twin)
+                parts = (each for each in layout.fields_of(copy).items() if type(each[1]) not in blobs.SIMPLE)
+                waiting += (Pair(name, copy, part, twins.get(step)) for step, part in parts)
+            if is_held and is_instance and kind.__dictoffset__:
+                object.__setattr__(twin, "__dict__", layout.own_dict(copy))
+            elif is_held and has_state:
+                self._found.append(pair)
+
+    def replace(self, holders: Iterable[Any]) -> dict[int, Any]:
+        """Put each twin in the place of its copy, also in `holders`. Return the twins by the `id` of their copies."""
+        twins = {}
+        for name, _, copy, twin in self._found:
+            if trial_copies.overwrite(twin, copy) or _digest(copy) == _digest(twin):
+                twins[id(copy)] = twin
+            else:
+                _warn(name)
+        if not twins:
+            return {}
+        others = gc.get_referrers(*(each.copy for each in self._found[:SEARCHED_COPIES]))
+        # Changing the dictionary of a class directly would leave the interpreter's caches outdated.
+        others = [it for it in others if layout.is_open(type(it)) and not (type(it) is dict and "__module__" in it)]
+        for holder in {id(each): each for each in [*holders, *(each.holder for each in self._found), *others]}.values():
+            fields = layout.fields_of(holder)
+            changed = {step: twins[id(each)] for step, each in fields.items() if id(each) in twins}
+            if any(isinstance(step, int) for step in changed):
+                layout.set_items(holder, fields | changed)
+            for step in (step for step in changed if not isinstance(step, int)):
+                layout.set_field(holder, step, changed[step])
+        return twins
+
+    def report_copies_in_use(self) -> None:
+        """Warn of a copy that something still holds, such as a tuple or a variable of the running call."""
+        copies = list({id(each.copy): (each.name, each.copy) for each in reversed(self._found)}.values())
+        self._found = []
+        if _in_use(copies):
+            gc.collect()
+            for name in _in_use(copies)[:1]:
+                _warn(name)
+
+
+def _in_use(copies: list[tuple[str, Any]]) -> list[str]:
+    unused, *counts = (sys.getrefcount(each[1]) for each in [("", object()), *copies])
+    return [each[0] for each, count in zip(copies, counts, strict=True) if count > unused]
+
+
+def _digest(value: Any) -> bytes:
+    return trial_copies.digest(value, lambda _: None)
+
+
+def _warn(name: str) -> None:
+    notices.warn(
+        f"an object that the workers take from an import of the script holds its own copy of {name}, or of a part of "
+        "it, so a change to one does not reach the other: move both into a module"
+    )
