@@ -649,3 +649,20 @@ def test_inspecting_a_global_does_not_count_as_changing_it(tmp_path, definition)
             print(ex.submit(add).result()[2:])
     """
     assert script(tmp_path, text).stdout == "('xx', 3)\n('xxx', 4)\n"
+
+
+def test_a_library_may_be_given_part_of_a_cycle_in_a_module_that_is_imported_later(tmp_path):
+    (library := tmp_path / "site-packages").mkdir()
+    (library / "tools.py").write_text("LEVEL = 1")
+    (tmp_path / "lab.py").write_text("TREE = {'child': {}}\nTREE['child']['parent'] = TREE")
+    text = """
+        import lab, tasksprint, tools
+        tools.LEVEL = lab.TREE["child"]
+        TREE = lab.TREE
+        def first(): return len(TREE), tools.__name__
+        def second(): return tools.LEVEL is lab.TREE["child"], tools.LEVEL["parent"] is TREE
+        with tasksprint.Executor(1) as ex:
+            print([ex.submit(each).result() for each in (first, second)][1])
+    """
+    done = script(tmp_path, text, PYTHONPATH=str(library))
+    assert (done.stdout, done.stderr) == ("(True, True)\n", "")

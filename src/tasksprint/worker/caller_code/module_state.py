@@ -235,6 +235,8 @@ class ModuleState:
     def _obtain(self, number: int) -> Any:
         """Return the object for a record, in the script's state. Raise `_Unavailable` if there is none."""
         self._find(number)
+        if number not in self._objects and self._records[number].kind == graph.OBJECT:
+            self._obstacle(number)  # This compares the modules that own its parts, and one of them may need it too.
         if number in self._applied:
             if number not in self._objects:
                 raise _Unavailable("it contains itself")
