@@ -402,3 +402,86 @@ def test_the_script_can_change_an_object_that_its_own_imported_part_holds(tmp_pa
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("1\n2\n3\n", "")
+
+
+SETUPS = """
+import sqlite3, sys, tasksprint
+LINK, is_ready, done = sqlite3.connect(":memory:"), False, []
+def by_flag():
+    global is_ready
+    if not is_ready:
+        LINK.execute("pragma user_version = 1")
+        is_ready = True
+    return LINK.execute("pragma user_version").fetchone()
+def by_list():
+    if not done:
+        LINK.execute("pragma user_version = 1")
+        done.append(1)
+    return LINK.execute("pragma user_version").fetchone()
+class Service:
+    def __init__(self):
+        self.link, self.is_loaded = sqlite3.connect(":memory:"), False
+    def load(self):
+        self.link.execute("pragma user_version = 1")
+        self.is_loaded = True
+    def get(self):
+        if not self.is_loaded:
+            self.load()
+        return self.link.execute("pragma user_version").fetchone()
+SERVICE = Service()
+def by_attribute(): return SERVICE.get()
+is_verbose = False
+def configure():
+    global is_verbose
+    is_verbose = True
+    LINK.execute("select 1")
+def report():
+    if is_verbose: print("This flag is a setting.")
+setup = globals()[sys.argv[1]]
+if sys.argv[2] == "outside": setup()
+if __name__ == "__main__":
+    configure()
+    if sys.argv[2] == "inside": setup()
+    with tasksprint.Executor(1) as ex:
+        print([ex.submit(setup).result() for _ in range(2)])
+"""
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("setup", ["by_flag", "by_list", "by_attribute"])
+def test_a_setup_that_only_the_script_has_applied_to_an_imported_object_is_reported(tmp_path, setup):
+    *right, wrong = (script(tmp_path, SETUPS, setup, when) for when in ("never", "outside", "inside"))
+    assert {(each.stdout, each.stderr) for each in right} == {("[(1,), (1,)]\n", "")}
+    assert wrong.stderr.count("has run the one-time setup") == 1
+
+
+def test_an_update_of_chained_dictionaries_in_an_imported_object_arrives(tmp_path):
+    text = """
+        import collections, tasksprint
+        class Template:  # Like that of jinja, it cannot be unpickled.
+            def __new__(cls, text): return object.__new__(cls)
+            def __init__(self, text): self.text, self.globals = text, collections.ChainMap({}, {"b": 2})
+        page = Template("{a} {b}")
+        if __name__ == "__main__":
+            page.globals.update(a=1)
+            with tasksprint.Executor(1) as ex:
+                print(ex.submit(lambda: page.text.format(**page.globals)).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("1 2\n", "")
+
+
+@pytest.mark.warns
+def test_saving_an_actor_does_not_count_as_a_use_of_a_placeholder(tmp_path):
+    text = """
+        import sqlite3, tasksprint
+        LINK = sqlite3.connect(":memory:")
+        class Reader:
+            def get(self): return LINK.execute("select 1").fetchone()
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                reader = ex.actor(Reader)
+                print([reader.get().result() for _ in range(3)])
+    """
+    done = script(tmp_path, text)
+    assert done.stdout == "[(1,), (1,), (1,)]\n" and "a call has caught" not in done.stderr

@@ -131,7 +131,7 @@ class ScriptGlobals:
         if not doubtful or (source := script_source.source()) is None:
             return None
         classes = {name: each.needs_import for name, each in needed.items() if _is_generated(_value_of(name))}
-        made = plain((source.code, source.changes(doubtful), classes, source.rebound()))
+        made = plain((source.code, source.changes(doubtful), classes, source.rebound(), source.setups(doubtful)))
         return self._entry(SOURCE, replace(made, modules=source.modules))
 
     def _entry(self, name: str, made: Pickled) -> _Global:

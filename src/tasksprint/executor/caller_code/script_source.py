@@ -9,14 +9,15 @@ from collections.abc import Collection
 from functools import lru_cache, reduce
 from inspect import CO_OPTIMIZED
 from itertools import takewhile
-from types import FrameType, ModuleType
+from types import CodeType, FrameType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.executor.caller_code.imported_code import code_on_disk, imported_code, read_source
 from tasksprint.executor.caller_code.script_code import module_of, running_frames
 from tasksprint.limits import MIB
-from tasksprint.worker.caller_code.script_import import CONTAINERS, follow
+from tasksprint.worker.caller_code.script_import import CONTAINERS, follow, is_set
 from tasksprint.worker.pickling import by_value, bytecode, effects, layout
+from tasksprint.worker.pickling.layout import Route
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
 
@@ -25,6 +26,8 @@ class Source(NamedTuple):
     modules: set[str]  # The user modules that an import of the script needs.
     guarded_lines: set[int]
     later: dict[str, list[effects.Effect]]  # How the guarded code and the functions may change each global.
+    # The functions that change a flag which they or their callers test, each with its flags and its other changes.
+    flagged: list[tuple[CodeType, set[effects.Path], set[effects.Path]]]
 
     def changes(self, names: Collection[str]) -> dict[str, Any]:
         """Return the later changes to these globals. Any other that may have been changed gets None."""
@@ -33,6 +36,17 @@ class Source(NamedTuple):
     def rebound(self) -> list[str]:
         """Return the globals to which the guarded code or a function may assign another object."""
         return [name for name, found in self.later.items() if any(len(each.path) == 1 for each in found)]
+
+    def setups(self, names: Collection[str]) -> list[tuple[str, Route]]:
+        """Return the functions that act on these globals and have set a flag, each with the route to the flag."""
+        main, found = sys.modules["__main__"], []
+        for code, flags, others in self.flagged:
+            of_class = (it for it in names if code.co_qualname.startswith(f"{type(vars(main).get(it)).__qualname__}."))
+            instance: dict[Any, str] = dict(zip(code.co_varnames[:1], of_class, strict=False))  # For `self`.
+            if any(instance.get(route[0], route[0]) in names for route in others):
+                routes: list[Any] = [(instance.get(first, first), *rest) for first, *rest in flags]
+                found += [(code.co_qualname, route) for route in routes if is_set(layout.follow(main, route))]
+        return sorted(found)
 
 
 def source() -> Source | None:
@@ -96,4 +110,21 @@ def _read(main: ModuleType) -> Source | None:
                 later[name].append(each)
             elif each.action == effects.IMPORTS and not is_guarded and module_of(name) in sys.modules:
                 modules.add(module_of(name))
-    return Source(marshal.dumps(code), set(filter(may_be_user_module, modules)), guarded, later) if guarded else None
+    needed = set(filter(may_be_user_module, modules))
+    return Source(marshal.dumps(code), needed, guarded, later, _flagged(code)) if guarded else None
+
+
+def _flagged(script: CodeType) -> list[tuple[CodeType, set[effects.Path], set[effects.Path]]]:
+    functions = [each for each in bytecode.nested(script) if each.co_flags & CO_OPTIMIZED]
+    found = []
+    for code in functions:
+        callers = (each for each in functions if each is code or code.co_name in each.co_names)
+        tested = {it.path[-1] for each in callers for it in effects.of(each) if it.action == effects.TESTS}
+        is_method = code.co_qualname != code.co_name
+        local = effects.local_variables(code) - set(code.co_varnames[:is_method])
+        changes = (it for it in effects.of(code) if it.action in (effects.ASSIGNS, effects.DROPS))
+        routes = {each.path[:-1] if each.action == effects.DROPS else each.path for each in changes}
+        routes = {route for route in routes if route and route[0] not in local}
+        if flags := {route for route in routes if route[-1] in tested and all(type(step) is str for step in route)}:
+            found.append((code, flags, routes - flags))
+    return found

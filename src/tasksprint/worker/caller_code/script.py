@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import script_import
 from tasksprint.worker.caller_code.held_globals import HeldGlobals, Pair
-from tasksprint.worker.caller_code.script_import import SOURCE, TakenGlobal
+from tasksprint.worker.caller_code.script_import import SOURCE, Source, TakenGlobal
 from tasksprint.worker.pickling import blobs, by_value, exceptions, given, layout, notices, unpickling, unsendable
 from tasksprint.worker.pickling.unsendable import Unsendable
 
@@ -125,9 +125,9 @@ class Script:
         if self._is_loaded(name):
             return self._loaded[name][1]
         definition, top = self._table[name], name.partition(".")[0]
-        is_class = SOURCE in self._table and name != SOURCE and top in self.value(SOURCE)[2]
+        is_class = SOURCE in self._table and name != SOURCE and top in self._source.generated
         is_imported = self._imported is not None and top not in self._classes
-        if is_class and (is_imported or (self.value(SOURCE)[2][top] and not definition.is_optional)):
+        if is_class and (is_imported or (self._source.generated[top] and not definition.is_optional)):
             with suppress(_NotImported):
                 return self._take(name)
         try:
@@ -162,10 +162,14 @@ class Script:
             self._parts[name] = parts
         return self.define(name, value)
 
+    @property
+    def _source(self) -> Source:
+        return Source(*self.value(SOURCE))
+
     def _from_import(self, name: str) -> Any:
         """Return a global as an import of the script creates it. Raise `_NotImported` if that would not be right."""
         top, *rest = name.split(".")
-        if SOURCE not in self._table or self.value(SOURCE)[1].get(top, ()) is None:
+        if SOURCE not in self._table or self._source.changes.get(top, ()) is None:
             raise _NotImported
         if self._imported is None:
             self._imported = {}  # The script must not run again for each call, even if it fails.
@@ -177,7 +181,7 @@ class Script:
         return self._imported[name] if name in self._imported else reduce(getattr, rest, self._imported[top])
 
     def _import(self, wanted: str) -> None:
-        code, _, generated, self._held.rebound = self.value(SOURCE)
+        code, generated, self._held.rebound = self._source.code, self._source.generated, self._source.rebound
         kept = {name: kind for name, (_, kind, _) in self._classes.items()}
         if script_import.is_in_use_by_threads(vars(self.module)):
             notices.warn(
@@ -202,7 +206,7 @@ class Script:
         return self.define(name, value)
 
     def _update_taken(self, name: str) -> None:
-        self._taken[name].update(self._table[name].digest, *self.value(SOURCE)[1].get(name) or ())
+        self._taken[name].update(self._table[name].digest, *self._source.changes.get(name) or ())
 
     def original(self, placeholder: Unsendable) -> Any:
         """Return the object for which a placeholder stands, from an import of the script, or None."""
@@ -231,6 +235,7 @@ class Script:
         """Search the globals that have been loaded since the last time for what the imported objects hold."""
         if not self._imported:
             return
+        script_import.report_setups(self._source.setups if SOURCE in self._table else (), self._imported)
         names = [name for name, it in self._loaded.items() if name in self._imported and type(it[1]) is not Unsendable]
         partials = {name for name in names if name in self._table and self._table[name].is_partial}
         for name in self._held.unsearched(partials):  # A twin must not get placeholders in place of its parts.

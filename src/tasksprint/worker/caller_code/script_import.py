@@ -11,21 +11,32 @@ import marshal
 import pickle
 import sys
 import threading
-from collections import OrderedDict, defaultdict, deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections import ChainMap, Counter, OrderedDict, defaultdict, deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import reduce
 from types import FunctionType
-from typing import Any
+from typing import Any, NamedTuple
 from weakref import WeakSet
 
 from tasksprint.worker.pickling import layout, notices, trial_copies
-from tasksprint.worker.pickling.layout import Step
+from tasksprint.worker.pickling.layout import Route, Step
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The entry of a table that holds the script. Its dot keeps it out of cache keys, and out of a worker of release 0.4.
 SOURCE = "$script.source"
-CONTAINERS = (dict, list, set, deque, defaultdict, OrderedDict)  # What their methods do can be repeated.
+# What the methods of these classes do can be repeated.
+CONTAINERS = (dict, list, set, deque, defaultdict, OrderedDict, ChainMap, Counter)
+
+
+class Source(NamedTuple):
+    """The entry SOURCE. It travels as a plain tuple."""
+
+    code: bytes
+    changes: Mapping[str, Any]  # The arguments for `TakenGlobal.update`, or None for a global that must not be taken.
+    generated: Mapping[str, bool]  # For each class that a library has helped to create, whether it must be taken.
+    rebound: Sequence[str]  # The globals that may be other objects by now.
+    setups: Sequence[tuple[str, Route]]  # See `report_setups`.
 
 
 class _Namespace(dict[str, Any]):
@@ -124,6 +135,20 @@ class TakenGlobal:
                     holder[last[0]] = new
                 elif not layout.is_atom(new) or not layout.is_same_atom(new, getattr(holder, last, layout.MISSING)):
                     setattr(holder, last, new)
+
+
+def is_set(flag: Any) -> bool:
+    return type(flag) in (bool, *CONTAINERS) and bool(flag)
+
+
+def report_setups(setups: Iterable[tuple[str, Route]], imported: dict[str, Any]) -> None:
+    """Warn of the flags that are set in the script but not by its import. Calls get the flags without their effects."""
+    for function, (top, *rest) in setups:
+        if not is_set(layout.follow(imported.get(str(top)), rest)):
+            notices.warn(
+                f"the script has run the one-time setup in {function} on an object that the workers take from an "
+                "import of the script, which lacks its effects: run it outside the guard, or in an initializer"
+            )
 
 
 def follow(value: Any, step: Step) -> Any:

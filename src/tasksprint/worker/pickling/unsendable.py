@@ -49,7 +49,8 @@ def _original(placeholder: Unsendable, attribute: str) -> Any:
     if find_original is not None and not is_inspected and (found := find_original(placeholder)) is not None:
         return found
     message = f"{message_of(placeholder)}. {REMEDY}"
-    notices.warn_unless_raised(f"a call has caught this error: {message}")  # It may return a fallback value.
+    if not is_inspected:
+        notices.warn_unless_raised(f"a call has caught this error: {message}")  # It may return a fallback value.
     raise UnpicklableType(message)
 
 
