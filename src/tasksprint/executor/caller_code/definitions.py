@@ -19,7 +19,7 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
 from tasksprint.worker.actors import array_views
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.pickling import blobs, by_value
-from tasksprint.worker.pickling.layout import has_identity, is_array, path_to, settle
+from tasksprint.worker.pickling.layout import has_identity, is_array, path_to
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 PATHS_MAX = 10  # Finding the path to a part is slow, so it is done only for this many parts of a global.
@@ -119,7 +119,6 @@ class _DefinitionPickler(pickles.Pickler):
             return Unsendable, (self._explain(value, error),)
 
     def _overridden(self, value: Any) -> Any:
-        settle(value)
         reduced = by_value.reduce_lock(value)
         return super().reducer_override(value) if reduced is NotImplemented else reduced
 

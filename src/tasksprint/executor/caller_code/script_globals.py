@@ -30,7 +30,7 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelli
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.script_import import SOURCE
-from tasksprint.worker.pickling import by_value, bytecode, trial_copies
+from tasksprint.worker.pickling import by_value, bytecode, layout, trial_copies
 from tasksprint.worker.pickling.blobs import SIMPLE
 from tasksprint.worker.pickling.module_locations import is_library
 from tasksprint.worker.pickling.unsendable import Unsendable
@@ -53,6 +53,8 @@ class _Global:
     digest: bytes  # The digest of the whole value.
     version: bytes  # It differs between any two definitions, so that a worker reloads the global.
     pickled: Pickled
+    # The digest after the value was inspected. That creates a compiled object's `__dict__`, which is in its pickle.
+    inspected: bytes = b""
     identity: int = 0  # The `id()` of the global's value.
     # It returns whether the value is unchanged. Without it, only pickling the value again reveals a change.
     seal: Callable[[], bool] | None = None
@@ -272,7 +274,11 @@ class ScriptGlobals:
         made, name, value = subject.fingerprint(), subject.name, subject.value
         if is_optional and (made.given or len(made.data) + sum(each.nbytes for each in made.buffers) > OPTIONAL_BYTES):
             raise _TooLarge
-        is_same = known and (known.identity == id(value) or type(value) in SIMPLE) and known.digest == made.digest()
+        digest = made.digest()
+        if known and known.digest != digest == known.inspected:  # Stored cache keys have this digest from now on.
+            known.digest = digest
+            self._tables.clear()
+        is_same = known and (known.identity == id(value) or type(value) in SIMPLE) and known.digest == digest
         spent_s = time.thread_time() - began_s
         if known and is_same and self._still_shares(subject, known, checked):
             self._warn_of_cost(name, spent_s)
@@ -323,6 +329,9 @@ class ScriptGlobals:
         if not (is_named and script.name_in(sys.modules["__main__"], value)):
             found.parts = {key: place for key, (place, _) in own.items()}
         self._check_copy(subject, own, found)
+        kinds = {type(part) for _, part in own.values() if not callable(part)}
+        if any(each.__dictoffset__ and not layout.is_open(each) for each in kinds):
+            found.inspected = self._subject(subject.name, value).fingerprint().digest()
 
     def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
         """Return references to those of the wanted objects that other globals have."""
@@ -340,7 +349,8 @@ class ScriptGlobals:
             # An `id` may have been reused, so make sure that the lender has these very objects.
             if keys != {id(_value_of(name))}:
                 again = self._subject(name, _value_of(name))
-                now = again.shareable_parts() if again.fingerprint().digest() == lender.digest else {}
+                is_same = again.fingerprint().digest() in (lender.digest, lender.inspected)
+                now = again.shareable_parts() if is_same else {}
                 keys = {key for key in keys if key in now and now[key][0] == lender.parts[key]}
             for key in keys - references.keys():
                 references[key] = (name, lender.version, -1 if key == lender.identity else lender.parts[key])

@@ -293,12 +293,6 @@ def _hidden_parts(value: Any) -> list[Any]:
     return [*parts, *gc.get_referents(*(each for each in parts if not issubclass(type(each), type | ModuleType)))]
 
 
-def settle(value: Any) -> None:
-    """Create an object's `__dict__`. A compiled class does so on first use, which would change the object's pickle."""
-    if not is_open(type(value)):
-        own_dict(value)
-
-
 def own_dict(value: Any) -> Any:
     if issubclass(type(value), type):
         return type.__dict__["__dict__"].__get__(value)

@@ -43,7 +43,6 @@ class _ContentsPickler(_Pickler):
             raise TypeError("it refers to an open file")  # The pickle would hold the file's contents.
         if layout.is_of_executor(type(value)):
             raise TypeError("it belongs to an Executor, so pass it as an argument")
-        layout.settle(value)
         return super().reducer_override(value)
 
 
