@@ -9,6 +9,7 @@ import numpy
 from tasksprint import Executor
 
 RATE = {"per_day": 2}
+PARSE = functools.partial(int, base=2)
 
 
 def run(*_, **__):
@@ -18,6 +19,10 @@ def run(*_, **__):
 
 def scaled(x):
     return RATE["per_day"] * x
+
+
+def parsed(text):
+    return PARSE(text)
 
 
 @functools.cache
@@ -52,6 +57,7 @@ with Executor(1, folder="data", name="scan") as ex:
         "closure": cached.submit(closure(1)),
         "memoized": cached.submit(functools.partial(remembered, 1)),
         "function as argument": cached.submit(run, scaled),
+        "function with a partial": cached.submit(run, parsed),
         "future": cached.submit(run, partial),
         "future and function": cached.submit(run, partial, scaled),
         "put": cached.submit(run, ex.put(large), scaled),
