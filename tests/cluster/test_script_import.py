@@ -139,8 +139,9 @@ def test_the_import_has_the_directory_and_the_variables_with_which_the_worker_st
 @ORDERS
 def test_an_imported_object_shares_the_globals_that_it_holds(tmp_path, calls):
     text = """
-        import csv, io, sqlite3, numpy
-        BUFFER, QUERIES, WEIGHTS, STATE = io.StringIO(), [], numpy.ones(2), {"rows": [], "calls": 0}
+        import collections, csv, io, sqlite3, numpy
+        class Rows(collections.deque): ...
+        BUFFER, QUERIES, WEIGHTS, STATE = io.StringIO(), [], numpy.ones(2), {"rows": Rows(), "calls": 0}
         WRITER, LINK = csv.writer(BUFFER), sqlite3.connect(":memory:")
         LINK.set_trace_callback(QUERIES.append)
         def sums(weights, rows):
@@ -173,7 +174,8 @@ def test_an_imported_object_shares_the_globals_that_it_holds(tmp_path, calls):
         def look():
             STATE["calls"] += 1
             are_same = ALL[0] is QUERIES, ALL[1] is WEIGHTS
-            return BUFFER.getvalue(), QUERIES, STATE, COUNTER.count, WRAPPED.calls, are_same
+            counts = len(STATE["rows"]), STATE["calls"], COUNTER.count, WRAPPED.calls
+            return BUFFER.getvalue(), QUERIES, counts, are_same
         def connect():
             WRITER.writerow([1, 2]), LINK.execute("select wrapped()")
             return next(SUMS), COUNTER.step(), look()

@@ -61,7 +61,8 @@ class HeldGlobals:
             is_held = kind is FunctionType or (id(twin) in self._held and layout.has_identity(kind))
             is_held &= kind is not CellType
             is_container = issubclass(kind, dict | list | tuple | SimpleNamespace | CellType)
-            is_instance = not is_container and (kind is FunctionType or not layout.library_name(kind))
+            is_users = layout.is_open(kind) and not layout.library_name(kind)
+            is_instance = kind is FunctionType or (is_users and not is_container)
             # A library's cached function, or its object with placeholders, has no state that could replace the twin's.
             has_state = is_container or is_instance or not (callable(copy) or (is_partial and layout.is_open(kind)))
             if is_instance or (is_container and not is_held):
