@@ -662,3 +662,24 @@ def test_a_library_may_be_given_part_of_a_cycle_in_a_module_that_is_imported_lat
     """
     done = script(tmp_path, text, PYTHONPATH=str(library))
     assert (done.stdout, done.stderr) == ("(True, True)\n", "")
+
+
+def test_a_fork_does_not_inherit_the_socket_that_reserves_a_port(tmp_path):
+    text = """
+        import os, socket, threading
+        from tasksprint.local.cluster import free_ports
+        reader, writer = os.pipe()
+        def fork():
+            if os.fork() == 0:  # As a Manager does, this outlives the start of the cluster.
+                os.close(writer), os.read(reader, 1), os._exit(0)
+        thread, connect = threading.Thread(target=fork), socket.create_connection
+        def connect_after_fork(address):
+            thread.start(), thread.join(0.2)
+            return connect(address)
+        socket.create_connection = connect_after_fork
+        (port,) = free_ports(1)
+        thread.join()
+        with socket.create_server(("127.0.0.1", port)) as server:
+            print(server.getsockname()[1] == port)
+    """
+    assert script(tmp_path, text, PYTHONWARNINGS="ignore::DeprecationWarning").stdout == "True\n"

@@ -28,6 +28,7 @@ from tasksprint.basics.names import login_name
 from tasksprint.limits import RAM_DISK
 from tasksprint.local.errors import LocalError
 from tasksprint.local.supervisor import DaemonSupervisor, SupervisedDaemon
+from tasksprint.programs import forks
 from tasksprint.programs.processes import SystemProcesses
 from tasksprint.sdk import inheritance, machine_faults
 from tasksprint.storage.disk import holder
@@ -46,7 +47,7 @@ def free_ports(count: int) -> list[int]:
     Each port is left in the TIME_WAIT state by a connection that has just closed. The system does not pick such a port
     automatically, but a server that sets SO_REUSEADDR, as ours do, can still listen on it.
     """
-    with contextlib.ExitStack() as stack:
+    with forks.postponed, contextlib.ExitStack() as stack:
         listening = [stack.enter_context(socket.socket()) for _ in range(count)]
         for each in listening:
             each.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -290,7 +291,8 @@ def _read(path: Path, replicas: int) -> Settings:
 
 def _is_free(address: str) -> bool:
     try:
-        socket.create_server(parse_address(address)).close()
+        with forks.postponed:
+            socket.create_server(parse_address(address)).close()
     except (OSError, LinkError):
         return False
     return True
