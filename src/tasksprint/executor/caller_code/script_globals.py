@@ -275,7 +275,8 @@ class ScriptGlobals:
         if is_optional and (made.given or len(made.data) + sum(each.nbytes for each in made.buffers) > OPTIONAL_BYTES):
             raise _TooLarge
         digest = made.digest()
-        if known and known.digest != digest == known.inspected:  # Stored cache keys have this digest from now on.
+        # Only the inspection has changed the pickle. Release 0.4 puts the new digest into the keys of later calls.
+        if known and digest == known.inspected and digest != known.digest:
             known.digest = digest
             self._tables.clear()
         is_same = known and (known.identity == id(value) or type(value) in SIMPLE) and known.digest == digest

@@ -41,7 +41,7 @@ def fingerprint(value: Any) -> int:
     if kind is graph.Record:  # It stands for an object of the script that has not been built.
         return xxh3_64_intdigest(value.signature.encode())
     is_leaf = not callable(value) and kind is not tuple and (not layout.is_open(kind) or layout.has_own_pickling(kind))
-    digest = trial_copies.digest(value, lambda _: None) if is_leaf else b""
+    digest = trial_copies.digest(value) if is_leaf else b""
     return xxh3_64_intdigest(digest or layout.signature(value).encode())
 
 

@@ -78,7 +78,7 @@ class HeldGlobals:
         """Put each twin in the place of its copy, also in `holders`. Return the twins by the `id` of their copies."""
         twins = {}
         for name, _, copy, twin in self._found:
-            if trial_copies.overwrite(twin, copy) or _digest(copy) == _digest(twin):
+            if trial_copies.overwrite(twin, copy) or trial_copies.digest(copy) == trial_copies.digest(twin):
                 twins[id(copy)] = twin
             else:
                 _warn(name)
@@ -107,12 +107,9 @@ class HeldGlobals:
 
 
 def _in_use(copies: list[tuple[str, Any]]) -> list[str]:
+    """Return the names of the copies that have more references than a new object in the same list."""
     unused, *counts = (sys.getrefcount(each[1]) for each in [("", object()), *copies])
     return [each[0] for each, count in zip(copies, counts, strict=True) if count > unused]
-
-
-def _digest(value: Any) -> bytes:
-    return trial_copies.digest(value, lambda _: None)
 
 
 def _warn(name: str) -> None:

@@ -105,6 +105,7 @@ class Script:
         self._share_held()
 
     def _load_whole(self, name: str) -> None:
+        """Load a global. If that fails, forget the globals that were loaded with it."""
         before = self._loaded.copy()
         try:
             self.value(name)

@@ -147,7 +147,7 @@ def report_setups(setups: Iterable[tuple[str, Route]], imported: dict[str, Any])
         if not is_set(layout.follow(imported.get(str(top)), rest)):
             notices.warn(
                 f"the script has run the one-time setup in {function} on an object that the workers take from an "
-                "import of the script, which lacks its effects: run it outside the guard, or in an initializer"
+                "import of the script, which lacks its effects: move the call out of the guard, or into an initializer"
             )
 
 

@@ -50,7 +50,7 @@ def dumps(value: Any, number_of: NumberOf) -> tuple[bytes, blobs.Buffers]:
     return by_value.dumps(value, partial(_ContentsPickler, root=value, number_of=number_of))
 
 
-def digest(value: Any, number_of: NumberOf) -> bytes:
+def digest(value: Any, number_of: NumberOf = lambda _: None) -> bytes:
     """Return the digest of a value's pickle, or `b""` if it has none. Equal objects may have different digests."""
     with suppress(Exception):
         return blobs.checksum(*dumps(value, number_of))
@@ -123,7 +123,7 @@ def is_generator(value: Any) -> bool:
 
 def restorer(value: Any, *, is_large_kept: bool = False) -> Callable[[], object] | None:
     """Return a function that undoes any change to an object's items and attributes, or to a generator's state."""
-    if is_generator(value) and digest(value, lambda _: None):
+    if is_generator(value) and digest(value):  # One without a pickle cannot be copied.
         return partial(overwrite, value, deepcopy(value))
     if type(value) in (list, dict, set, deque):
         items, copy = gc.get_referents(value), value.copy()
