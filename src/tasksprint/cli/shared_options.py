@@ -49,8 +49,7 @@ secret_option = click.option(
     type=PathArgument(),
     default=default_secret_file,
     envvar="TASKSPRINT_SECRET_FILE",
-    help="The file with the cluster's secret (mode 0600).  [default: from `tasksprint login`, or "
-    "~/.tasksprint/secret]",
+    help="The file with the cluster's secret (mode 0600).  [default: from `tasksprint login`, or ~/.tasksprint/secret]",
 )
 
 

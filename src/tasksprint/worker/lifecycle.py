@@ -9,8 +9,12 @@ import os
 import sys
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any
+
+from tasksprint.sdk.import_hook import ImportHook
 
 EXIT_MS = 10_000  # The client kills a worker that takes longer than this to exit.
 # How long an exiting worker waits for threads that calls have left running. This counts towards EXIT_MS.
@@ -30,6 +34,24 @@ def become_child(number: int, *, is_local: bool) -> None:
     current._identity = (number,)
     never_ready, _ = os.pipe()  # This pipe is never closed, so the parent always appears alive.
     internals._parent_process = internals._ParentProcess("MainProcess", os.getppid(), never_ready)
+    ImportHook(_leaving_memory_to_script, {"multiprocessing.shared_memory"}.__contains__).install()
+
+
+@contextmanager
+def _leaving_memory_to_script(_: str) -> Iterator[None]:
+    """Keep this process's resource tracker from removing each `SharedMemory` that it has opened, when it ends.
+
+    The workers of a process pool share their script's tracker instead. See https://github.com/python/cpython/issues/82300.
+    """
+    yield
+    tracker = vars(sys.modules["multiprocessing.resource_tracker"])
+    for name in ("register", "unregister"):
+        tracker[name] = partial(_unless_memory, tracker[name])
+
+
+def _unless_memory(track: Callable[[str, str], None], name: str, rtype: str) -> None:
+    if rtype != "shared_memory":
+        track(name, rtype)
 
 
 def finish() -> None:

@@ -155,6 +155,7 @@ class Worker:
         """
         if self._job_directory is not None:
             self._job_directory.warn_of_new_files()
+        self._script.watched.report_writes()
         has_drawn = seed is not None and self._imported.imports.reports_draws and seeding.has_drawn()
         return notices.attach(value, seed if has_drawn else None)
 
@@ -253,7 +254,8 @@ class Worker:
         if new.imports is not None:
             self._imported.apply(new.imports, _archive_part)
         if is_first and setup.initializer is not None and self._failure is None:
-            self._initialize(partial(self._call_initializer, *setup.initializer, table))
+            with self._imported.initializing():
+                self._initialize(partial(self._call_initializer, *setup.initializer, table))
 
     def _restart(self, wanted: Mapping[str, str | None]) -> None:
         environment = _changed(self._base_environment, wanted)

@@ -90,8 +90,7 @@ job_options = stacked(
     click.option(
         "--quoting",
         type=click.Choice(["double", "backslash", "none"]),
-        help="How CSV input escapes a quote inside quotes. With none, quotes are ordinary text.  [default: "
-        "detected]",
+        help="How CSV input escapes a quote inside quotes. With none, quotes are ordinary text.  [default: detected]",
     ),
     click.option(
         "--header", metavar="LINE|none", help="The line of CSV input that names the columns.  [default: detected]"

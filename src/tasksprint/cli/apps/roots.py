@@ -91,9 +91,7 @@ search_options = stacked(
         metavar="MODULE:FUNCTION",
         help="Use a Python function instead of formulas, if the clients allow it.",
     ),
-    click.option(
-        "--equations", type=int, metavar="N", help="Number of values that --callable returns.  [default: 1]"
-    ),
+    click.option("--equations", type=int, metavar="N", help="Number of values that --callable returns.  [default: 1]"),
     click.option(
         "--dimensions",
         type=int,

@@ -41,7 +41,6 @@ LOGGED_BYTES = 4 * limits.MIB
 class ContextOwner(pickles.Owner, Protocol):
     """What `Contexts` needs in order to send a context to the cluster."""
 
-    is_temporary: bool  # Whether the cluster and its files are removed when the Executor shuts down.
     is_own: bool  # Whether the script has started the cluster. Workers then get its directory and logging levels.
 
     def log(self, pickled: Pickled) -> Shared: ...

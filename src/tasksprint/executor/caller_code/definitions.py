@@ -14,11 +14,11 @@ from typing import Any
 
 from cloudpickle import cloudpickle as internals
 
-from tasksprint.executor.pickling import pickles
+from tasksprint.executor.pickling import memmaps, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
 from tasksprint.worker.actors import array_views
 from tasksprint.worker.caller_code import script
-from tasksprint.worker.pickling import blobs, by_value
+from tasksprint.worker.pickling import blobs, by_value, shared_memory
 from tasksprint.worker.pickling.layout import has_identity, is_array, path_to
 from tasksprint.worker.pickling.unsendable import Unsendable
 
@@ -39,6 +39,8 @@ class Subject:
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
     references: Mapping[int, Any] = field(default_factory=dict)
     parts: Parts = field(default_factory=dict)
+    mapped: dict[int, Any] = field(default_factory=dict)  # The parts that may be in shared memory, by `id`.
+    regions: dict[int, shared_memory.Region] = field(default_factory=dict)  # The shared memory of those that are.
     described: int = 0  # The number of parts that `describe` has been asked about.
     memo: Any = None  # The memo of the latest pickler.
 
@@ -64,6 +66,12 @@ class Subject:
         if items is not None and blobs.SIMPLE.issuperset(map(type, items)):
             return {id(value): (0, value)}
         return {key: entry for key, entry in self.memo.copy().items() if is_shareable(entry[1])}
+
+    def has_shared_memory(self) -> bool:
+        """Find the parts of the latest pickle that are in shared memory. `memmaps` deals with a `numpy.memmap`."""
+        parts = [it for each in self.mapped.values() for it in (each, root_of_view(each)) if it is not None]
+        self.regions = shared_memory.regions_of([each for each in parts if memmaps.mapped_root(each) is None])
+        return bool(self.regions)
 
     def describe(self, part: Any) -> str:
         if part is self.value:
@@ -108,6 +116,8 @@ class _DefinitionPickler(pickles.Pickler):
         subject.memo = self.memo
 
     def reducer_override(self, value: Any) -> Any:
+        if shared_memory.is_mapped(value):
+            self._subject.mapped[id(value)] = value
         if not self._subject.is_partial:
             return self._overridden(value)
         try:
@@ -164,21 +174,30 @@ class _LinkedPickler(_DefinitionPickler):
     def dump(self, value: Any) -> None:
         if references := self._subject.references:  # This is slow, because the pickler then asks about each object.
             self.persistent_id = lambda each: references.get(id(each))
+        self._subject.mapped = {}  # From now on, it gets only the parts that are copied.
         super().dump(value)
         parts = self._subject.parts
         memo = self.memo.copy() if has_inner(parts, value) else {id(value): None}
         for key in parts.keys() - memo.keys():
             del parts[key]
-        if listed := {place: part for place, part in parts.values() if part is not value}:
+        listed = {place: part for place, part in parts.values() if part is not value}
+        if copies := [each for key, each in self._subject.mapped.items() if key in self._subject.regions]:
+            listed[shared_memory.WATCHED] = copies
+        if listed:
             super().dump(listed)
 
     def reducer_override(self, value: Any) -> Any:
         if type(value) is CellType:  # cloudpickle gives each function its own cells.
             with suppress(ValueError):
                 return internals._make_empty_cell, (), [value.cell_contents], None, None, script.fill_cell
-        root = root_of_view(value)
-        if root is not None and (id(root) in self._subject.parts or id(root) in self._subject.references):
+        subject, root = self._subject, root_of_view(value)
+        # Stored calls and cached results must not depend on a file that may change or disappear.
+        region = subject.regions.get(id(value)) if is_array(value) and subject.owner.is_temporary else None
+        is_in_file = region is not None and bool(region.file)
+        if root is not None and (is_in_file or id(root) in subject.parts or id(root) in subject.references):
             return array_views.reduce_view(value, root)
+        if region is not None and is_in_file:
+            return memmaps.reduce_to_file(value, region)
         return super().reducer_override(value)
 
     def reduce_function(self, value: FunctionType) -> Any:

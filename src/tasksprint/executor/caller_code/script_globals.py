@@ -30,7 +30,7 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelli
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.script_import import SOURCE
-from tasksprint.worker.pickling import by_value, bytecode, layout, trial_copies
+from tasksprint.worker.pickling import by_value, bytecode, effects, layout, trial_copies
 from tasksprint.worker.pickling.blobs import SIMPLE
 from tasksprint.worker.pickling.module_locations import is_library
 from tasksprint.worker.pickling.unsendable import Unsendable
@@ -63,8 +63,10 @@ class _Global:
     lenders: dict[str, _Global] = field(default_factory=dict)
     generation: int = 0  # The generation of the modules' records to which it refers, or 0 if there are none.
     is_partial: bool = False  # Whether it has placeholders.
+    has_shared_memory: bool = False
     is_doubtful: bool = False  # Whether a worker may have to take it from an import of the script.
     needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
+    loss: str | None = None  # The path to some state that its pickle leaves out.
     source: bytes = b""  # The pickle of an entry that is not a global.
     class_ref: weakref.ref[type] | None = None  # The value, if it is a class.
 
@@ -94,6 +96,7 @@ class ScriptGlobals:
         self._tables: dict[tuple[frozenset[str], frozenset[str]], GlobalsTable] = {}
         self._too_large: dict[str, int] = {}  # The `id()` of each optional global that is not sent.
         self._set_by_initializer: set[str] = set()
+        self._replaced_by_initializer: set[str] = set()  # Those of them that it assigns without reading them first.
         self._class_versions: dict[str, tuple[weakref.ref[type], int]] = {}
         self._serials = itertools.count(1)
         self._in_progress: set[str] = set()  # The globals that are being defined. They cannot lend yet.
@@ -116,6 +119,7 @@ class ScriptGlobals:
             if initializes:
                 for each in (*needs, *(found.pickled for found in needed.values())):
                     self._set_by_initializer |= each.assigned
+                self._replaced_by_initializer = _replaced_by(map(_value_of, needed))
             optional = self._optional(roots.union(*[found.pickled.names for found in needed.values()]), checked)
             while has_modules and changes is not self._snapshots.changes:  # A global has added to the changes.
                 changes = self._snapshots.changes
@@ -125,6 +129,9 @@ class ScriptGlobals:
                 needed[script.CHANGES] = checked.setdefault(script.CHANGES, self._entry(script.CHANGES, changes))
             if has_modules and (source := self._source(needed)):
                 optional[SOURCE] = source
+            for name, found in (*needed.items(), *optional.items()):
+                if found.loss is not None and name not in self._replaced_by_initializer:
+                    self._warn_of_loss(name, found.loss)
             return self._table(needed, optional and {name: it for name, it in optional.items() if name not in needed})
 
     def _source(self, needed: Checked) -> _Global | None:
@@ -188,7 +195,8 @@ class ScriptGlobals:
                 continue
             known = checked.get(name) or self._check(name, checked, is_optional=is_optional)
             # The worker has its own value, such as a connection, if the initializer assigns the global.
-            if not (known.is_partial and name in self._set_by_initializer):
+            is_own = known.is_partial and name in self._set_by_initializer
+            if not (is_own or (known.has_shared_memory and name in self._replaced_by_initializer)):
                 found[name] = known
                 # Data comes before the functions and classes that may contain its parts, because those cannot lend.
                 waiting += sorted(known.pickled.names, key=lambda each: (not callable(namespace.get(each)), each))
@@ -321,7 +329,8 @@ class ScriptGlobals:
             references |= self._borrow(subject, wanted.keys() - references.keys(), found, checked)
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
         is_named = issubclass(type(value), by_value.NAMED)
-        if references or definitions.has_inner(own, value) or subject.is_partial or is_named:
+        found.has_shared_memory = subject.has_shared_memory()
+        if references or definitions.has_inner(own, value) or subject.is_partial or is_named or found.has_shared_memory:
             found.pickled = subject.linked(references, own)
             found.pickled.names |= whole.names | found.lenders.keys()
             found.pickled.assigned |= whole.assigned
@@ -382,11 +391,14 @@ class ScriptGlobals:
             found.pickled = _placeholder(f"{subject.describe(subject.value)} cannot be copied")
             found.parts, found.lenders, found.shared = {}, {}, set()
         else:
-            self._warn(
-                subject.name,
-                f"{subject.name}{path} is not the same in the workers as in the script, because its pickle leaves it "
-                f"out: create the global {subject.name!r} in an initializer, or in a module that the calls import",
-            )
+            found.loss = path
+
+    def _warn_of_loss(self, name: str, path: str) -> None:
+        self._warn(
+            name,
+            f"{name}{path} is not the same in the workers as in the script, because its pickle leaves it out: create "
+            f"the global {name!r} in an initializer, or in a module that the calls import",
+        )
 
     def _warn(self, topic: str, text: str) -> None:
         if topic not in self._warned:
@@ -425,6 +437,15 @@ def _value_of(name: str) -> Any:
     top, _, attribute = name.partition(".")
     value = _namespace().get(top)
     return vars(value).get(attribute, _ABSENT) if issubclass(type(value), type) else _ABSENT
+
+
+def _replaced_by(values: Iterable[Any]) -> set[str]:
+    """Return the globals that one of the functions among these values assigns before it uses them."""
+    found = set()
+    for code in (each.__code__ for each in values if type(each) is FunctionType and each.__globals__ is _namespace()):
+        first = {each.path[0]: each[:2] for each in reversed(effects.of(code))}
+        found |= {name for name in bytecode.globals_assigned(code) if first.get(name) == (effects.ASSIGNS, (name,))}
+    return found
 
 
 def _is_generated(value: Any) -> bool:

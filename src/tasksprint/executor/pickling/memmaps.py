@@ -7,10 +7,20 @@ import os
 from typing import Any
 
 from tasksprint.basics.user_warnings import warn_user
+from tasksprint.worker.actors import array_views
 from tasksprint.worker.pickling import given
+from tasksprint.worker.pickling.shared_memory import Region
 
 # A read-only view of at most this size is copied into the call, so that the user may delete its file after `submit`.
 COPIED_BYTES = 64 << 20
+
+
+def mapped_root(array: Any) -> Any:
+    """Return the `numpy.memmap` of which this is a view, or None. One that is copied on write does not count."""
+    root = array
+    while (base := getattr(root, "base", None)) is not None and not isinstance(base, mmap.mmap):
+        root = base
+    return None if base is None or getattr(root, "mode", "c") == "c" else root
 
 
 def reduce(array: Any, *, is_local: bool, is_cached: bool) -> tuple[Any, ...] | None:
@@ -19,15 +29,13 @@ def reduce(array: Any, *, is_local: bool, is_cached: bool) -> tuple[Any, ...] | 
     The call gets a copy on a remote cluster, and if it is cached, because its key must cover the contents. A warning
     says so if the view is writable.
     """
-    root = array
-    while (base := getattr(root, "base", None)) is not None and not isinstance(base, mmap.mmap):
-        root = base
-    if base is None or not array.size or getattr(root, "mode", "c") == "c":
+    if (root := mapped_root(array)) is None or not array.size:
         return None
     is_writable = array.flags.writeable
     has_file = root.filename is not None and os.path.exists(root.filename)
     if is_local and has_file and not is_cached and (is_writable or array.nbytes > COPIED_BYTES):
-        return given.memmap_view, (os.fspath(root.filename), "r+" if is_writable else "r", *_layout(array, root))
+        mode, origin = "r+" if is_writable else "r", array_views.address(root) - root.offset
+        return given.memmap_view, (os.fspath(root.filename), mode, *_layout(array, origin), type(array) is type(root))
     if not is_writable:
         return None
     if is_local and not has_file:  # The file has no name (it is temporary), so the call gets a read-only copy.
@@ -39,15 +47,12 @@ def reduce(array: Any, *, is_local: bool, is_cached: bool) -> tuple[Any, ...] | 
     return None
 
 
-def _layout(array: Any, root: Any) -> tuple[tuple[int, int], tuple[Any, ...], bool]:
-    """Return the last three arguments of `given.memmap_view`, which locate the array in its mapped file."""
-    extents = [(length - 1) * stride for length, stride in zip(array.shape, array.strides, strict=True)]
-    # With negative strides, the array's data begins before its first item. `before` is that distance in bytes.
-    before = -sum(extent for extent in extents if extent < 0)
-    length = sum(map(abs, extents)) + array.itemsize
-    start = root.offset + _address(array) - before - _address(root)
-    return (start, length), (array.shape, array.dtype, before, array.strides), type(array) is type(root)
+def reduce_to_file(array: Any, region: Region) -> tuple[Any, ...]:
+    """Return the pickle reduction for a plain, writable array that lies in a mapped file."""
+    return given.memmap_view, (region.file, "r+", *_layout(array, region.origin), False)
 
 
-def _address(array: Any) -> int:
-    return int(array.__array_interface__["data"][0])
+def _layout(array: Any, origin: int) -> tuple[tuple[int, int], tuple[Any, ...]]:
+    """Return the arguments of `given.memmap_view` that locate an array in a file which is mapped at `origin`."""
+    start, end = array_views.span(array)
+    return (start - origin, end - start), (array.shape, array.dtype, array_views.address(array) - start, array.strides)

@@ -39,6 +39,7 @@ class Owner(Protocol):
     """What pickling needs in order to upload and release data. See `runtime.stored_data`."""
 
     is_local: bool  # Whether the nodes can see this machine's files.
+    is_temporary: bool  # Whether the cluster and its files are removed when the Executor shuts down.
 
     def give(self, pickled: Pickled) -> Shared: ...
 

@@ -76,9 +76,7 @@ class SessionChecker(Checker):
         if state is not None and state.nonce == operation.nonce and process_of(before) != process:
             self._takeovers[operation.client, process] += 1
             if self._takeovers[operation.client, process] > 2:
-                self.fail(
-                    f"entry {machine.index}: two processes keep taking the session of {operation.client}"
-                )
+                self.fail(f"entry {machine.index}: two processes keep taking the session of {operation.client}")
 
     def _one_job(self, machine: Machine, job_id: str) -> None:
         number = machine.job_number(job_id)

@@ -25,20 +25,20 @@ def overlap(arrays: list[Any]) -> bool:
     return any(later[0] < earlier[1] for earlier, later in pairwise(spans))
 
 
-def _address(array: Any) -> int:
+def address(array: Any) -> int:
     return int(array.__array_interface__["data"][0])
 
 
 def span(array: Any) -> tuple[int, int]:
     """Return the address of the array's first byte in memory, and the address after its last."""
-    start = _address(array)
+    start = address(array)
     reaches = [(length - 1) * stride for length, stride in zip(array.shape, array.strides, strict=True)]
     return start + sum(min(each, 0) for each in reaches), start + sum(max(each, 0) for each in reaches) + array.itemsize
 
 
 def reduce_view(array: Any, root: Any) -> Any:
     """Reduce an array to a view of `root`, which must be contiguous."""
-    offset = _address(array) - _address(root)
+    offset = address(array) - address(root)
     return view_of, (root, array.shape, array.dtype, offset, array.strides, array.flags.writeable)
 
 

@@ -11,7 +11,7 @@ import os
 import pickle
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from importlib import import_module
 from typing import Any, NamedTuple
 
@@ -101,6 +101,10 @@ class ImportedModules:
         for name in filter(is_ready, self.imports.unrepeated):
             for function in self.imports.unrepeated[name]:
                 notices.warn(f"the script's use of {function} does not reach the workers: repeat it in an initializer")
+
+    def initializing(self) -> AbstractContextManager[None]:
+        """Do not warn of a difference between the modules that the block, which runs the initializer, replaces."""
+        return self._state.initializing()
 
     @contextmanager
     def importing_script(self) -> Iterator[None]:

@@ -28,6 +28,7 @@ from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.own_values import OwnValues
 from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
 from tasksprint.worker.pickling.layout import MISSING, Step
+from tasksprint.worker.pickling.shared_memory import is_in_file
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 DEPTH_MAX = 40  # Deeper objects are filled later, so that a long chain does not exhaust the stack.
@@ -124,6 +125,31 @@ class ModuleState:
             return self._obtain(number)
         except _Unavailable as error:
             return Unsendable(f"{self._records.describe(number)} cannot be sent to the workers: {error}")
+
+    @contextmanager
+    def initializing(self) -> Iterator[None]:
+        """Report differences only at the end of the block, and not those in what the block has replaced."""
+        reports = self._records.postponed = []
+        try:
+            yield
+        finally:
+            self._records.postponed = None
+            for number, step, reason in reports:
+                if not self._is_replaced(number, step):
+                    self._records.report(number, step, reason)
+
+    def _is_replaced(self, number: int, step: Step | None) -> bool:
+        """Return whether something has assigned a field that the comparison left alone, or an object on its path."""
+        if number not in self._objects:
+            return False
+        own = self._originals.get(number, {})
+        if step is not None and layout.follow(self._objects[number], [step]) is not own.get(step, MISSING):
+            return True
+        record = self._records[number]
+        holder = self._objects.get(record.parent, MISSING)
+        was_there = self._originals.get(record.parent, {}).get(record.step, MISSING) is self._objects[number]
+        is_gone = was_there and layout.follow(holder, [record.step]) is not self._objects[number]
+        return is_gone or self._is_replaced(record.parent, None)
 
     @contextmanager
     def unchanged(self, *, rewinds: bool) -> Iterator[None]:
@@ -322,6 +348,8 @@ class ModuleState:
     def _leaf(self, number: int, *, is_first: bool) -> Any:
         record, own = self._records[number], self._objects.get(number, MISSING)
         digest, data = record.content
+        if is_in_file(own) and not (is_first and record.step in self._records.snapshot.intent.written):
+            return own  # The file is newer than the script's pickle of it.
         if is_first and own is not MISSING and trial_copies.digest(own, lambda it: self._numbers.get(id(it))) == digest:
             if not record.is_whole and (lost := _lost_by_pickle(own)):
                 self._records.report(number, None, f"its pickle leaves out {lost}")

@@ -96,6 +96,7 @@ class Records:
         self.roots: dict[str, list[int]] = {}  # The records of each module's namespace, or of its parts.
         self.imported_by_script: Fingerprints = {}  # It is pickled after the snapshot, where release 0.4 ignores it.
         self.is_muted = False
+        self.postponed: list[tuple[int, Step | None, str]] | None = None  # If it is a list, it collects the reports.
 
     def __getitem__(self, number: int) -> Record:
         return self.changes.get(number) or self.snapshot.records[number]
@@ -125,7 +126,9 @@ class Records:
 
     def report(self, number: int, step: Step | None, reason: str) -> None:
         """Warn that an object, or one of its fields, stays different."""
-        if not self[number].is_internal:
+        if self.postponed is not None and not self.is_muted:
+            self.postponed.append((number, step, reason))
+        elif not self[number].is_internal:
             path = self.describe(number) + ("" if step is None else layout.step_text(step))
             self.warn(f"{path} is not the same in the workers as in the script: {reason}. Set it in an initializer")
 

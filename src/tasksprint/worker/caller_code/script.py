@@ -24,6 +24,7 @@ from tasksprint.worker.caller_code import script_import
 from tasksprint.worker.caller_code.held_globals import HeldGlobals, Pair
 from tasksprint.worker.caller_code.script_import import SOURCE, Source, TakenGlobal
 from tasksprint.worker.pickling import blobs, by_value, exceptions, given, layout, notices, unpickling, unsendable
+from tasksprint.worker.pickling.shared_memory import WATCHED, WatchedCopies
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 # The maximum size of the copy of a function or class that is attached to a result, in case the script that reads the
@@ -75,6 +76,7 @@ class Script:
         self._taken: dict[str, TakenGlobal] = {}  # Those of them that have been used instead of copies.
         self._originals: dict[int, tuple[Unsendable, Any]] = {}  # What each placeholder stands for, by its `id`.
         self._held = HeldGlobals()
+        self.watched = WatchedCopies()
         self._depth = 0  # The number of definitions that are being loaded.
         self._lock = threading.RLock()
 
@@ -160,6 +162,7 @@ class Script:
         finally:
             self._depth -= 1
         if not self._is_loaded(name):
+            self.watched.watch(name, parts.pop(WATCHED, ()))
             self._parts[name] = parts
         return self.define(name, value)
 

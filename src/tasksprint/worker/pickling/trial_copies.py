@@ -14,7 +14,7 @@ from functools import partial
 from types import FunctionType
 from typing import Any
 
-from tasksprint.worker.pickling import blobs, by_value, layout
+from tasksprint.worker.pickling import blobs, by_value, layout, shared_memory
 
 COMPARED_OBJECTS = 1_000_000
 CHECKED_OBJECTS, CHECKED_BYTES = 100, 4 << 20  # The limits of one search for lost state.
@@ -82,7 +82,7 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
         return len(kept) - 1
 
     left_bytes, covered = CHECKED_BYTES, set[int]()
-    doubtful = (part for part in parts if _may_lose(type(part)) and id(part) not in covered)
+    doubtful = (it for it in parts if _may_lose(type(it)) and id(it) not in covered and not shared_memory.is_mapped(it))
     for _, part in zip(range(CHECKED_OBJECTS), doubtful, strict=False):
         from tasksprint.worker.pickling.copy_check import lost_state
 
@@ -137,9 +137,9 @@ def restorer(value: Any, *, is_large_kept: bool = False) -> Callable[[], object]
 
 
 def overwrite(own: Any, copy: Any) -> bool:
-    """Give an object the state of a copy, in place. Return False if that is impossible."""
+    """Give an object the state of a copy, in place. Return False if that is impossible, or would change a file."""
     kind = type(own)
-    if kind is not type(copy) or not layout.has_identity(kind):
+    if kind is not type(copy) or not layout.has_identity(kind) or shared_memory.is_in_file(own):
         return False
     with suppress(Exception):
         if layout.is_open(kind):

@@ -1,0 +1,105 @@
+"""Recognizes arrays and ctypes objects in memory that processes share, of which a pickle can make only a copy.
+
+The script sends such a global as a view of the same file if it can. Otherwise, the worker reports a write to its copy.
+"""
+
+from __future__ import annotations
+
+import mmap
+import os
+import sys
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from time import monotonic
+from typing import Any, NamedTuple
+
+from tasksprint.worker.pickling import blobs, layout, notices
+
+WATCHED = -2  # Among the parts of a global, the key of the copies to watch. A worker of release 0.4 ignores it.
+CHECKING_SHARE = 0.05  # The largest share of a worker's time that is spent on looking for writes.
+
+
+class Region(NamedTuple):
+    """A shared mapping."""
+
+    file: str  # It is "" if another process cannot open the file, or if there is none.
+    origin: int  # The address that the first byte of the file would have.
+
+
+def is_mapped(value: Any) -> bool:
+    """Return whether the value is an array or a ctypes object whose memory may be a mapping. This is quick."""
+    if not _has_memory(type(value)):
+        return False
+    while _has_memory(type(value)) and not _is_of_ctypes(type(value)):
+        value = value.base
+    owner: Any = value.obj if type(value) is memoryview else value
+    return isinstance(owner, mmap.mmap) or (_is_of_ctypes(type(owner)) and not owner._b_needsfree_)
+
+
+@layout.once_per_class
+def _has_memory(kind: type) -> bool:
+    return layout.global_at("numpy", "ndarray") in kind.__mro__ or _is_of_ctypes(kind)
+
+
+def _is_of_ctypes(kind: type) -> bool:
+    return "_ctypes" in sys.modules and issubclass(kind, sys.modules["_ctypes"].Array.__base__)
+
+
+def regions_of(values: Collection[Any]) -> dict[int, Region]:
+    """Return the shared memory to which writes to each value go, by its `id`. Only Linux can tell."""
+    mappings, found = _shared_mappings() if values else [], dict[int, Region]()
+    for value in values:
+        is_ctypes = _is_of_ctypes(type(value))
+        if is_ctypes or (value.flags.writeable and value.size):
+            address = sys.modules["_ctypes"].addressof(value) if is_ctypes else value.__array_interface__["data"][0]
+            found |= {id(value): region for span, region in mappings if address in span}
+    return found
+
+
+def _shared_mappings() -> list[tuple[range, Region]]:
+    """Return the addresses of the shared mappings of this process. proc_pid_maps(5) describes the format."""
+    found = []
+    with suppress(OSError), open("/proc/self/maps", "rb") as lines:
+        for span, rights, offset, _, _, *path in (each.rstrip(b"\n").split(None, 5) for each in lines):
+            if rights.endswith(b"s"):
+                start, end = (int(each, 16) for each in span.split(b"-"))
+                file = os.fsdecode(b"".join(path))  # The name of a deleted file has a suffix, so it is not found.
+                found.append((range(start, end), Region(file if os.path.isfile(file) else "", start - int(offset, 16))))
+    return found
+
+
+def is_in_file(value: Any) -> bool:
+    """Return whether writes to the value change a file."""
+    return is_mapped(value) and any(each.file for each in regions_of([value]).values())
+
+
+class WatchedCopies:
+    """A worker's copies of the script's shared memory."""
+
+    def __init__(self) -> None:
+        self._copies: dict[str, tuple[Sequence[Any], list[bytes]]] = {}  # By global, with their digests.
+        self._due_s = 0.0
+
+    def watch(self, name: str, copies: Sequence[Any]) -> None:
+        """Watch these parts of a global, instead of those of its earlier version."""
+        self._copies.pop(name, None)
+        if copies := [each for each in copies if _has_memory(type(each))]:  # A placeholder has none.
+            self._copies[name], self._due_s = (copies, list(map(_digest, copies))), 0.0
+
+    def report_writes(self) -> None:
+        if not self._copies or (began_s := monotonic()) < self._due_s:
+            return
+        for name, (copies, digests) in list(self._copies.items()):
+            if list(map(_digest, copies)) != digests:
+                del self._copies[name]
+                notices.warn(
+                    f"a worker has written to its copy of the shared memory in the global {name!r}, which the script "
+                    "does not see: return the values instead, or on a local cluster pass a RawArray in initargs"
+                )
+        self._due_s = began_s + (monotonic() - began_s) / CHECKING_SHARE
+
+
+def _digest(copy: Any) -> bytes:
+    if _is_of_ctypes(type(copy)):
+        return blobs.checksum(memoryview(copy), [])
+    return blobs.checksum(*blobs.dumps_simple(sys.modules["numpy"].asarray(copy)))

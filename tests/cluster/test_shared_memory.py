@@ -1,0 +1,131 @@
+"""Calls that write to shared memory have the effects that they have in a process pool, or cause a warning."""
+
+import textwrap
+
+import pytest
+from tests.cluster.isolated import isolated_cluster
+from tests.cluster.running import script
+
+START = """
+import concurrent.futures, ctypes, mmap, multiprocessing, sys, numpy, tasksprint
+from multiprocessing.shared_memory import SharedMemory
+def pool(**options):
+    if sys.argv[1] == "fork":
+        return concurrent.futures.ProcessPoolExecutor(2, multiprocessing.get_context("fork"), **options)
+    return tasksprint.Executor(2 if sys.argv[1] == "local" else sys.argv[1], **options)
+def mapped(offset=0):
+    with open("data", "r+b") as file:
+        return mmap.mmap(file.fileno(), 0, offset=offset)
+"""
+ROUNDS = """
+if __name__ == "__main__":
+    with pool({options}) as ex:
+        for _ in range(20):
+            for each in [ex.submit({function}, place) for place in range(4)]:
+                each.result()
+    print([int({array}[place]) for place in range(4)])
+"""
+ADD = "def add(place): COUNTS[place] += 1\n"
+COUNTED = "[20, 20, 20, 20]\n"
+
+
+def run(folder, text, where, *, options="", function="add", array="COUNTS", **variables):
+    (folder / "data").write_bytes(bytes(1 << 17))
+    text = START + textwrap.dedent(text) + ROUNDS.format(options=options, function=function, array=array)
+    done = script(folder, text, where, **variables)
+    return done.stdout, done.stderr
+
+
+@pytest.mark.parametrize(
+    "array",
+    [
+        "numpy.frombuffer(mapped(), 'i4')",
+        "numpy.ndarray((8, 3), 'i2', mapped(1 << 16), 6)[::-2, 1]",
+        "numpy.memmap('data', 'i4', 'r+', offset=12)",
+        "numpy.ndarray(4, 'i8', (MEMORY := SharedMemory(create=True, size=32)).buf)",
+    ],
+    ids=["mmap", "view", "memmap", "SharedMemory"],
+)
+def test_writes_to_a_global_array_reach_its_file(tmp_path, array):
+    removal = "import atexit\natexit.register(MEMORY.unlink)\n" * ("MEMORY" in array)
+    text = f"COUNTS = {array}\n{removal}{ADD}"
+    assert run(tmp_path, text, "local") == run(tmp_path, text, "fork") == (COUNTED, "")
+
+
+@pytest.mark.parametrize("array", ["numpy.frombuffer(mmap.mmap(file.fileno(), 16), 'i4')", "numpy.asarray(whole)[:4]"])
+def test_a_worker_does_not_overwrite_a_file_that_a_module_maps(tmp_path, array):
+    module = f"import mmap, numpy\nfile, whole = open('data', 'r+b'), numpy.memmap('data')\nCOUNTS = {array}\n{ADD}"
+    (tmp_path / "lab.py").write_text(module)
+    assert run(tmp_path, "import lab", "local", function="lab.add", array="lab.COUNTS") == (COUNTED, "")
+
+
+def test_an_array_that_replaces_a_modules_mapped_file_is_not_written_to_that_file(tmp_path):
+    (tmp_path / "lab.py").write_text("import numpy\nCOUNTS = numpy.asarray(numpy.memmap('data'))[:4]")
+    text = """
+        import lab
+        OLD, lab.COUNTS = lab.COUNTS, numpy.ones(4, "u1")
+        def add(place): assert lab.COUNTS[place] == 1
+    """
+    assert run(tmp_path, text, "local", array="OLD") == ("[0, 0, 0, 0]\n", "")
+
+
+@pytest.mark.parametrize("home", ["", "lab."], ids=["script", "module"])
+@pytest.mark.parametrize("array", ["numpy.frombuffer(raw, 'i4')", "raw"])
+def test_the_scripts_view_of_a_shared_array_does_not_replace_the_initializers(tmp_path, array, home):
+    functions = f"import numpy\n{ADD}def attach(raw):\n    global COUNTS\n    COUNTS = {array}\n"
+    (tmp_path / "lab.py").write_text(functions)
+    text = f"{'import lab' if home else functions}\n{home}attach(RAW := multiprocessing.RawArray('i', 4))"
+    names = {"options": f"initializer={home}attach, initargs=[RAW]", "function": f"{home}add", "array": "RAW"}
+    assert run(tmp_path, text, "local", **names) == run(tmp_path, text, "fork", **names) == (COUNTED, "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    "array",
+    [
+        "multiprocessing.RawArray('i', 4)",
+        "numpy.frombuffer(multiprocessing.RawArray('i', 4), 'i4')",
+        "numpy.ctypeslib.as_array(multiprocessing.Array('i', 4).get_obj())",
+        "numpy.frombuffer(mmap.mmap(-1, 16), 'i4')",
+        "(ctypes.c_int * 4).from_buffer(mapped())",
+    ],
+)
+def test_only_a_write_to_a_copy_of_shared_memory_causes_a_warning(tmp_path, array):
+    text = f"COUNTS = {array}\nCOUNTS[1] = 5\n{ADD}def read(place): assert COUNTS[1] == 5"
+    assert run(tmp_path, text, "local")[1].count("copy of the shared memory in the global 'COUNTS'") == 1
+    assert run(tmp_path, text, "local", function="read") == ("[0, 5, 0, 0]\n", "")
+
+
+@pytest.mark.warns
+def test_a_write_on_another_machine_causes_a_warning(tmp_path):
+    text = "STATE = {'counts': numpy.frombuffer(mapped(), 'i4')}\ndef add(place): STATE['counts'][place] += 1"
+    with isolated_cluster(tmp_path, clients=1) as cluster:
+        _, printed = run(tmp_path, text, cluster.address, array="STATE['counts']", **cluster.variables)
+    assert printed.count("copy of the shared memory in the global 'STATE'") == 1
+
+
+def test_a_private_mapping_is_copied_without_a_warning(tmp_path):
+    text = f"COUNTS = numpy.frombuffer(mmap.mmap(-1, 16, mmap.MAP_PRIVATE), 'i4')\n{ADD}"
+    assert run(tmp_path, text, "local") == run(tmp_path, text, "fork") == ("[0, 0, 0, 0]\n", "")
+
+
+def test_a_worker_that_ends_does_not_remove_the_scripts_shared_memory(tmp_path):
+    text = """
+        import time
+        def write(name, place):
+            memory = SharedMemory(name)
+            memory.buf[place] = place
+            memory.close()
+            time.sleep(0.1)  # The resource tracker of the previous process needs time to start, and to clean up.
+        def create():
+            SharedMemory(create=True, size=1).unlink()
+        if __name__ == "__main__":
+            memory = SharedMemory(create=True, size=4)
+            with tasksprint.Executor(1, max_tasks_per_child=1) as ex:
+                list(ex.map(write, [memory.name] * 4, range(4)))
+                ex.submit(create).result()
+            print(list(memory.buf[:4]))
+            memory.unlink()
+    """
+    done = script(tmp_path, START + textwrap.dedent(text))
+    assert (done.stdout, done.stderr) == ("[0, 1, 2, 3]\n", "")
