@@ -487,3 +487,24 @@ def test_saving_an_actor_does_not_count_as_a_use_of_a_placeholder(tmp_path):
     """
     done = script(tmp_path, text)
     assert done.stdout == "[(1,), (1,), (1,)]\n" and "a call has caught" not in done.stderr
+
+
+def test_classes_that_python_has_generated_survive_the_import(tmp_path):
+    text = """
+        import abc, ctypes, dataclasses, enum, sqlite3, typing
+        class Point(ctypes.Structure):
+            _fields_, made = [("x", ctypes.c_int)], []
+        Point.made.append(1)
+        @dataclasses.dataclass
+        class Record: size: int = 1
+        class Pair(typing.NamedTuple): first: int = 2
+        class Number(abc.ABC): ...
+        Number.register(int)
+        class Colour(enum.Enum):
+            _order_, RED = "RED", 1
+        LINK = sqlite3.connect(":memory:")
+        def prepare(): ...
+        def look(): return Point(3).x, Point.made, repr(Record()), Pair(), isinstance(1, Number), Colour(1).name
+        def connect(): return LINK.total_changes, look()
+    """
+    assert compare_with_fork(tmp_path, text, "look connect") == ""

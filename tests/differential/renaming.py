@@ -97,6 +97,22 @@ CASES = {
     "object in a class": ("", "class NAME: pass\nbox = NAME()\nclass Box: _fields_, held = [], box", "Box.held is box"),
     "class of the script": ("", "class NAME: size = 1\nheld = NAME()\nheld.size = 2", "held.size, type(held) is NAME"),
     "shared attribute": ("", "held = [2]\nclass Box: FIELD = held", "Box.FIELD is held"),
+    "attribute of two classes": (
+        "",
+        "class Box: FIELD = [2]\nclass held: pass\nheld.NAME = Box.FIELD",
+        "Box.FIELD is held.NAME",
+    ),
+    # With `__subclasses__`, the first call loads all classes before it imports the script.
+    "class's data during an import": (
+        "",
+        "import sqlite3\nclass Box: FIELD = []\nBox.FIELD.append(1)\nheld = sqlite3.connect(':memory:')",
+        "Box.__subclasses__(), held.total_changes, Box.FIELD",
+    ),
+    "decorator's data during an import": (
+        "def fill(kind):\n    kind.NAME = []\n    return kind",
+        "import sqlite3\n@lab.fill\nclass Box: pass\nBox.NAME.append(1)\nheld = sqlite3.connect(':memory:')",
+        "Box.__subclasses__(), held.total_changes, Box.NAME",
+    ),
 }  # fmt: skip
 # Some calls have this global's name in a string. Sending it would cause a warning.
 PRELUDE = """

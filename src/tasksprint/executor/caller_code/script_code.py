@@ -18,6 +18,7 @@ from typing import Any
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
 from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.worker import settings
+from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
 from tasksprint.worker.pickling.layout import global_at, has_identity, own_dict
@@ -34,6 +35,7 @@ class ScriptCode:
     def __init__(self, version: object = None) -> None:
         self.version = version
         self.written: set[Any] = set()  # The attributes and keys that the code assigns.
+        self.changed: set[Any] = set()  # All names on the way to something that it assigns, or calls for an effect.
         self.written_into: set[int] = set()  # The `id` of each object inside which it assigns something.
         self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
         self.mentioned: set[str] = set()
@@ -63,6 +65,12 @@ class ScriptCode:
             self._is_assigned[name] = name in self.written or name in found
         return self._is_assigned[name]
 
+    def data_of(self, kind: type) -> list[str]:
+        """Return the attributes of a class, except those that Python or a library has stored under a reserved name."""
+        reserved = {name for name in vars(kind) if name[:1] == name[-1:] == "_" or name == "_abc_impl"}
+        own = {name for name in reserved - SET_BY_PYTHON if name in self.changed or self.is_assigned_by_user(name)}
+        return [name for name in vars(kind) if name in own or name not in reserved]
+
     @cached_property
     def strings(self) -> set[str]:
         """The strings and the keywords of calls in the script and the user's modules. Each may name an attribute."""
@@ -86,6 +94,7 @@ class ScriptCode:
         used, latest = set[str](), -1
         for effect in found:
             action, path = effect[:2]
+            self.changed.update(path if action in (ASSIGNS, effects.DROPS) else ())
             if action == IMPORTS:
                 self.imports.append((path[0], path[1]))
                 self.qualified.add(path[0])

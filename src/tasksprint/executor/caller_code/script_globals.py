@@ -26,6 +26,7 @@ from tasksprint.executor.caller_code import definitions, script_source, watches
 from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
+from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelling
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
@@ -137,10 +138,12 @@ class ScriptGlobals:
     def _source(self, needed: Checked) -> _Global | None:
         """Return the definition with which a worker can import the script, or None if it must not."""
         doubtful = {name.partition(".")[0] for name, each in needed.items() if each.is_doubtful or each.is_partial}
-        if not doubtful or (source := script_source.source()) is None:
+        if not doubtful or (source := script_source.guarded_script()) is None:
             return None
         classes = {name: each.needs_import for name, each in needed.items() if _is_generated(_value_of(name))}
-        made = plain((source.code, source.changes(doubtful), classes, source.rebound(), source.setups(doubtful)))
+        sent = (kind for each in self._globals.values() if each.class_ref and (kind := each.class_ref()))
+        data = sorted({name for kind in sent for name in self._snapshots.script.data_of(kind)})
+        made = plain((source.code, source.changes(doubtful), classes, source.rebound, source.setups(doubtful), data))
         return self._entry(SOURCE, replace(made, modules=source.modules))
 
     def _entry(self, name: str, made: Pickled) -> _Global:
@@ -346,7 +349,7 @@ class ScriptGlobals:
     def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
         """Return references to those of the wanted objects that other globals have."""
         # A global that lies inside this one comes first. It then stays loaded when only this one changes.
-        for name in _inner_candidates(subject, wanted):
+        for name in _inner_candidates(subject, wanted, self._snapshots.script):
             if id(_value_of(name)) in wanted and name not in checked and name not in self._in_progress:
                 self._check(name, checked)
         references: dict[int, Any] = {}
@@ -453,15 +456,14 @@ def _is_generated(value: Any) -> bool:
     return bool(is_class) and by_value.is_generated(value)
 
 
-def _inner_candidates(subject: Subject, wanted: set[int]) -> list[str]:
+def _inner_candidates(subject: Subject, wanted: set[int], code: ScriptCode) -> list[str]:
     """Return the wanted globals that the script's functions use, and the data attributes of a class."""
     names = [name for name, value in _namespace().copy().items() if id(value) in wanted and value is not subject.value]
     functions = functions_of(sys.modules["__main__"]) if names else ()
     names = sorted({name for each in functions for name in bytecode.globals_used(each)}.intersection(names))
     if issubclass(type(subject.value), type):
-        attributes = vars(subject.value).items()
-        data = (key for key, each in attributes if not key[0] == key[-1] == "_" and _is_data(each, subject.value))
-        names += [f"{subject.name}.{key}" for key in data if key != "_abc_impl"]
+        data = (key for key in code.data_of(subject.value) if _is_data(vars(subject.value)[key], subject.value))
+        names += [f"{subject.name}.{key}" for key in data]
     return names
 
 

@@ -21,21 +21,20 @@ from tasksprint.worker.pickling.layout import Route
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
 
-class Source(NamedTuple):
+class GuardedScript(NamedTuple):
+    """What the code of a script with a `__main__` guard does."""
+
     code: bytes
     modules: set[str]  # The user modules that an import of the script needs.
     guarded_lines: set[int]
     later: dict[str, list[effects.Effect]]  # How the guarded code and the functions may change each global.
+    rebound: list[str]  # The globals to which they may assign another object.
     # The functions that change a flag which they or their callers test, each with its flags and its other changes.
     flagged: list[tuple[CodeType, set[effects.Path], set[effects.Path]]]
 
     def changes(self, names: Collection[str]) -> dict[str, Any]:
         """Return the later changes to these globals. Any other that may have been changed gets None."""
         return {name: _changes(name, found) if name in names else None for name, found in self.later.items()}
-
-    def rebound(self) -> list[str]:
-        """Return the globals to which the guarded code or a function may assign another object."""
-        return [name for name, found in self.later.items() if any(len(each.path) == 1 for each in found)]
 
     def setups(self, names: Collection[str]) -> list[tuple[str, Route]]:
         """Return the functions that act on these globals and have set a flag, each with the route to the flag."""
@@ -49,7 +48,7 @@ class Source(NamedTuple):
         return sorted(found)
 
 
-def source() -> Source | None:
+def guarded_script() -> GuardedScript | None:
     """Return the script if a worker may import it, which is so while it runs under its guard."""
     found, frame = _read(main := sys.modules["__main__"]), _top_level(main)
     return found if found and (frame is None or frame.f_lineno in found.guarded_lines) else None
@@ -57,7 +56,7 @@ def source() -> Source | None:
 
 def can_import(name: str) -> bool:
     """Return whether a worker may take this global from an import of the script."""
-    return (found := source()) is not None and found.changes([name]).get(name, ()) is not None
+    return (found := guarded_script()) is not None and found.changes([name]).get(name, ()) is not None
 
 
 def _changes(name: str, found: list[effects.Effect]) -> tuple[list[Any], list[str]] | None:
@@ -96,7 +95,7 @@ def _top_level(main: ModuleType) -> FrameType | None:
 
 
 @lru_cache(1)
-def _read(main: ModuleType) -> Source | None:
+def _read(main: ModuleType) -> GuardedScript | None:
     if not (file := vars(main).get("__file__")) or "get_ipython" in vars(main):
         return None
     code = frame.f_code if (frame := _top_level(main)) else imported_code(main, file, read_source(file), None)
@@ -111,7 +110,8 @@ def _read(main: ModuleType) -> Source | None:
             elif each.action == effects.IMPORTS and not is_guarded and module_of(name) in sys.modules:
                 modules.add(module_of(name))
     needed = set(filter(may_be_user_module, modules))
-    return Source(marshal.dumps(code), needed, guarded, later, _flagged(code)) if guarded else None
+    rebound = [name for name, found in later.items() if any(len(each.path) == 1 for each in found)]
+    return GuardedScript(marshal.dumps(code), needed, guarded, later, rebound, _flagged(code)) if guarded else None
 
 
 def _flagged(script: CodeType) -> list[tuple[CodeType, set[effects.Path], set[effects.Path]]]:

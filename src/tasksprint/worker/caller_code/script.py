@@ -185,7 +185,7 @@ class Script:
         return self._imported[name] if name in self._imported else reduce(getattr, rest, self._imported[top])
 
     def _import(self, wanted: str) -> None:
-        code, generated, self._held.rebound = self._source.code, self._source.generated, self._source.rebound
+        generated, self._held.rebound = self._source.generated, self._source.rebound
         kept = {name: kind for name, (_, kind, _) in self._classes.items()}
         if script_import.is_in_use_by_threads(vars(self.module)):
             notices.warn(
@@ -193,7 +193,7 @@ class Script:
                 "may have seen the first values of globals: use it once in an initializer, or move it into a module"
             )
         try:
-            self._imported = script_import.run(code, vars(self.module), kept)
+            self._imported = script_import.run(self._source, vars(self.module), kept)
         except (Exception, SystemExit) as error:
             notices.warn(f"importing the script for its global {wanted!r} has failed in a worker with {error!r}")
             return

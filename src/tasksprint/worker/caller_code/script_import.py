@@ -37,13 +37,14 @@ class Source(NamedTuple):
     generated: Mapping[str, bool]  # For each class that a library has helped to create, whether it must be taken.
     rebound: Sequence[str]  # The globals that may be other objects by now.
     setups: Sequence[tuple[str, Route]]  # See `report_setups`.
+    class_data: Sequence[str]  # The attributes of the script's classes that are not a library's own.
 
 
 class _Namespace(dict[str, Any]):
     """Passes the script's assignments on to its globals, but keeps the classes that already have instances here."""
 
-    def __init__(self, namespace: dict[str, Any], kept: Mapping[str, type]) -> None:
-        self._namespace, self._kept = namespace, kept
+    def __init__(self, namespace: dict[str, Any], kept: Mapping[str, type], class_data: Sequence[str]) -> None:
+        self._namespace, self._kept, self._class_data = namespace, kept, class_data
         self._replaced: WeakSet[type] = WeakSet()
 
     def __getitem__(self, name: str) -> Any:
@@ -56,7 +57,7 @@ class _Namespace(dict[str, Any]):
 
     def __setitem__(self, name: str, value: Any) -> None:
         if issubclass(type(value), type) and self._kept.get(name, value) is not value:
-            _reset(self._kept[name], value)
+            _reset(self._kept[name], value, self._class_data)
             self._replaced.add(value)
             value = self._kept[name]
         self._namespace[name] = value
@@ -65,14 +66,19 @@ class _Namespace(dict[str, Any]):
         del self._namespace[name]
 
 
-def _reset(kept: type, new: type) -> None:
+def _reset(kept: type, new: type, class_data: Sequence[str]) -> None:
     """Give a class the data with which it has just been defined again, and all attributes that it has not loaded."""
     for name, value in vars(new).items():
-        is_data = not (name[0] == name[-1] == "_" or hasattr(type(value), "__get__"))
+        is_data = name in class_data and not hasattr(type(value), "__get__")
         if name not in vars(kept) or (is_data and not issubclass(type(value), new | type)):
-            layout.set_field(kept, name, value)
+            _assign(kept, name, value)
             if type(value) is FunctionType and value.__code__.co_freevars == ("__class__",) and value.__closure__:
                 value.__closure__[0].cell_contents = kept  # `super()` reads this.
+
+
+def _assign(kind: type, name: str, value: Any) -> None:
+    with suppress(AttributeError):  # The fields of a ctypes structure are final.
+        layout.set_field(kind, name, value)
 
 
 def is_in_use_by_threads(namespace: dict[str, Any]) -> bool:
@@ -83,7 +89,7 @@ def is_in_use_by_threads(namespace: dict[str, Any]) -> bool:
     return any(frame.f_globals is namespace for top in others for frame, _ in walk_stack(top))
 
 
-def run(code: bytes, namespace: dict[str, Any], kept: Mapping[str, type]) -> dict[str, Any]:
+def run(source: Source, namespace: dict[str, Any], kept: Mapping[str, type]) -> dict[str, Any]:
     """Execute the script and return its globals. Those that `namespace` already has keep their values there.
 
     So do the attributes of the kept classes. Their imported values are returned too, as "Class.attribute".
@@ -92,13 +98,13 @@ def run(code: bytes, namespace: dict[str, Any], kept: Mapping[str, type]) -> dic
     attributes = [(top, name, value) for top, kind in kept.items() for name, value in vars(kind).items()]
     namespace["__name__"] = "__mp_main__"
     try:
-        exec(marshal.loads(code), namespace, _Namespace(namespace, kept))
+        exec(marshal.loads(source.code), namespace, _Namespace(namespace, kept, source.class_data))
         imported |= namespace
     finally:
         namespace.update(before)
         for top, name, value in attributes:
             if (new := vars(kept[top]).get(name, layout.MISSING)) is not value and type(value) is not Unsendable:
-                layout.set_field(kept[top], name, value)
+                _assign(kept[top], name, value)
                 # A reference to a replaced class, or to its instance, would keep it in `__subclasses__()`.
                 kinds = (it if issubclass(type(it), type) else type(it) for *_, it in layout.walk(new))
                 has_placeholder = any(type(part) is Unsendable for *_, part in layout.walk(value))

@@ -193,10 +193,11 @@ def set_field(value: Any, step: Step, new: Any) -> None:
         if new is not MISSING:
             value.set(new)
     elif issubclass(kind, type):
+        base: Any = next(filter(is_native, kind.__mro__))  # Python does not let a compiled metaclass be bypassed.
         if new is MISSING:
-            type.__delattr__(value, str(step))
+            base.__delattr__(value, str(step))
         else:
-            type.__setattr__(value, str(step), new)
+            base.__setattr__(value, str(step), new)
     elif slot := _slots(kind).get(str(step)):
         if new is MISSING:
             slot.__delete__(value)
