@@ -27,7 +27,8 @@ from tasksprint.executor.pickling.pickles import (
     unchanging,
 )
 from tasksprint.executor.pickling.spool import Spool
-from tasksprint.worker.caller_code.script import CHANGES, name_in
+from tasksprint.worker.caller_code.script import CHANGES
+from tasksprint.worker.caller_code.script_classes import name_in
 
 
 @dataclass(slots=True)

@@ -26,6 +26,7 @@ from tasksprint.executor.actors.suspended import BLOCKED_S
 from tasksprint.executor.futures import Call
 from tasksprint.executor.outcomes import ActorFailed, CallFailed
 from tasksprint.worker.caller_code import script
+from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import by_value, unpickling
 
 ANSWERS_BYTES = 256 << 20  # Beyond this, the oldest answers are forgotten.
@@ -231,7 +232,7 @@ class _AnswerPickler(by_value.Pickler):
     """Writes the script's classes and functions by name, with a copy for a sender that lacks them."""
 
     def reducer_override(self, value: Any) -> Any:
-        if isinstance(value, by_value.NAMED) and (name := script.name_in(sys.modules["__main__"], value)):
+        if isinstance(value, by_value.NAMED) and (name := name_in(sys.modules["__main__"], value)):
             return script.named_or, (name, by_value.small_pickle(value, script.FALLBACK_BYTES))
         return super().reducer_override(value)
 

@@ -18,6 +18,7 @@ from tasksprint.executor.pickling import memmaps, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
 from tasksprint.worker.actors import array_views
 from tasksprint.worker.caller_code import script
+from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import blobs, by_value, shared_memory
 from tasksprint.worker.pickling.layout import has_identity, is_array, path_to
 from tasksprint.worker.pickling.unsendable import Unsendable
@@ -90,7 +91,7 @@ def is_shareable(value: Any) -> bool:
     if not has_identity(kind):
         return False
     if issubclass(kind, by_value.NAMED):
-        return not script.name_in(sys.modules["__main__"], value) and not by_value.is_importable(value)
+        return not name_in(sys.modules["__main__"], value) and not by_value.is_importable(value)
     return by_value.reduce_generator(value) is NotImplemented
 
 

@@ -22,8 +22,8 @@ from weakref import WeakValueDictionary
 from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import Record
+from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import blobs, by_value, bytecode, effects, layout, trial_copies
 from tasksprint.worker.pickling.by_value import NAMED
 from tasksprint.worker.pickling.layout import Step
@@ -202,7 +202,7 @@ class ModuleObjects:
 
     def _kind_of_named(self, value: Any) -> int:
         home = value.__globals__.get("__name__") if type(value) is FunctionType else getattr(value, "__module__", "")
-        if script.name_in(sys.modules["__main__"], value):
+        if name_in(sys.modules["__main__"], value):
             return graph.SCRIPT if self._has_script else graph.LEAF
         if type(value) is FunctionType and not (is_library(str(home)) and _is_library_name(value)):
             module = sys.modules.get(str(home))

@@ -30,6 +30,7 @@ from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelling
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
+from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.caller_code.script_import import SOURCE
 from tasksprint.worker.pickling import by_value, bytecode, effects, layout, trial_copies
 from tasksprint.worker.pickling.blobs import SIMPLE
@@ -339,7 +340,7 @@ class ScriptGlobals:
             found.pickled.assigned |= whole.assigned
         found.shared = (references.keys() & parts.keys()) - {id(value)} if id(value) not in references else set()
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
-        if not (is_named and script.name_in(sys.modules["__main__"], value)):
+        if not (is_named and name_in(sys.modules["__main__"], value)):
             found.parts = {key: place for key, (place, _) in own.items()}
         self._check_copy(subject, own, found)
         kinds = {type(part) for _, part in own.values() if not callable(part)}
@@ -452,7 +453,7 @@ def _replaced_by(values: Iterable[Any]) -> set[str]:
 
 
 def _is_generated(value: Any) -> bool:
-    is_class = issubclass(type(value), type) and script.name_in(sys.modules["__main__"], value)
+    is_class = issubclass(type(value), type) and name_in(sys.modules["__main__"], value)
     return bool(is_class) and by_value.is_generated(value)
 
 

@@ -26,6 +26,7 @@ from tasksprint.executor.pickling.kept_value import KeptValue
 from tasksprint.executor.pickling.spool import Spool, Spooled
 from tasksprint.sdk import machine_faults
 from tasksprint.worker.caller_code import script
+from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import blobs, by_value, bytecode, given
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
@@ -159,7 +160,7 @@ class Pickler(by_value.Pickler):
         if kind.__module__ == "numpy" and kind.__name__ in ("ndarray", "memmap"):
             return self._array(value)
         if issubclass(kind, by_value.NAMED):
-            if self._main is not None and (name := script.name_in(self._main, value)):
+            if self._main is not None and (name := name_in(self._main, value)):
                 return self.reduce_named(value, name)
             self._note(value.__module__)
         elif issubclass(kind, ModuleType):

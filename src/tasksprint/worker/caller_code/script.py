@@ -4,26 +4,25 @@ Each call comes with a *table* of the script's globals that it can reach. Each g
 *definition*, with a digest of its contents. A global is loaded only when its digest differs from the one that was
 loaded before, so whatever the initializer or an earlier call has done to it stays until the caller changes it.
 Arguments and results then refer to the script's functions and classes by name, as plain `pickle` does. The script
-itself runs only if a copy fails (`script_import`). `executor.caller_code.script_globals` builds the tables.
+itself runs only if a copy fails (`imported_script`). `executor.caller_code.script_globals` builds the tables.
 """
 
 from __future__ import annotations
 
-import gc
 import io
 import pickle
 import sys
 import threading
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import AbstractContextManager, suppress
+from contextlib import suppress
 from functools import partial, reduce
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.worker.caller_code import script_import
-from tasksprint.worker.caller_code.held_globals import HeldGlobals, Pair
-from tasksprint.worker.caller_code.script_import import SOURCE, Source, TakenGlobal
-from tasksprint.worker.pickling import blobs, by_value, exceptions, given, layout, notices, unpickling, unsendable
+from tasksprint.worker.caller_code.imported_script import ImportedScript, NotImported, Undoing
+from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
+from tasksprint.worker.caller_code.script_import import SOURCE, Source
+from tasksprint.worker.pickling import blobs, by_value, exceptions, given, layout, unpickling, unsendable
 from tasksprint.worker.pickling.shared_memory import WATCHED, WatchedCopies
 from tasksprint.worker.pickling.unsendable import Unsendable
 
@@ -44,10 +43,6 @@ class Definition(NamedTuple):
     is_partial: bool = False  # True if some parts are placeholders, without which it may not load.
 
 
-class _NotImported(Exception):
-    """A global cannot be taken from an import of the script."""
-
-
 class Script:
     """The worker's replica of the caller's `__main__` module."""
 
@@ -55,27 +50,23 @@ class Script:
         self,
         open_input: Callable[[int], tuple[Any, blobs.Buffers]],
         module_object: Callable[[int], Any],
-        undoing: Callable[[], AbstractContextManager[None]],
+        undoing: Undoing,
     ) -> None:
         """Create an empty module.
 
         `open_input` returns the pickle and the buffers of an input of the current call. `module_object` returns the
-        object of a module that has this number. `undoing` takes back what an import of the script does to the process.
+        object of a module that has this number.
         """
         self.module = ModuleType("__main__")
-        self._open_input, self._module_object, self._undoing = open_input, module_object, undoing
+        self._open_input, self._module_object = open_input, module_object
         self._table: Mapping[str, Definition] = {}
         self._loaded: dict[str, tuple[bytes, Any]] = {}  # The globals loaded so far: name → (digest, value).
         self._parts: dict[str, dict[int, Any]] = {}  # The objects in each global that others may refer to.
         self._borrowers: dict[str, set[str]] = {}  # For each global, those that refer to it or to its parts.
-        # The script's classes: name → (version, class, digest of each attribute).
-        self._classes: dict[str, tuple[int, type, dict[str, bytes]]] = {}
+        self.classes = ScriptClasses()
         self._fallbacks: dict[str, bytes] = {}
         self.is_frozen = False  # Whether a global that has been loaded is never replaced, as in an actor's process.
-        self._imported: dict[str, Any] | None = None  # The globals that an import of the script has created.
-        self._taken: dict[str, TakenGlobal] = {}  # Those of them that have been used instead of copies.
-        self._originals: dict[int, tuple[Unsendable, Any]] = {}  # What each placeholder stands for, by its `id`.
-        self._held = HeldGlobals()
+        self._imported = ImportedScript(self.module, self.classes, self._source, undoing)
         self.watched = WatchedCopies()
         self._depth = 0  # The number of definitions that are being loaded.
         self._lock = threading.RLock()
@@ -102,8 +93,8 @@ class Script:
                 vars(self.module).pop(name, None)
                 continue
             self._load_whole(name)
-        for name in self._taken.keys() & self._table.keys() if SOURCE in self._table else ():
-            self._update_taken(name)
+        for name, definition in self._table.items() if self._imported.has_run else ():
+            self._imported.update(name, definition.digest)
         self._share_held()
 
     def _load_whole(self, name: str) -> None:
@@ -128,10 +119,10 @@ class Script:
         if self._is_loaded(name):
             return self._loaded[name][1]
         definition, top = self._table[name], name.partition(".")[0]
-        is_class = SOURCE in self._table and name != SOURCE and top in self._source.generated
-        is_imported = self._imported is not None and top not in self._classes
-        if is_class and (is_imported or (self._source.generated[top] and not definition.is_optional)):
-            with suppress(_NotImported):
+        generated = source.generated if name != SOURCE and (source := self._source()) else {}
+        is_imported = self._imported.has_run and top not in self.classes
+        if top in generated and (is_imported or (generated[top] and not definition.is_optional)):
+            with suppress(NotImported):
                 return self._take(name)
         try:
             return self._load(name)
@@ -143,7 +134,7 @@ class Script:
                 return self.define(name, Unsendable(str(error).removesuffix(f". {unsendable.REMEDY}")))
             if definition.is_optional or name == SOURCE:
                 raise
-            with suppress(_NotImported):
+            with suppress(NotImported):
                 return self._take(name)
             if self._depth:
                 raise
@@ -166,93 +157,42 @@ class Script:
             self._parts[name] = parts
         return self.define(name, value)
 
-    @property
-    def _source(self) -> Source:
-        return Source(*self.value(SOURCE))
-
-    def _from_import(self, name: str) -> Any:
-        """Return a global as an import of the script creates it. Raise `_NotImported` if that would not be right."""
-        top, *rest = name.split(".")
-        if SOURCE not in self._table or self._source.changes.get(top, ()) is None:
-            raise _NotImported
-        if self._imported is None:
-            self._imported = {}  # The script must not run again for each call, even if it fails.
-            with self._undoing():
-                self._import(top)
-            gc.collect()  # A registry may have held the second version of a kept class until now.
-        if top not in self._imported:
-            raise _NotImported
-        return self._imported[name] if name in self._imported else reduce(getattr, rest, self._imported[top])
-
-    def _import(self, wanted: str) -> None:
-        generated, self._held.rebound = self._source.generated, self._source.rebound
-        kept = {name: kind for name, (_, kind, _) in self._classes.items()}
-        if script_import.is_in_use_by_threads(vars(self.module)):
-            notices.warn(
-                f"a worker has imported the script for its global {wanted!r} while other threads were running, which "
-                "may have seen the first values of globals: use it once in an initializer, or move it into a module"
-            )
-        try:
-            self._imported = script_import.run(self._source, vars(self.module), kept)
-        except (Exception, SystemExit) as error:
-            notices.warn(f"importing the script for its global {wanted!r} has failed in a worker with {error!r}")
-            return
-        for name, each in self._imported.items():
-            if issubclass(type(each), type) and name_in(self.module, each) == name and name not in generated:
-                self._classes.setdefault(name, (0, each, {}))
+    def _source(self) -> Source | None:
+        return Source(*self.value(SOURCE)) if SOURCE in self._table else None
 
     def _take(self, name: str) -> Any:
-        self._held.add(value := self._from_import(name))
-        if "." not in name:
-            self._taken.setdefault(name, TakenGlobal(value))
-            self._update_taken(name)
+        value = self._imported.take(name, self._table[name].digest)
         self._loaded.pop(name, None)
         return self.define(name, value)
-
-    def _update_taken(self, name: str) -> None:
-        self._taken[name].update(self._table[name].digest, *self._source.changes.get(name) or ())
 
     def original(self, placeholder: Unsendable) -> Any:
         """Return the object for which a placeholder stands, from an import of the script, or None."""
         with self._lock:  # Other threads wait until the import is complete.
-            if id(placeholder) not in self._originals and not self._depth and SOURCE in self._table:
+            if id(placeholder) not in self._imported.originals and not self._depth and SOURCE in self._table:
                 self._find_originals(placeholder)
                 self._share_held()
-        return self._originals.get(id(placeholder), (None, None))[1]
+        return self._imported.originals.get(id(placeholder), (None, None))[1]
 
     def _find_originals(self, placeholder: Unsendable) -> None:
         # A global that is not partial has a placeholder if it refers to a module's object that cannot be sent.
         names = [name for name in self._table if name in self._loaded]
         for name in sorted(names, key=lambda each: not self._table[each].is_partial):
             copy = self._loaded[name][1]
-            is_searched = self._table[name].is_partial or id(placeholder) not in self._originals
+            is_searched = self._table[name].is_partial or id(placeholder) not in self._imported.originals
             if is_searched and any(part is placeholder for *_, part in layout.walk(copy)):
-                with suppress(_NotImported):
-                    self._graft(copy, self._take(name) if copy is placeholder else self._from_import(name))
-
-    def _graft(self, copy: Any, imported: Any) -> None:
-        for placeholder, original in script_import.graft(copy, imported):
-            self._originals[id(placeholder)] = placeholder, original
-            self._held.add(original)
+                with suppress(NotImported):
+                    self._imported.graft(copy, self._take(name) if copy is placeholder else self._imported.value(name))
 
     def _share_held(self) -> None:
-        """Search the globals that have been loaded since the last time for what the imported objects hold."""
-        if not self._imported:
+        if not self._imported.has_run:
             return
-        script_import.report_setups(self._source.setups if SOURCE in self._table else (), self._imported)
-        names = [name for name, it in self._loaded.items() if name in self._imported and type(it[1]) is not Unsendable]
-        partials = {name for name in names if name in self._table and self._table[name].is_partial}
-        for name in self._held.unsearched(partials):  # A twin must not get placeholders in place of its parts.
-            try:
-                self._graft(self._loaded[name][1], self._from_import(name))
-            except _NotImported:
-                names.remove(name)
-        for name in self._held.unsearched(names):
-            holder = self._classes[name.partition(".")[0]][1] if "." in name else self.module
-            self._held.search(Pair(name, holder, self._loaded[name][1], self._imported[name]), name in partials)
-        if twins := self._held.replace(self._parts.values()):
+        partials = {name for name, definition in self._table.items() if definition.is_partial}
+        twins = self._imported.share_held(
+            {name: copy for name, (_, copy) in self._loaded.items()}, partials, self._parts.values()
+        )
+        if twins:
             self._loaded = {name: (it[0], twins.get(id(it[1]), it[1])) for name, it in self._loaded.items()}
-        self._held.report_copies_in_use()
+        self._imported.report_copies_in_use()
 
     def _referred(self, borrower: str, reference: Any) -> Any:
         """Return the object of a module, or the part of another global, to which a definition refers."""
@@ -277,33 +217,11 @@ class Script:
             if "." not in name:  # Otherwise it is an attribute of a class.
                 vars(self.module)[name] = value
             self._fallbacks.clear()
-            self._held.searched.discard(name)
+            self._imported.note_copy(name)
         return self._loaded[name][1]
 
     def _is_loaded(self, name: str) -> bool:
         return name in self._loaded and self._loaded[name][0] == self._table[name].digest
-
-    def define_class(self, name: str, version: int, make: Callable[..., type], arguments: tuple[Any, ...]) -> Any:
-        """Set a global of the script to a class. The existing class object is reused, unless the caller has executed
-        the `class` statement again.
-        """
-        if name in self._classes and self._classes[name][0] == 0:  # An import of the script has created it.
-            self._classes[name] = (version, *self._classes[name][1:])
-        if name not in self._classes or self._classes[name][0] != version:
-            self._classes[name] = (version, by_value.build_class(make, arguments), {})
-        return self.define(name, self._classes[name][1])
-
-    def update_class(self, name: str, attributes: dict[str, tuple[bytes, Any]]) -> None:
-        """Update the class `name`: set the attributes whose digests have changed, and remove those that the caller has
-        removed.
-        """
-        _, kind, digests = self._classes[name]
-        for gone in (digests.keys() - attributes.keys()) & vars(kind).keys():
-            delattr(kind, gone)
-        changed = {key: value for key, (digest, value) in attributes.items() if digests.get(key) != digest}
-        by_value.fill_class(kind, changed)
-        digests.clear()
-        digests.update((key, digest) for key, (digest, _) in attributes.items())
 
     def has(self, value: Any) -> bool:
         """Return whether the value is a function or class that the caller has under the same name."""
@@ -336,16 +254,6 @@ def _script() -> Script:
     return _current
 
 
-def name_in(main: ModuleType, value: Any) -> str:
-    """Return the qualified name of a function or class if that name resolves to it in `main`, or else `""`."""
-    if getattr(value, "__module__", None) != "__main__":
-        return ""
-    name: str = getattr(value, "__qualname__", "")
-    top, *rest = name.split(".")
-    found = reduce(lambda outer, part: getattr(outer, part, None), rest, vars(main).get(top))
-    return name if found is value else ""
-
-
 # --- Functions that the caller's pickles refer to ---
 
 
@@ -367,11 +275,11 @@ def fill_cell(cell: Any, contents: list[Any]) -> None:
 
 
 def define_class(name: str, version: int, make: Callable[..., type], arguments: tuple[Any, ...]) -> Any:
-    return _script().define_class(name, version, make, arguments)
+    return _script().define(name, _script().classes.obtain(name, version, make, arguments))
 
 
 def update_class(kind: type, attributes: dict[str, tuple[bytes, Any]]) -> None:
-    _script().update_class(kind.__qualname__, attributes)
+    _script().classes.update(kind.__qualname__, attributes)
 
 
 # --- Results ---

@@ -1,0 +1,115 @@
+"""The globals that a worker's import of the script has created, and those of them that calls use instead of copies."""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import AbstractContextManager
+from functools import reduce
+from types import ModuleType
+from typing import Any
+
+from tasksprint.worker.caller_code import script_import
+from tasksprint.worker.caller_code.held_globals import HeldGlobals, Pair
+from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
+from tasksprint.worker.caller_code.script_import import Source, TakenGlobal
+from tasksprint.worker.pickling import notices
+from tasksprint.worker.pickling.unsendable import Unsendable
+
+Undoing = Callable[[], AbstractContextManager[None]]  # It takes back what an import of the script does to the process.
+
+
+class NotImported(Exception):
+    """A global cannot be taken from an import of the script."""
+
+
+class ImportedScript:
+    """Imports the script into `module` when the first global is needed, and never again."""
+
+    def __init__(
+        self, module: ModuleType, classes: ScriptClasses, source: Callable[[], Source | None], undoing: Undoing
+    ) -> None:
+        """`source` returns the script that has come with the current call, if there is one."""
+        self._module, self._classes, self._source, self._undoing = module, classes, source, undoing
+        self.has_run = False
+        self._globals: dict[str, Any] = {}
+        self._taken: dict[str, TakenGlobal] = {}
+        self.originals: dict[int, tuple[Unsendable, Any]] = {}  # What each placeholder stands for, by its `id`.
+        self._held = HeldGlobals()
+
+    def value(self, name: str) -> Any:
+        """Return a global as the import creates it. Raise `NotImported` if that would not be right."""
+        top, *rest = name.split(".")
+        if (source := self._source()) is None or source.changes.get(top, ()) is None:
+            raise NotImported
+        if not self.has_run:
+            self.has_run = True  # The script must not run again for each call, even if it fails.
+            with self._undoing():
+                self._run(source, top)
+            gc.collect()  # A registry may have held the second version of a kept class until now.
+        if top not in self._globals:
+            raise NotImported
+        return self._globals[name] if name in self._globals else reduce(getattr, rest, self._globals[top])
+
+    def _run(self, source: Source, wanted: str) -> None:
+        self._held.rebound = source.rebound
+        if script_import.is_in_use_by_threads(vars(self._module)):
+            notices.warn(
+                f"a worker has imported the script for its global {wanted!r} while other threads were running, which "
+                "may have seen the first values of globals: use it once in an initializer, or move it into a module"
+            )
+        try:
+            self._globals = script_import.run(source, vars(self._module), self._classes.by_name())
+        except (Exception, SystemExit) as error:
+            notices.warn(f"importing the script for its global {wanted!r} has failed in a worker with {error!r}")
+        for name, each in self._globals.items():
+            if issubclass(type(each), type) and name_in(self._module, each) == name and name not in source.generated:
+                self._classes.adopt(name, each)
+
+    def take(self, name: str, version: bytes) -> Any:
+        """Like `value`, for a global that calls use from now on. It gets the changes of this version."""
+        self._held.add(value := self.value(name))
+        if "." not in name:
+            self._taken.setdefault(name, TakenGlobal(value))
+            self.update(name, version)
+        return value
+
+    def update(self, name: str, version: bytes) -> None:
+        """Apply the script's changes to a global, if it has been taken."""
+        if name in self._taken and (source := self._source()):
+            self._taken[name].update(version, *source.changes.get(name) or ())
+
+    def graft(self, copy: Any, imported: Any) -> None:
+        """Replace the placeholders in a copy by the same parts of an imported global."""
+        for placeholder, original in script_import.graft(copy, imported):
+            self.originals[id(placeholder)] = placeholder, original
+            self._held.add(original)
+
+    def note_copy(self, name: str) -> None:
+        """Note that a new copy of a global has been loaded."""
+        self._held.searched.discard(name)
+
+    def share_held(
+        self, copies: Mapping[str, Any], partials: Collection[str], holders: Iterable[Any]
+    ) -> dict[int, Any]:
+        """Search the new copies for what the imported objects hold, and return the twins that replace some of them.
+
+        `partials` are the globals that have placeholders. See `HeldGlobals.replace` for the holders and the result.
+        """
+        if not self._globals:  # The import is in progress, or has failed.
+            return {}
+        script_import.report_setups(source.setups if (source := self._source()) else (), self._globals)
+        names = [name for name, copy in copies.items() if name in self._globals and type(copy) is not Unsendable]
+        # A twin must not get placeholders in place of its parts.
+        for name in self._held.unsearched([name for name in names if name in partials]):
+            try:
+                self.graft(copies[name], self.value(name))
+            except NotImported:
+                names.remove(name)
+        for name in self._held.unsearched(names):
+            holder = self._classes.by_name()[name.partition(".")[0]] if "." in name else self._module
+            self._held.search(Pair(name, holder, copies[name], self._globals[name]), name in partials)
+        return self._held.replace(holders)
+
+    def report_copies_in_use(self) -> None:
+        self._held.report_copies_in_use()
