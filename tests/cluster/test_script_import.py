@@ -5,6 +5,7 @@ import re
 import textwrap
 
 import pytest
+from tests.cluster.isolated import isolated_cluster
 from tests.cluster.running import script
 
 MODULE = """
@@ -82,19 +83,32 @@ if __name__ == "__main__":
         pool = concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("fork"), prepare)
     else:
         import tasksprint
-        pool = tasksprint.Executor(1, initializer=prepare)
+        pool = tasksprint.Executor(1 if sys.argv[1] == "local" else sys.argv[1], initializer=prepare)
     with pool:
         print(json.dumps([pool.submit(globals()[name]).result() for name in sys.argv[2:]]))
 """
 ORDERS = pytest.mark.parametrize("calls", ["look connect look connect", "connect look connect"], ids=["later", "first"])
 
 
-def compare_with_fork(folder, text, calls):
+def compare_with_fork(folder, text, calls, where="local", **variables):
     """Assert that the calls have the results of a process pool, and return what TaskSprint prints."""
     text = textwrap.dedent(text) + ENDING
-    expected, found = (script(folder, text, where, *calls.split()) for where in ("fork", "local"))
+    expected, found = (script(folder, text, each, *calls.split(), **variables) for each in ("fork", where))
     assert json.loads(found.stdout) == json.loads(expected.stdout)
     return found.stderr
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with isolated_cluster(tmp_path_factory.mktemp("imports"), clients=1) as cluster:
+        yield cluster
+
+
+@pytest.fixture(params=["local", "remote"])
+def place(request):
+    """The last arguments of `compare_with_fork`, for a local cluster and for a client that sees none of the files."""
+    cluster = request.getfixturevalue("cluster") if request.param == "remote" else None
+    return {"where": cluster.address, **cluster.variables} if cluster else {}
 
 
 @ORDERS
@@ -104,7 +118,14 @@ def test_the_lines_outside_the_guard_do_not_take_effect_twice(tmp_path, calls):
 
 
 @ORDERS
-def test_the_lines_outside_the_guard_do_not_change_a_modules_data_twice(tmp_path, calls):
+def test_the_lines_outside_the_guard_do_not_take_effect_twice_on_another_machine(tmp_path, calls, cluster):
+    (tmp_path / "lab.py").write_text(MODULE)
+    text = re.sub(r"(?m)^ +(os\.|process=|logging=).*\n", "", SCRIPT)  # A remote call has its own process state.
+    assert compare_with_fork(tmp_path, text, calls, cluster.address, **cluster.variables) == ""
+
+
+@ORDERS
+def test_the_lines_outside_the_guard_do_not_change_a_modules_data_twice(tmp_path, calls, place):
     module = """
         import collections, random, numpy
         LARGE, COUNTS, DICE = numpy.zeros(1 << 20), collections.Counter(), random.Random(1)
@@ -120,7 +141,7 @@ def test_the_lines_outside_the_guard_do_not_change_a_modules_data_twice(tmp_path
         def look(): return lab.LARGE.sum(), lab.COUNTS, lab.DICE.random()
         def connect(): return LINK.execute("select * from made").fetchone(), look()
     """
-    assert compare_with_fork(tmp_path, text, calls) == ""
+    assert compare_with_fork(tmp_path, text, calls, **place) == ""
 
 
 def test_the_import_has_the_directory_and_the_variables_with_which_the_worker_started(tmp_path):
@@ -137,7 +158,7 @@ def test_the_import_has_the_directory_and_the_variables_with_which_the_worker_st
 
 
 @ORDERS
-def test_an_imported_object_shares_the_globals_that_it_holds(tmp_path, calls):
+def test_an_imported_object_shares_the_globals_that_it_holds(tmp_path, calls, place):
     text = """
         import collections, csv, io, sqlite3, numpy
         class Rows(collections.deque): ...
@@ -180,7 +201,7 @@ def test_an_imported_object_shares_the_globals_that_it_holds(tmp_path, calls):
             WRITER.writerow([1, 2]), LINK.execute("select wrapped()")
             return next(SUMS), COUNTER.step(), look()
     """
-    assert compare_with_fork(tmp_path, text, calls) == ""
+    assert compare_with_fork(tmp_path, text, calls, **place) == ""
 
 
 def test_an_imported_object_follows_changes_to_a_global_that_it_holds_but_not_a_new_value(tmp_path):
@@ -223,7 +244,7 @@ def test_a_global_that_cannot_be_shared_with_an_imported_object_is_reported(tmp_
 
 
 @pytest.mark.warns
-def test_a_connection_that_the_script_gives_to_a_module_comes_from_the_import(tmp_path):
+def test_a_connection_that_the_script_gives_to_a_module_comes_from_the_import(tmp_path, place):
     (tmp_path / "lab.py").write_text("link = None\ndef configure(new):\n    global link\n    link = new")
     text = """
         import sqlite3, lab
@@ -232,7 +253,7 @@ def test_a_connection_that_the_script_gives_to_a_module_comes_from_the_import(tm
         def prepare(): ...
         def connect(): return LINK.execute("select 1").fetchone(), lab.link is LINK
     """
-    assert "lab.link is not the same" in compare_with_fork(tmp_path, text, "connect")
+    assert "lab.link is not the same" in compare_with_fork(tmp_path, text, "connect", **place)
 
 
 @ORDERS
@@ -259,6 +280,35 @@ def test_the_filters_of_the_scripts_loggers_apply_once(tmp_path, calls):
         def connect(): LINK.execute("select 1"), look()
     """
     assert compare_with_fork(tmp_path, text, calls) == "lab *** 3!\n" * len(calls.split())
+
+
+def test_a_filter_that_the_initializer_adds_does_not_hide_one_of_the_scripts(tmp_path):
+    text = """
+        import logging
+        logging.basicConfig(format="%(message)s")
+        def redact(record):
+            record.msg = record.msg.replace("secret", "***")
+            return True
+        logging.getLogger("lab").addFilter(redact)
+        def prepare(): logging.getLogger("lab").addFilter(lambda record: "noise" not in record.msg)
+        def look(): logging.getLogger("lab").warning("secret"), logging.getLogger("lab").warning("noise")
+    """
+    assert compare_with_fork(tmp_path, text, "look") == "***\n"
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("holder", ["logging.root", "logging.root.handlers[0]"])
+def test_a_filter_sees_plain_arguments_and_its_failure_on_others_is_reported(tmp_path, holder):
+    text = f"""
+        import logging
+        logging.basicConfig(format="%(message)s")
+        {holder}.addFilter(lambda record: record.name != "root" or record.args[0] != 1)
+        def prepare(): ...
+        def look(): logging.warning("%d", 1), logging.warning("%d", 2)
+        def other(): logging.warning("%s", range(1)), logging.warning("%s", range(2))
+    """
+    assert compare_with_fork(tmp_path, text, "look") == "2\n"
+    assert compare_with_fork(tmp_path, text, "other").count("has failed on a call's log record with IndexError") == 1
 
 
 def test_a_module_that_the_script_loads_first_gets_the_scripts_later_changes(tmp_path):
@@ -363,7 +413,7 @@ def test_threads_wait_for_one_import_and_the_user_learns_what_they_may_have_seen
 
 
 @ORDERS
-def test_the_scripts_models_work_with_a_base_class_from_a_module(tmp_path, calls):
+def test_the_scripts_models_work_with_a_base_class_from_a_module(tmp_path, calls, place):
     pytest.importorskip("sqlalchemy")
     (tmp_path / "lab.py").write_text("from sqlalchemy.orm import DeclarativeBase\nclass Base(DeclarativeBase): ...")
     text = """
@@ -382,7 +432,7 @@ def test_the_scripts_models_work_with_a_base_class_from_a_module(tmp_path, calls
                 session.add(Owner(pets=[Pet(), Pet()]))
                 return session.query(Owner).join(Pet).count(), Base.metadata.tables["pet"] is Pet.__table__
     """
-    assert compare_with_fork(tmp_path, text, calls) == ""
+    assert compare_with_fork(tmp_path, text, calls, **place) == ""
 
 
 def test_the_script_can_change_an_object_that_its_own_imported_part_holds(tmp_path):
@@ -489,7 +539,7 @@ def test_saving_an_actor_does_not_count_as_a_use_of_a_placeholder(tmp_path):
     assert done.stdout == "[(1,), (1,), (1,)]\n" and "a call has caught" not in done.stderr
 
 
-def test_classes_that_python_has_generated_survive_the_import(tmp_path):
+def test_classes_that_python_has_generated_survive_the_import(tmp_path, place):
     text = """
         import abc, ctypes, dataclasses, enum, sqlite3, typing
         class Point(ctypes.Structure):
@@ -507,4 +557,4 @@ def test_classes_that_python_has_generated_survive_the_import(tmp_path):
         def look(): return Point(3).x, Point.made, repr(Record()), Pair(), isinstance(1, Number), Colour(1).name
         def connect(): return LINK.total_changes, look()
     """
-    assert compare_with_fork(tmp_path, text, "look connect") == ""
+    assert compare_with_fork(tmp_path, text, "look connect", **place) == ""

@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
 from tasksprint.sdk.inheritance import DESCRIPTORS
+from tasksprint.worker.pickling.layout import is_atom, signature
 
 STARTED, CANCELLED = b"s", b"c"
 # The length of the identifying name at the start of the gate file, which records whether each call was started or
@@ -134,10 +135,13 @@ def _datagram(logger: str, record: Any) -> bytes:
     trace = record.exc_text or (Formatter().formatException(record.exc_info) if record.exc_info else None)
     fields = {**vars(record), "msg": record.getMessage(), "args": None, "exc_info": None, "exc_text": trace}
     plain = {key: it if isinstance(it, str | int | float | None) else str(it) for key, it in fields.items()}
-    filtered = len(getLogger(record.name).filters)  # The filters that the imports have added here too.
-    data = pickle.dumps((logger, filtered, plain))
+    applied = [signature(each) for each in getLogger(record.name).filters]  # The script need not apply these again.
+    # A filter may look at the arguments. Others than plain values are merged into the message, as `QueueHandler` does.
+    has_plain_arguments = type(record.msg) is str and is_atom(record.args)
+    arguments = {"msg": record.msg, "args": record.args} if has_plain_arguments else {}
+    data = pickle.dumps((logger, applied, plain | arguments))
     if len(data) > RECORD_BYTES:
         data = pickle.dumps(
-            (logger, filtered, {key: it[:_TEXT_CHARS] if isinstance(it, str) else it for key, it in plain.items()})
+            (logger, applied, {key: it[:_TEXT_CHARS] if isinstance(it, str) else it for key, it in plain.items()})
         )
     return data

@@ -13,13 +13,20 @@ import os
 import pickle
 import secrets
 import socket
+import sys
 import tempfile
+from collections.abc import Iterator
 
 from tasksprint.worker import local_caller
 from tasksprint.worker.lifecycle import EXIT_MS
 from tasksprint.worker.local_caller import CANCELLED, NAME_BYTES, RECORD_BYTES, STARTED, Descriptors
+from tasksprint.worker.pickling.layout import signature
 
 POLL_S = 0.002
+FILTER_FAILED = (
+    "a filter or handler has failed on a call's log record with %s, so such records are lost or not filtered: it runs "
+    "in the script, and gets objects only as text; a filter that needs more belongs in an initializer"
+)
 
 
 class LocalNodes:
@@ -30,6 +37,7 @@ class LocalNodes:
     """
 
     def __init__(self) -> None:
+        self._has_reported = False
         self.gate_name = secrets.token_hex(NAME_BYTES // 2)
         self.records, sender = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
         self.records.setblocking(False)
@@ -50,18 +58,32 @@ class LocalNodes:
         """Pass the received log records to the script's logging handlers."""
         with contextlib.suppress(BlockingIOError):
             while True:
-                logger, filtered, fields = pickle.loads(self.records.recv(RECORD_BYTES))
-                record, rest = logging.makeLogRecord(fields | {"args": ()}), logging.Filterer()
-                rest.filters = logging.getLogger(record.name).filters[filtered:]
-                with contextlib.suppress(Exception):
+                logger, applied, fields = pickle.loads(self.records.recv(RECORD_BYTES))
+                record, rest = logging.makeLogRecord(fields | {"args": fields["args"] or ()}), logging.Filterer()
+                for each in logging.getLogger(record.name).filters:
+                    if signature(each) in applied:
+                        applied.remove(signature(each))
+                    else:
+                        rest.addFilter(each)
+                with self._reporting_failure():
                     if not (kept := rest.filter(record)):
                         continue
                     record = kept if isinstance(kept, logging.LogRecord) else record
                 for handler in logging.getLogger(logger).handlers:
                     if record.levelno >= handler.level:
-                        # An exception in the script's log filters must not break the Executor.
-                        with contextlib.suppress(Exception):
+                        with self._reporting_failure():
                             handler.handle(record)
+
+    @contextlib.contextmanager
+    def _reporting_failure(self) -> Iterator[None]:
+        """Keep an exception in one of the script's filters or handlers from breaking the Executor."""
+        try:
+            yield
+        except Exception as error:
+            if not self._has_reported:
+                self._has_reported = True
+                # The filter might fail on a log record about this too.
+                print(f"tasksprint: warning: {FILTER_FAILED % repr(error)}", file=sys.stderr)
 
     async def exited(self) -> None:
         """Wait until the nodes that ran calls have exited, so that their exit handlers are not interrupted."""
