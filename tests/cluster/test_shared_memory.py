@@ -29,6 +29,12 @@ ADD = "def add(place): COUNTS[place] += 1\n"
 COUNTED = "[20, 20, 20, 20]\n"
 
 
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with isolated_cluster(tmp_path_factory.mktemp("memory"), clients=1) as cluster:
+        yield cluster
+
+
 def run(folder, text, where, *, options="", function="add", array="COUNTS", **variables):
     (folder / "data").write_bytes(bytes(1 << 17))
     text = START + textwrap.dedent(text) + ROUNDS.format(options=options, function=function, array=array)
@@ -43,10 +49,14 @@ def run(folder, text, where, *, options="", function="add", array="COUNTS", **va
         "numpy.ndarray((8, 3), 'i2', mapped(1 << 16), 6)[::-2, 1]",
         "numpy.memmap('data', 'i4', 'r+', offset=12)",
         "numpy.ndarray(4, 'i8', (MEMORY := SharedMemory(create=True, size=32)).buf)",
+        "multiprocessing.RawArray('i', 4)",
+        "multiprocessing.Array('i', 4)",
+        "numpy.frombuffer(multiprocessing.RawArray('i', 9), 'i4')[1::2]",
+        "numpy.ctypeslib.as_array(multiprocessing.Array('i', 4).get_obj())",
     ],
-    ids=["mmap", "view", "memmap", "SharedMemory"],
+    ids=["mmap", "view", "memmap", "SharedMemory", "RawArray", "Array", "view of a RawArray", "as_array"],
 )
-def test_writes_to_a_global_array_reach_its_file(tmp_path, array):
+def test_writes_to_a_global_array_reach_the_script(tmp_path, array):
     removal = "import atexit\natexit.register(MEMORY.unlink)\n" * ("MEMORY" in array)
     text = f"COUNTS = {array}\n{removal}{ADD}"
     assert run(tmp_path, text, "local") == run(tmp_path, text, "fork") == (COUNTED, "")
@@ -83,9 +93,6 @@ def test_the_scripts_view_of_a_shared_array_does_not_replace_the_initializers(tm
 @pytest.mark.parametrize(
     "array",
     [
-        "multiprocessing.RawArray('i', 4)",
-        "numpy.frombuffer(multiprocessing.RawArray('i', 4), 'i4')",
-        "numpy.ctypeslib.as_array(multiprocessing.Array('i', 4).get_obj())",
         "numpy.frombuffer(mmap.mmap(-1, 16), 'i4')",
         "(ctypes.c_int * 4).from_buffer(mapped())",
     ],
@@ -97,10 +104,9 @@ def test_only_a_write_to_a_copy_of_shared_memory_causes_a_warning(tmp_path, arra
 
 
 @pytest.mark.warns
-def test_a_write_on_another_machine_causes_a_warning(tmp_path):
+def test_a_write_on_another_machine_causes_a_warning(tmp_path, cluster):
     text = "STATE = {'counts': numpy.frombuffer(mapped(), 'i4')}\ndef add(place): STATE['counts'][place] += 1"
-    with isolated_cluster(tmp_path, clients=1) as cluster:
-        _, printed = run(tmp_path, text, cluster.address, array="STATE['counts']", **cluster.variables)
+    _, printed = run(tmp_path, text, cluster.address, array="STATE['counts']", **cluster.variables)
     assert printed.count("copy of the shared memory in the global 'STATE'") == 1
 
 
@@ -129,3 +135,72 @@ def test_a_worker_that_ends_does_not_remove_the_scripts_shared_memory(tmp_path):
     """
     done = script(tmp_path, START + textwrap.dedent(text))
     assert (done.stdout, done.stderr) == ("[0, 1, 2, 3]\n", "")
+
+
+PRIMITIVES = """
+context = multiprocessing.get_context(sys.argv[2])
+class Tally:
+    total, lock = context.RawValue("i"), context.Lock()
+COUNT, GO, STATE = context.Value("i"), context.Event(), {"done": context.Queue()}
+READER, WRITER = context.Pipe(False)
+def work(number):
+    assert GO.wait(60)
+    with COUNT.get_lock():
+        COUNT.value += 1
+    with Tally.lock:
+        Tally.total.value += number
+        WRITER.send(number)
+    STATE["done"].put(number)
+if __name__ == "__main__":
+    with pool() as ex:
+        for _ in range(2):
+            calls = [ex.submit(work, number) for number in range(5)]
+            GO.set()
+            print([each.result() for each in calls], COUNT.value, Tally.total.value)
+            print(sorted(STATE["done"].get(timeout=60) for _ in calls), sorted(READER.recv() for _ in calls))
+"""
+
+
+@pytest.mark.parametrize("method", ["fork", "spawn"])
+def test_globals_from_multiprocessing_are_shared_as_after_a_fork(tmp_path, method):
+    ours, expected = (script(tmp_path, START + PRIMITIVES, where, method) for where in ("local", "fork"))
+    assert (ours.stdout, ours.stderr) == (expected.stdout, "")
+
+
+@pytest.mark.warns
+def test_a_global_from_multiprocessing_that_another_machine_creates_again_causes_a_warning(tmp_path, cluster):
+    text = "COUNTS, LOCK = [0] * 4, multiprocessing.Lock()\ndef add(place):\n    with LOCK: pass"
+    assert run(tmp_path, text, cluster.address, **cluster.variables)[1].count("its own multiprocessing.Lock") == 1
+
+
+@pytest.mark.parametrize("holder", ["{}", "State()"])
+def test_shared_memory_that_the_initializer_stores_inside_a_global_stays_shared(tmp_path, holder):
+    text = f"""
+        class State(dict): ...
+        STATE = {holder}
+        def attach(raw, lock): STATE.update(counts=numpy.frombuffer(raw, "i4"), lock=lock)
+        def add(place):
+            with STATE["lock"]:
+                STATE["counts"][place] += 1
+        attach(RAW := multiprocessing.RawArray("i", 4), LOCK := multiprocessing.Lock())
+    """
+    assert run(tmp_path, text, "local", options="initializer=attach, initargs=[RAW, LOCK]", array="RAW") == (
+        COUNTED,
+        "",
+    )
+
+
+PIPE = """
+def send(end, text): end.send(text)
+def make(): return multiprocessing.Pipe()[0]
+if __name__ == "__main__":
+    ours, theirs = multiprocessing.Pipe()
+    with pool() as ex:
+        print([ex.submit(send, theirs, text).exception() or ours.recv() for text in "ab"], ex.submit(make).exception())
+"""
+
+
+def test_the_end_of_a_pipe_is_not_sent_as_the_number_of_its_descriptor(tmp_path, cluster):
+    local, remote = (script(tmp_path, START + PIPE, it, **cluster.variables) for it in ("local", cluster.address))
+    assert local.stdout.startswith("['a', 'b'] ") and local.stdout.count("the end of a pipe") == 1
+    assert remote.stdout.count("the end of a pipe") == 3

@@ -146,7 +146,7 @@ class Executor(futures.ProcessPoolExecutor):
             self._submission = Submission(session, requests, is_local=address is None, sends_ranges=sends_ranges)
             self._actors = Actors(session.residents, requests)
             if initializer is not None:
-                requests.initialize_with(initializer, initargs, session.data.initializer_pickler())
+                requests.initialize_with(initializer, initargs)
         except BaseException:
             session.close(wait=True, at_once=True)
             raise

@@ -17,6 +17,7 @@ from tasksprint.executor.futures import CallRequest
 from tasksprint.executor.options import Options
 from tasksprint.executor.pickling.pickles import (
     Arrays,
+    LendingPickler,
     Pickled,
     Pickler,
     are_same,
@@ -64,12 +65,10 @@ class Requests:
         self._pickles: weakref.WeakKeyDictionary[Any, tuple[tuple[Any, ...], Pickled]] = weakref.WeakKeyDictionary()
         self._preparation_key: str | None = None
 
-    def initialize_with(
-        self, initializer: Callable[..., object], arguments: tuple[Any, ...], pickler: Callable[..., Pickler]
-    ) -> None:
+    def initialize_with(self, initializer: Callable[..., object], arguments: tuple[Any, ...]) -> None:
         """Register the worker initializer. Raise PicklingError if it or its arguments cannot be pickled."""
         what = f"the initializer {name_of(initializer)}"
-        made = pickled((initializer, arguments), self._owner, lambda: what, pickler=pickler)
+        made = pickled((initializer, arguments), self._owner, lambda: what, pickler=LendingPickler)
         table = self._script.table([made], {}, initializes=True)
         self.contexts.initializer = travelling(made, self._owner), table
 

@@ -37,6 +37,7 @@ class Subject:
     version: int = 0  # It distinguishes a class from earlier ones of the same name.
     is_partial: bool = False  # Whether the parts that cannot be pickled become placeholders.
     has_resource: bool = False  # Whether one of those can be closed, as a connection can.
+    has_primitive: bool = False  # Whether it has an object of `multiprocessing`, which the script lends if it can.
     # For the pickle that is sent: the reference to write in place of each object, by `id`, and the parts to list.
     references: Mapping[int, Any] = field(default_factory=dict)
     parts: Parts = field(default_factory=dict)
@@ -131,6 +132,10 @@ class _DefinitionPickler(pickles.Pickler):
 
     def _overridden(self, value: Any) -> Any:
         reduced = by_value.reduce_lock(value)
+        if shared_memory.is_primitive(value):
+            self._subject.has_primitive = True
+            # The fingerprint has the contents of a shared value, because cache keys depend on them.
+            reduced = reduced if shared_memory.is_of_ctypes(type(value)) else self._lent(value)
         return super().reducer_override(value) if reduced is NotImplemented else reduced
 
     def _reduce(self, value: Any) -> Any:
@@ -199,6 +204,10 @@ class _LinkedPickler(_DefinitionPickler):
             return array_views.reduce_view(value, root)
         if region is not None and is_in_file:
             return memmaps.reduce_to_file(value, region)
+        if region is not None and shared_memory.is_primitive(owner := shared_memory.owner_of(value)):
+            return memmaps.reduce_to_ctypes(value, owner)
+        if (lent := self._lent(value)) is not NotImplemented:
+            return lent
         return super().reducer_override(value)
 
     def reduce_function(self, value: FunctionType) -> Any:

@@ -65,6 +65,7 @@ class _Global:
     lenders: dict[str, _Global] = field(default_factory=dict)
     generation: int = 0  # The generation of the modules' records to which it refers, or 0 if there are none.
     is_partial: bool = False  # Whether it has placeholders.
+    has_primitive: bool = False
     has_shared_memory: bool = False
     is_doubtful: bool = False  # Whether a worker may have to take it from an import of the script.
     needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
@@ -199,7 +200,7 @@ class ScriptGlobals:
                 continue
             known = checked.get(name) or self._check(name, checked, is_optional=is_optional)
             # The worker has its own value, such as a connection, if the initializer assigns the global.
-            is_own = known.is_partial and name in self._set_by_initializer
+            is_own = (known.is_partial or known.has_primitive) and name in self._set_by_initializer
             if not (is_own or (known.has_shared_memory and name in self._replaced_by_initializer)):
                 found[name] = known
                 # Data comes before the functions and classes that may contain its parts, because those cannot lend.
@@ -333,7 +334,7 @@ class ScriptGlobals:
             references |= self._borrow(subject, wanted.keys() - references.keys(), found, checked)
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
         is_named = issubclass(type(value), by_value.NAMED)
-        found.has_shared_memory = subject.has_shared_memory()
+        found.has_primitive, found.has_shared_memory = subject.has_primitive, subject.has_shared_memory()
         if references or definitions.has_inner(own, value) or subject.is_partial or is_named or found.has_shared_memory:
             found.pickled = subject.linked(references, own)
             found.pickled.names |= whole.names | found.lenders.keys()
@@ -378,7 +379,7 @@ class ScriptGlobals:
             self._warn(
                 f"cost of {name}",
                 f"each call that is submitted takes {spent_s * 1000:.0f} ms to check whether the global {name!r} has "
-                "changed: submit the calls with one map(), or pass the value as an argument from put() or in initargs",
+                "changed: submit the calls with one map(), or pass the value as an argument from put()",
             )
 
     def _check_copy(self, subject: Subject, parts: Parts, found: _Global) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import mmap
 import os
+import sys
 from typing import Any
 
 from tasksprint.basics.user_warnings import warn_user
@@ -50,6 +51,12 @@ def reduce(array: Any, *, is_local: bool, is_cached: bool) -> tuple[Any, ...] | 
 def reduce_to_file(array: Any, region: Region) -> tuple[Any, ...]:
     """Return the pickle reduction for a plain, writable array that lies in a mapped file."""
     return given.memmap_view, (region.file, "r+", *_layout(array, region.origin), False)
+
+
+def reduce_to_ctypes(array: Any, owner: Any) -> tuple[Any, ...]:
+    """Return the pickle reduction for a plain, writable array that lies in a ctypes object."""
+    offset = array_views.address(array) - sys.modules["ctypes"].addressof(owner)
+    return type(array), (array.shape, array.dtype, owner, offset, array.strides)
 
 
 def _layout(array: Any, origin: int) -> tuple[tuple[int, int], tuple[Any, ...]]:

@@ -27,7 +27,7 @@ from tasksprint.executor.pickling.spool import Spool, Spooled
 from tasksprint.sdk import machine_faults
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.script_classes import name_in
-from tasksprint.worker.pickling import blobs, by_value, bytecode, given
+from tasksprint.worker.pickling import blobs, by_value, bytecode, given, shared_memory
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # Pickled arguments larger than this are cheaper to pass to local nodes in a temporary file than through the log.
@@ -43,6 +43,8 @@ class Owner(Protocol):
     is_temporary: bool  # Whether the cluster and its files are removed when the Executor shuts down.
 
     def give(self, pickled: Pickled) -> Shared: ...
+
+    def lend(self, primitive: Any) -> Any: ...
 
     def forget(self, shared: Shared) -> None: ...
 
@@ -159,6 +161,8 @@ class Pickler(by_value.Pickler):
             return self._future(value)
         if kind.__module__ == "numpy" and kind.__name__ in ("ndarray", "memmap"):
             return self._array(value)
+        if by_value.is_pipe(kind) and (lent := self._lent(value)) is not NotImplemented:
+            return lent
         if issubclass(kind, by_value.NAMED):
             if self._main is not None and (name := name_in(self._main, value)):
                 return self.reduce_named(value, name)
@@ -197,6 +201,10 @@ class Pickler(by_value.Pickler):
         self._pickled.names |= bytecode.globals_used(value)
         self._pickled.assigned |= bytecode.globals_assigned(code)
         return make, (code, _MAIN_NAMESPACE, *rest), (attributes, {**slots, "__globals__": {}}), *others
+
+    def _lent(self, value: Any) -> Any:
+        """Return a reduction that gives a worker this very object of `multiprocessing`, or NotImplemented."""
+        return self._owner.lend(value) if self._owner and shared_memory.is_primitive(value) else NotImplemented
 
     def _note(self, name: str | None) -> None:
         """Record that the pickle needs a module, unless the module is known to be installed."""
@@ -264,6 +272,13 @@ class Pickler(by_value.Pickler):
         if isinstance(value, Shared):
             self._pickled.given |= value.given
             self._pickled.maps_files |= value.maps_files
+
+
+class LendingPickler(Pickler):
+    """Accepts all objects of `multiprocessing`, and not only pipes, as the standard pool does in `initargs`."""
+
+    def reducer_override(self, value: Any) -> Any:
+        return super().reducer_override(value) if (lent := self._lent(value)) is NotImplemented else lent
 
 
 class FunctionCopyingPickler(Pickler):

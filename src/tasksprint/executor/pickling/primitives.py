@@ -1,4 +1,4 @@
-"""Lends the locks, values, pipes and queues of `multiprocessing` in `initargs` to the workers of a local cluster.
+"""Lends the locks, values, pipes and queues of `multiprocessing` to the workers of a local cluster.
 
 All of these consist of file descriptors and semaphores, which a child process would inherit. A worker is not the
 script's child, so it fetches each descriptor from a socket. A semaphore of the `fork` context has no name under which
@@ -18,11 +18,7 @@ from multiprocessing import context, reduction
 from multiprocessing.connection import Connection
 from typing import Any
 
-from tasksprint.executor.pickling import pickles
 from tasksprint.worker.pickling import blobs, borrowed
-
-# The modules whose objects can be pickled only while a child process is being started.
-_MODULES = {f"multiprocessing.{name}" for name in ("connection", "heap", "queues", "sharedctypes", "synchronize")}
 
 
 class Lender:
@@ -33,19 +29,21 @@ class Lender:
 
     def __init__(self) -> None:
         self._lent: list[Any] = []  # Semaphores, and duplicates of descriptors.
-        self._kept: list[Any] = []  # A value's memory would be reused if the script dropped the value.
+        # Each object and its reduction, by `id`. A value's memory would be reused if the script dropped the value.
+        self._kept: dict[int, tuple[Any, Any]] = {}
+        self._lock = threading.Lock()
         self._path, self._is_closed = "", False
-        self._reducers: Any = reduction.ForkingPickler(io.BytesIO()).dispatch_table
 
     def reduce(self, value: Any) -> Any:
-        """Reduce an object of `multiprocessing`. Return NotImplemented for any other."""
+        """Reduce an object for which `is_primitive` is true, with the same result each time."""
+        with self._lock:
+            if id(value) not in self._kept:
+                self._kept[id(value)] = value, self._reduce(value)
+            return self._kept[id(value)][1]
+
+    def _reduce(self, value: Any) -> Any:
         kind = type(value)
-        reducer = self._reducers.get(kind)
-        if _MODULES.isdisjoint(getattr(each, "__module__", "") for each in (reducer, *kind.__mro__)):
-            return NotImplemented
-        if reducer and reducer.__module__ == "multiprocessing.sharedctypes" and not hasattr(value, "_wrapper"):
-            return NotImplemented  # This is an ordinary ctypes object, of the same type as a shared one.
-        self._kept.append(value)
+        reducer: Any = reduction.ForkingPickler(io.BytesIO()).dispatch_table.get(kind)
         if (semaphore := getattr(value, "__dict__", {}).get("_semlock")) is not None and semaphore.name is None:
             return borrowed.lock, (kind, *self._lend(semaphore), semaphore.kind, semaphore.maxvalue)
         context.set_spawning_popen(self)  # type: ignore[arg-type]
@@ -69,7 +67,7 @@ class Lender:
         for each in self._lent:
             if isinstance(each, int):
                 os.close(each)
-        self._lent, self._kept = [], []
+        self._lent, self._kept = [], {}
 
     def _lend(self, value: Any) -> tuple[str, int]:
         if not self._path:
@@ -106,13 +104,3 @@ class Lender:
                     if method == "acquire" and outcome is True:  # The worker has died while it waited.
                         lent.release()
                     raise
-
-
-class LendingPickler(pickles.Pickler):
-    def __init__(self, *arguments: Any, lender: Lender) -> None:
-        self._lender = lender
-        super().__init__(*arguments)
-
-    def reducer_override(self, value: Any) -> Any:
-        reduced = self._lender.reduce(value)
-        return super().reducer_override(value) if reduced is NotImplemented else reduced

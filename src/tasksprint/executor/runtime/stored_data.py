@@ -6,13 +6,13 @@ import contextlib
 import itertools
 from collections import deque
 from collections.abc import Callable, Iterable
-from functools import partial
 from pathlib import Path
+from typing import Any
 
 from msgspec.structs import replace
 
 from tasksprint import limits
-from tasksprint.executor.pickling.pickles import Pickled, Pickler, Shared
+from tasksprint.executor.pickling.pickles import Pickled, Shared
 from tasksprint.executor.pickling.spool import Spool
 from tasksprint.executor.runtime import task_builder
 from tasksprint.executor.runtime.job import ExecutorJob
@@ -37,6 +37,7 @@ class StoredData:
         self.cleanups: list[Callable[[], None]] = [self.spool.close] if self.spool else []  # For the session's end.
         # Any thread, without the lock, because finalizers drop futures:
         self.numbers = itertools.count(1)
+        self._lender: Any = None
         self._private: set[int] = set()
         self._dropped: deque[int] = deque()  # The tasks whose futures have been garbage collected.
         self._dropped_bytes = 0
@@ -48,14 +49,16 @@ class StoredData:
 
     # --- Any thread ---
 
-    def initializer_pickler(self) -> Callable[..., Pickler]:
-        """Return a pickler that accepts the objects of `multiprocessing` too, if the workers end with the script."""
+    def lend(self, primitive: Any) -> Any:
+        """Reduce an object of `multiprocessing`. Return NotImplemented unless the workers end with the script."""
         if not self.is_temporary:
-            return Pickler
-        from tasksprint.executor.pickling.primitives import Lender, LendingPickler
+            return NotImplemented
+        from tasksprint.executor.pickling.primitives import Lender
 
-        self.cleanups.append((lender := Lender()).close)
-        return partial(LendingPickler, lender=lender)
+        if self._lender is None:
+            self._lender = lender = Lender()
+            self.cleanups.append(lender.close)
+        return self._lender.reduce(primitive)
 
     def give(self, pickled: Pickled) -> Shared:
         """Upload data to the cluster. It is written to a file immediately, so the caller may modify the original."""

@@ -13,7 +13,7 @@ from tasksprint.worker.caller_code import script_import
 from tasksprint.worker.caller_code.held_globals import HeldGlobals, Pair
 from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
 from tasksprint.worker.caller_code.script_import import Source, TakenGlobal
-from tasksprint.worker.pickling import notices
+from tasksprint.worker.pickling import notices, shared_memory
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 Undoing = Callable[[], AbstractContextManager[None]]  # It takes back what an import of the script does to the process.
@@ -68,7 +68,7 @@ class ImportedScript:
 
     def take(self, name: str, version: bytes) -> Any:
         """Like `value`, for a global that calls use from now on. It gets the changes of this version."""
-        self._held.add(value := self.value(name))
+        self._use(value := self.value(name))
         if "." not in name:
             self._taken.setdefault(name, TakenGlobal(value))
             self.update(name, version)
@@ -83,7 +83,15 @@ class ImportedScript:
         """Replace the placeholders in a copy by the same parts of an imported global."""
         for placeholder, original in script_import.graft(copy, imported):
             self.originals[id(placeholder)] = placeholder, original
-            self._held.add(original)
+            self._use(original)
+
+    def _use(self, value: Any) -> None:
+        self._held.add(value)
+        if shared_memory.is_primitive(value):
+            notices.warn(
+                f"each worker has its own multiprocessing.{type(value).__name__} from an import of the script, because "
+                "only a temporary local cluster can share the script's: return the values, or use an actor"
+            )
 
     def note_copy(self, name: str) -> None:
         """Note that a new copy of a global has been loaded."""

@@ -60,6 +60,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return reduce_method(value)
         if issubclass(kind, BaseException):
             return exceptions.reduce(value)
+        if is_pipe(kind):  # Its pickle would have only the number of its descriptor.
+            raise TypeError("the end of a pipe can be sent only by a script to the workers of its local cluster")
         if kind is types.CodeType:
             return reduce_code(value)
         if kind is CachedFunction and not is_importable(value):
@@ -125,6 +127,10 @@ def reduce_generator(value: Any) -> Any:
         if find(module) is value:
             return find, (module,)
     return NotImplemented
+
+
+def is_pipe(kind: type) -> bool:
+    return kind.__name__ == "Connection" and kind.__module__ == "multiprocessing.connection"
 
 
 def is_importable(value: Any) -> bool:

@@ -1,6 +1,6 @@
 """Recognizes arrays and ctypes objects in memory that processes share, of which a pickle can make only a copy.
 
-The script sends such a global as a view of the same file if it can. Otherwise, the worker reports a write to its copy.
+The script sends such a global as a view of the same memory if it can. Otherwise, a worker reports writes to its copy.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ from typing import Any, NamedTuple
 from tasksprint.worker.pickling import blobs, layout, notices
 
 WATCHED = -2  # Among the parts of a global, the key of the copies to watch. A worker of release 0.4 ignores it.
+# The modules whose objects can be pickled only while a child process is being started.
+_MODULES = {f"multiprocessing.{name}" for name in ("connection", "heap", "queues", "sharedctypes", "synchronize")}
 CHECKING_SHARE = 0.05  # The largest share of a worker's time that is spent on looking for writes.
 
 
@@ -30,18 +32,35 @@ def is_mapped(value: Any) -> bool:
     """Return whether the value is an array or a ctypes object whose memory may be a mapping. This is quick."""
     if not _has_memory(type(value)):
         return False
-    while _has_memory(type(value)) and not _is_of_ctypes(type(value)):
+    owner = owner_of(value)
+    return isinstance(owner, mmap.mmap) or (is_of_ctypes(type(owner)) and not owner._b_needsfree_)
+
+
+def owner_of(value: Any) -> Any:
+    """Return the object whose memory an array uses, or None if it has its own."""
+    while _has_memory(type(value)) and not is_of_ctypes(type(value)):
         value = value.base
-    owner: Any = value.obj if type(value) is memoryview else value
-    return isinstance(owner, mmap.mmap) or (_is_of_ctypes(type(owner)) and not owner._b_needsfree_)
+    return value.obj if type(value) is memoryview else value
+
+
+def is_primitive(value: Any) -> bool:
+    """Return whether the value is a lock, a shared value, a pipe or a queue of `multiprocessing`, or a part of one."""
+    kind = type(value)
+    return _is_of_multiprocessing(kind) or (is_of_ctypes(kind) and "_wrapper" in getattr(value, "__dict__", ()))
+
+
+@layout.once_per_class
+def _is_of_multiprocessing(kind: type) -> bool:
+    return any(each.__module__ in _MODULES for each in kind.__mro__)
 
 
 @layout.once_per_class
 def _has_memory(kind: type) -> bool:
-    return layout.global_at("numpy", "ndarray") in kind.__mro__ or _is_of_ctypes(kind)
+    return layout.global_at("numpy", "ndarray") in kind.__mro__ or is_of_ctypes(kind)
 
 
-def _is_of_ctypes(kind: type) -> bool:
+@layout.once_per_class
+def is_of_ctypes(kind: type) -> bool:
     return "_ctypes" in sys.modules and issubclass(kind, sys.modules["_ctypes"].Array.__base__)
 
 
@@ -49,7 +68,7 @@ def regions_of(values: Collection[Any]) -> dict[int, Region]:
     """Return the shared memory to which writes to each value go, by its `id`. Only Linux can tell."""
     mappings, found = _shared_mappings() if values else [], dict[int, Region]()
     for value in values:
-        is_ctypes = _is_of_ctypes(type(value))
+        is_ctypes = is_of_ctypes(type(value))
         if is_ctypes or (value.flags.writeable and value.size):
             address = sys.modules["_ctypes"].addressof(value) if is_ctypes else value.__array_interface__["data"][0]
             found |= {id(value): region for span, region in mappings if address in span}
@@ -94,12 +113,12 @@ class WatchedCopies:
                 del self._copies[name]
                 notices.warn(
                     f"a worker has written to its copy of the shared memory in the global {name!r}, which the script "
-                    "does not see: return the values instead, or on a local cluster pass a RawArray in initargs"
+                    "does not see: return the values instead, or on a local cluster use a multiprocessing.RawArray"
                 )
         self._due_s = began_s + (monotonic() - began_s) / CHECKING_SHARE
 
 
 def _digest(copy: Any) -> bytes:
-    if _is_of_ctypes(type(copy)):
+    if is_of_ctypes(type(copy)):
         return blobs.checksum(memoryview(copy), [])
     return blobs.checksum(*blobs.dumps_simple(sys.modules["numpy"].asarray(copy)))
