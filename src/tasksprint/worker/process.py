@@ -311,7 +311,7 @@ class Worker:
     def _call_initializer(self, blob: Blob, table: Blob, of_call: Blob) -> None:
         self._load_table(table, of_call)
         initializer, arguments = self.load(blob)
-        with seeding.users_seeds:
+        with seeding.users_seeds, self._script.initializer_stores.recording():
             initializer(*arguments)
 
     def _initialize(self, call: Callable[[], None]) -> None:

@@ -122,7 +122,7 @@ class ScriptGlobals:
             if initializes:
                 for each in (*needs, *(found.pickled for found in needed.values())):
                     self._set_by_initializer |= each.assigned
-                self._replaced_by_initializer = _replaced_by(map(_value_of, needed))
+                self._replaced_by_initializer = effects.globals_replaced(map(_value_of, needed), _namespace())
             optional = self._optional(roots.union(*[found.pickled.names for found in needed.values()]), checked)
             while has_modules and changes is not self._snapshots.changes:  # A global has added to the changes.
                 changes = self._snapshots.changes
@@ -442,15 +442,6 @@ def _value_of(name: str) -> Any:
     top, _, attribute = name.partition(".")
     value = _namespace().get(top)
     return vars(value).get(attribute, _ABSENT) if issubclass(type(value), type) else _ABSENT
-
-
-def _replaced_by(values: Iterable[Any]) -> set[str]:
-    """Return the globals that one of the functions among these values assigns before it uses them."""
-    found = set()
-    for code in (each.__code__ for each in values if type(each) is FunctionType and each.__globals__ is _namespace()):
-        first = {each.path[0]: each[:2] for each in reversed(effects.of(code))}
-        found |= {name for name in bytecode.globals_assigned(code) if first.get(name) == (effects.ASSIGNS, (name,))}
-    return found
 
 
 def _is_generated(value: Any) -> bool:

@@ -93,6 +93,9 @@ class ImportedScript:
                 "only a temporary local cluster can share the script's: return the values, or use an actor"
             )
 
+    def has_created(self, name: str, value: Any) -> bool:
+        return name in self._globals and self._globals[name] is value
+
     def note_copy(self, name: str) -> None:
         """Note that a new copy of a global has been loaded."""
         self._held.searched.discard(name)

@@ -22,8 +22,8 @@ from importlib import import_module
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
+from tasksprint.worker.caller_code import initializer_stores, one_time_setups, script
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code import one_time_setups, script
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.own_values import OwnValues
 from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
@@ -51,6 +51,8 @@ class ModuleState:
         # Each gives an object the state that the imports alone have given it.
         self._rewinders: dict[int, Callable[[], object] | None] = {}
         self._unsent: dict[int, set[Step]] = defaultdict(set)  # The attributes and keys that could not be set.
+        # The globals of each module as they were before the initializer, and later those that it has assigned.
+        self._initialized: dict[int, dict[Step, Any]] = {}
         self._buildable: set[int] = set()
         self._failed_imports: dict[str, str] = {}
         self._deferred: list[int] = []
@@ -134,6 +136,9 @@ class ModuleState:
             yield
         finally:
             self._records.postponed = None
+            for number, before in self._initialized.items():
+                now = layout.fields_of(self._objects[number]).items()
+                self._initialized[number] = {step: it for step, it in now if it is not before.get(step, MISSING)}
             for number, step, reason in reports:
                 if not self._is_replaced(number, step):
                     self._records.report(number, step, reason)
@@ -455,7 +460,12 @@ class ModuleState:
         for step in own if old is None else old.fields:
             if step not in record.fields and self._is_deleted(number, step, own.get(step), is_first=old is None):
                 new[step] = MISSING
+        for step in new.keys() & self._initialized.get(number, ()) if old is not None else ():
+            if not initializer_stores.are_alike(own.get(step, MISSING), new[step]):
+                initializer_stores.report(self._records.describe(number) + layout.step_text(step))
         self._set(number, own, new, reorders=old is None)
+        if record.kind == graph.ROOT and self._records.postponed is not None:
+            self._initialized[number] = layout.fields_of(value)
 
     def _set(self, number: int, own: dict[Step, Any], new: dict[Step, Any], *, reorders: bool = False) -> None:
         value = self._objects[number]

@@ -20,6 +20,7 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code.imported_script import ImportedScript, NotImported, Undoing
+from tasksprint.worker.caller_code.initializer_stores import InitializerStores
 from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
 from tasksprint.worker.caller_code.script_import import SOURCE, Source
 from tasksprint.worker.pickling import blobs, by_value, exceptions, given, layout, unpickling, unsendable
@@ -67,6 +68,7 @@ class Script:
         self._fallbacks: dict[str, bytes] = {}
         self.is_frozen = False  # Whether a global that has been loaded is never replaced, as in an actor's process.
         self._imported = ImportedScript(self.module, self.classes, self._source, undoing)
+        self.initializer_stores = InitializerStores(vars(self.module), self._is_from_script)
         self.watched = WatchedCopies()
         self._depth = 0  # The number of definitions that are being loaded.
         self._lock = threading.RLock()
@@ -215,10 +217,13 @@ class Script:
         if not self._is_loaded(name):
             self._loaded[name] = (self._table[name].digest, value)
             if "." not in name:  # Otherwise it is an attribute of a class.
-                vars(self.module)[name] = value
+                vars(self.module)[name] = self.initializer_stores.merged(name, value)
             self._fallbacks.clear()
             self._imported.note_copy(name)
         return self._loaded[name][1]
+
+    def _is_from_script(self, name: str, value: Any) -> bool:
+        return (name in self._loaded and self._loaded[name][1] is value) or self._imported.has_created(name, value)
 
     def _is_loaded(self, name: str) -> bool:
         return name in self._loaded and self._loaded[name][0] == self._table[name].digest

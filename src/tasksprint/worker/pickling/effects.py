@@ -7,13 +7,13 @@ is at hand even if the source is missing or has been edited.
 from __future__ import annotations
 
 import dis
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import lru_cache, partial
 from itertools import takewhile
-from types import CodeType
+from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
-from tasksprint.worker.pickling.bytecode import imported_at, steps_of
+from tasksprint.worker.pickling.bytecode import globals_assigned, imported_at, steps_of
 
 # A path stands for an expression such as `a.b["c"]()`. It has a variable, and then the names of attributes, keys in
 # tuples of their own, and RESULT. If the expression does not start with a variable, the path starts with "", with
@@ -76,6 +76,15 @@ def of(code: CodeType, package: str = "") -> list[Effect]:
 def guarded_lines(code: CodeType) -> set[int]:
     """Return the lines of a module that are under `if __name__ == "__main__":`."""
     return {line for each in of(code) if (each.action, each.path) == (TESTS, (GUARD,)) for line in each.lines}
+
+
+def globals_replaced(values: Iterable[Any], namespace: dict[str, Any]) -> set[str]:
+    """Return the globals of a namespace that one of the functions among the values assigns before it uses them."""
+    found = set()
+    for code in (each.__code__ for each in values if type(each) is FunctionType and each.__globals__ is namespace):
+        first = {each.path[0]: each[:2] for each in reversed(of(code))}
+        found |= {name for name in globals_assigned(code) if first.get(name) == (ASSIGNS, (name,))}
+    return found
 
 
 def flags_set_once(code: CodeType) -> set[str]:

@@ -1,0 +1,99 @@
+"""Keeps what the initializer has stored in the script's globals when the script sends new versions of them.
+
+A global is sent whole, even if the script has changed only one of its fields. The initializer's fields are therefore
+moved into the new version. If the script has changed the same field, its value wins, which a process pool would not
+allow, so the user gets a warning.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from itertools import islice
+from typing import Any
+
+from tasksprint.worker.pickling import effects, layout, notices, shared_memory, transient, trial_copies
+from tasksprint.worker.pickling.layout import MISSING, Route, Step
+
+PARTS_MAX, ITEMS_MAX = 1_000, 10_000  # The limits on the parts of a global, and on the items of one, that are compared.
+
+
+class InitializerStores:
+    def __init__(self, namespace: dict[str, Any], is_from_script: Callable[[str, Any], bool]) -> None:
+        """`is_from_script` tells whether the value of a global has come from the script or from its import."""
+        self._namespace, self._is_from_script = namespace, is_from_script
+        # For each global, the routes at which the initializer has stored something, and what was there before.
+        self._stores: dict[str, dict[Route, Any]] = {}
+
+    @contextmanager
+    def recording(self) -> Iterator[None]:
+        """Note what the block, which runs the initializer, stores in the globals."""
+        before = dict(self._namespace)
+        parts = {name: list(_parts(value)) for name, value in before.items()}
+        yield
+        # An assignment of the object that a global already has, such as a small number, leaves no other trace.
+        assigned = effects.globals_replaced(before.values(), self._namespace)
+        for name, value in self._namespace.items():
+            if name in assigned or not (value is before.get(name, MISSING) or self._is_from_script(name, value)):
+                self._stores[name] = {(): before.get(name, MISSING)}
+            elif stores := dict(each for part in parts.get(name, ()) for each in _changes(*part)):
+                self._stores[name] = stores
+
+    def merged(self, name: str, new: Any) -> Any:
+        """Return the value that a global should have, given the script's new version, which this may change."""
+        own, stores = self._namespace.get(name, MISSING), self._stores.get(name, {})
+        for route, old in list(stores.items()):
+            ours, theirs, holder = layout.follow(own, route), layout.follow(new, route), layout.follow(new, route[:-1])
+            if holder is MISSING or not are_alike(old, theirs):
+                if not are_alike(ours, theirs):
+                    del stores[route]
+                    report(name + "".join(map(layout.step_text, route)))
+            elif not route:
+                return new if own is MISSING else own
+            elif type(holder) is type(layout.follow(own, route[:-1])):
+                layout.set_field(holder, route[-1], ours)
+        return new
+
+
+def report(path: str) -> None:
+    notices.warn(
+        f"the script has changed {path}, which the initializer had set. Calls now get the script's value, whereas a "
+        "process pool would keep the initializer's: use a separate name for each"
+    )
+
+
+def _parts(value: Any) -> Iterator[tuple[Route, Any, dict[Step, Any]]]:
+    """Yield the containers and the user's objects in a global, with their routes and fields."""
+    waiting: list[tuple[Route, Any]] = [((), value)]
+    seen = set()
+    for route, part in islice(waiting, PARTS_MAX):
+        kind = type(part)
+        is_container = issubclass(kind, dict | list)
+        is_plain = is_container or layout.library_name(kind) in ("", "Namespace", "SimpleNamespace")
+        if id(part) not in seen and layout.is_open(kind) and is_plain and not (is_container and len(part) > ITEMS_MAX):
+            seen.add(id(part))
+            yield route, part, (fields := layout.fields_of(part))
+            inner = (each for each in fields.items() if not (isinstance(each[0], int) or layout.is_atom(each[1])))
+            waiting += [((*route, step), each) for step, each in inner]
+
+
+def _changes(route: Route, part: Any, before: dict[Step, Any]) -> Iterator[tuple[Route, Any]]:
+    """Yield the route to each field that has changed, and its old value. Items with positions count as a whole."""
+    kind: type = type(part)
+    now = layout.fields_of(part)
+    changed = [step for step in {**before, **now} if before.get(step, MISSING) is not now.get(step, MISSING)]
+    if any(isinstance(step, int) for step in changed):
+        layout.set_fields(old := layout.new_empty(kind), before)
+        yield route, old
+    else:  # A cache may depend on the fields that the script changes.
+        stored = (step for step in changed if step not in transient.derived(kind))
+        yield from (((*route, step), before.get(step, MISSING)) for step in stored)
+
+
+def are_alike(one: Any, other: Any) -> bool:
+    """Return whether two values may be equal. The contents of shared memory do not count, since calls change them."""
+    if one is other or one is MISSING or layout.is_atom(one):
+        return one is other or layout.is_same_atom(one, other)
+    if type(one) is not type(other):
+        return False
+    return shared_memory.is_mapped(one) or trial_copies.digest(one) == trial_copies.digest(other)

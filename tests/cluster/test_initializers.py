@@ -1,0 +1,131 @@
+"""What an initializer sets up stays in its worker, and ends the warnings that recommend it."""
+
+import pytest
+from tests.cluster.running import script
+
+MODULE = """
+import sqlite3
+class Box: link = None
+class Lossy:
+    size = None
+    def __getstate__(self): return {}
+link, box, table = None, Box(), {"link": None}
+def new_link(): return sqlite3.connect(":memory:")
+def new_box():
+    made = Box()
+    made.link = new_link()
+    return made
+def new_lossy():
+    made = Lossy()
+    made.size = 1
+    return made
+"""
+SCRIPT = """
+import sys, lab, tasksprint
+def set_up():
+    global GLOBAL
+    {change}
+def other(): lab.unrelated = 1
+def look(): return {value} is not None
+if __name__ == "__main__":
+    {in_script}
+    with tasksprint.Executor(1, initializer=globals()[sys.argv[1]]) as ex:
+        print(ex.submit(look).result())
+"""
+CASES = {
+    "global of a module": ("lab.link = lab.new_link()", "", "lab.link"),
+    "attribute": ("lab.box.link = lab.new_link()", "", "lab.box.link"),
+    "class attribute": ("lab.Box.link = lab.new_link()", "", "lab.Box.link"),
+    "item": ("lab.table['link'] = lab.new_link()", "", "lab.table['link']"),
+    "holder": ("lab.box = lab.new_box()", "lab.box.link = lab.new_link()", "lab.box.link"),
+    "lossy pickle": ("GLOBAL = lab.new_lossy()", "", "GLOBAL.size"),
+}
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(("change", "in_script", "value"), CASES.values(), ids=list(CASES))
+def test_there_is_no_warning_about_what_the_initializer_sets(tmp_path, change, in_script, value):
+    (tmp_path / "lab.py").write_text(MODULE)
+    text = SCRIPT.format(change=change, in_script=in_script or "set_up()", value=value)
+    followed, ignored = (script(tmp_path, text, initializer) for initializer in ("set_up", "other"))
+    assert (followed.stdout, followed.stderr) == ("True\n", "")
+    assert (ignored.stdout, ignored.stderr.count("is not the same in the workers")) == ("False\n", 1)
+
+
+@pytest.mark.warns
+def test_the_warning_stays_if_the_initializer_may_keep_the_copy(tmp_path):
+    (tmp_path / "lab.py").write_text(MODULE)
+    change = "if GLOBAL is None: GLOBAL = lab.new_lossy()"
+    text = SCRIPT.format(change=change, in_script="GLOBAL = lab.new_lossy()", value="GLOBAL.size")
+    assert "GLOBAL.size is not the same in the workers" in script(tmp_path, text, "set_up").stderr
+
+
+LATER = """
+import argparse, concurrent.futures, multiprocessing, sqlite3, sys, lab, tasksprint
+class App:
+    def __init__(self): self.scale, self.results, self.inner = 1, [], {{"link": None}}
+APP, STATE, ITEMS, OPTIONS, SCALE = App(), {{"done": 0, "old": 1}}, [], argparse.Namespace(), 2
+def set_up():
+    global SCALE, LATE
+    {stores}
+def look(): return {value}
+if __name__ == "__main__":
+    if sys.argv[1] == "fork":
+        pool = concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context("fork"), set_up)
+    else:
+        pool = tasksprint.Executor(1, initializer=set_up)
+    with pool:
+        for _ in range(3):
+            print(pool.submit(look).result())
+            {change}
+"""
+KEPT = {
+    "attribute": ("APP.scale = 10", "APP.results.append(1)", "APP.scale"),
+    "key": ("STATE['scale'] = 10", "STATE['done'] += 1", "STATE['scale']"),
+    "deleted key": ("del STATE['old']", "STATE['done'] += 1", "'old' in STATE"),
+    "connection": ("APP.inner['link'] = lab.new_link()", "APP.scale += 1", "APP.inner['link'].total_changes"),
+    "namespace": ("OPTIONS.scale = 10", "OPTIONS.round = _", "OPTIONS.scale"),
+    "list in an object": ("APP.results.append(1)", "APP.scale += 1", "APP.results"),
+    "changed by calls": ("STATE['seen'] = []", "STATE['done'] += 1", "STATE['seen'].append(1), STATE['seen']"),
+    "equal to the script's old value": ("ITEMS.append(1); LATE = 1", "globals().update(LATE=1)", "LATE"),
+    "module's other global": ("lab.link = 5", "lab.box = _", "lab.link"),
+}
+REPLACED = {
+    "SCALE": ("SCALE = 2", "SCALE = 7", "SCALE"),
+    "LATE": ("LATE = 1", "LATE = 7", "LATE"),
+    "APP.scale": ("APP.scale = 10", "APP.scale = 7", "APP.scale"),
+    "ITEMS": ("ITEMS.append(1)", "ITEMS[:] = [7]", "ITEMS[0]"),
+    "lab.link": ("lab.link = 5", "lab.link = 7", "lab.link"),
+}
+
+
+def run_later(folder, case, where="local"):
+    (folder / "lab.py").write_text(MODULE)
+    return script(folder, LATER.format(**dict(zip(["stores", "change", "value"], case, strict=True))), where)
+
+
+@pytest.mark.parametrize("case", KEPT.values(), ids=list(KEPT))
+def test_what_the_initializer_has_stored_survives_the_scripts_other_changes(tmp_path, case):
+    ours = run_later(tmp_path, case)
+    assert (ours.stdout, ours.stderr) == (run_later(tmp_path, case, "fork").stdout, "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("path", REPLACED)
+def test_a_change_that_replaces_the_initializers_value_arrives_with_a_warning(tmp_path, path):
+    ours = run_later(tmp_path, REPLACED[path])
+    assert ours.stdout.endswith("\n7\n7\n") and ours.stderr.count(f"the script has changed {path}, ") == 1
+
+
+def test_what_an_import_of_the_script_defines_is_not_taken_for_the_initializers(tmp_path):
+    text = """
+        import sqlite3, tasksprint
+        LINK, RATES = sqlite3.connect(":memory:"), [1]
+        def set_up(): LINK.execute("select 1")
+        if __name__ == "__main__":
+            RATES.append(2)
+            with tasksprint.Executor(1, initializer=set_up) as ex:
+                print(ex.submit(lambda: RATES).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("[1, 2]\n", "")
