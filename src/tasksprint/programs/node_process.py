@@ -281,6 +281,8 @@ class NodeProcess(UserProcess):
                 raise
         elif isinstance(message, Log) and message.has_letter:
             self._owner.node_posted(self)
+        elif isinstance(message, Log) and message.retires:
+            self.discard("it has run as many calls as it may")
         elif isinstance(message, Log):
             about = self.runs[0] if self.runs and self.runs[0].task == message.task else None
             self._owner.node_log(self, about, message.text)

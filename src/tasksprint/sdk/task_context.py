@@ -7,7 +7,7 @@ import os
 import time
 from _thread import RLock
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from tasksprint.limits import LINE_BYTES, MIB
 from tasksprint.sdk import machine_faults, restarting, seeding, streams
@@ -82,6 +82,14 @@ class TaskContext:
         self.at_exit()
         state = {"inbox": self._inbox.saved(self._run), "number": self.number, "carried": carried}
         restarting.restart(environment, state)
+
+    def retire(self) -> NoReturn:
+        """Have the client kill this process, and run the current task in one with a new process id and number."""
+        self.at_exit()
+        self.send('{"type":"log","text":"","retires":true}\n')
+        while not self._inbox.over:
+            self._inbox.wait()
+        os._exit(0)
 
     @contextmanager
     def seeded(self, seed: int) -> Iterator[None]:

@@ -173,6 +173,7 @@ class Log(Struct, tag_field="type", tag="log"):
     text: str
     task: int | None = None
     has_letter: bool = False  # Whether an Executor's call has just written a letter (see `wire.letters`).
+    retires: bool = False  # Whether an Executor's worker asks for a new process, which is to run its unanswered tasks.
 
 
 class _Done(Struct, tag_field="type", tag="done"):

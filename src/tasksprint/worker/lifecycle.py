@@ -65,7 +65,11 @@ def finish() -> None:
         if not thread.daemon and thread is not threading.current_thread():
             thread.join(max(deadline_s - time.monotonic(), 0))
     atexit._run_exitfuncs()  # This includes the finalizers of multiprocessing.
-    standard = [sys.stdout, sys.stderr]
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(Exception):
+            stream.flush()
+    # A call may have replaced these by files, which are closed below.
+    standard = sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
     # Go from newest to oldest, because a wrapper is newer than the file that it wraps and must be closed first.
     for each in reversed(gc.get_objects()):
         if issubclass(type(each), _FILE) and not any(each is stream for stream in standard):

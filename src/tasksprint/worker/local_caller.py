@@ -118,30 +118,35 @@ class LocalCaller:
                 self._logger = logger
 
             def emit(self, record: logging.LogRecord) -> None:
-                if self._logger.parent is not None and len(self._logger.handlers) > 1:
-                    # A module added its own handler on import, so the caller's handler would duplicate the record.
-                    return
                 try:
-                    os.write(socket, _datagram(self._logger.name, record))
+                    os.write(socket, _datagram(self._logger, record))
                 except Exception:
                     self.handleError(record)
 
         return Forwarder(logger)
 
 
-def _datagram(logger: str, record: Any) -> bytes:
+def description(part: Any) -> str:
+    """Describe a filter or a handler, so that the script can tell which of its own a worker has too."""
+    stream = getattr(part, "stream", part)
+    is_standard = [stream is getattr(sys, it) or stream is getattr(sys, f"__{it}__") for it in ("stdout", "stderr")]
+    return f"{signature(part)} {getattr(part, 'baseFilename', is_standard)}"
+
+
+def _datagram(logger: Any, record: Any) -> bytes:
     from logging import Formatter, getLogger
 
     trace = record.exc_text or (Formatter().formatException(record.exc_info) if record.exc_info else None)
     fields = {**vars(record), "msg": record.getMessage(), "args": None, "exc_info": None, "exc_text": trace}
     plain = {key: it if isinstance(it, str | int | float | None) else str(it) for key, it in fields.items()}
-    applied = [signature(each) for each in getLogger(record.name).filters]  # The script need not apply these again.
+    # A module adds its filters and handlers in each process, and the script must not apply them again.
+    applied = list(map(description, [*getLogger(record.name).filters, *logger.handlers]))
     # A filter may look at the arguments. Others than plain values are merged into the message, as `QueueHandler` does.
     has_plain_arguments = type(record.msg) is str and is_atom(record.args)
     arguments = {"msg": record.msg, "args": record.args} if has_plain_arguments else {}
-    data = pickle.dumps((logger, applied, plain | arguments))
+    data = pickle.dumps((logger.name, applied, plain | arguments))
     if len(data) > RECORD_BYTES:
         data = pickle.dumps(
-            (logger, applied, {key: it[:_TEXT_CHARS] if isinstance(it, str) else it for key, it in plain.items()})
+            (logger.name, applied, {key: it[:_TEXT_CHARS] if isinstance(it, str) else it for key, it in plain.items()})
         )
     return data

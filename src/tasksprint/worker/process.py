@@ -83,7 +83,7 @@ class Worker:
         """
         self._calls += 1
         if self._calls > self._calls_limit:
-            self._restart(self._environment)
+            self._work.retire()
         if blob == self._context and monotonic() > self._code.check_s:
             with self._work.using_disk("repair the script's modules and files"):
                 was_damaged = self._code.repair(_archive_part)

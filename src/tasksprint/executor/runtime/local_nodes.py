@@ -15,13 +15,14 @@ import secrets
 import socket
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from typing import TypeVar
 
 from tasksprint.worker import local_caller
 from tasksprint.worker.lifecycle import EXIT_MS
 from tasksprint.worker.local_caller import CANCELLED, NAME_BYTES, RECORD_BYTES, STARTED, Descriptors
-from tasksprint.worker.pickling.layout import signature
 
+_Part = TypeVar("_Part")
 POLL_S = 0.002
 FILTER_FAILED = (
     "a filter or handler has failed on a call's log record with %s, so such records are lost or not filtered: it runs "
@@ -60,16 +61,12 @@ class LocalNodes:
             while True:
                 logger, applied, fields = pickle.loads(self.records.recv(RECORD_BYTES))
                 record, rest = logging.makeLogRecord(fields | {"args": fields["args"] or ()}), logging.Filterer()
-                for each in logging.getLogger(record.name).filters:
-                    if signature(each) in applied:
-                        applied.remove(signature(each))
-                    else:
-                        rest.addFilter(each)
+                rest.filters = list(_without(applied, logging.getLogger(record.name).filters))
                 with self._reporting_failure():
                     if not (kept := rest.filter(record)):
                         continue
                     record = kept if isinstance(kept, logging.LogRecord) else record
-                for handler in logging.getLogger(logger).handlers:
+                for handler in _without(applied, logging.getLogger(logger).handlers):
                     if record.levelno >= handler.level:
                         with self._reporting_failure():
                             handler.handle(record)
@@ -104,6 +101,15 @@ class LocalNodes:
         self.records.close()
         for descriptor in self.descriptors:
             os.close(descriptor)
+
+
+def _without(applied: list[str], parts: Iterable[_Part]) -> Iterator[_Part]:
+    """Yield the filters or handlers that a worker has not applied, and remove the others' descriptions."""
+    for each in parts:
+        if (description := local_caller.description(each)) in applied:
+            applied.remove(description)
+        else:
+            yield each
 
 
 def _duplicate(descriptor: int) -> int:
