@@ -683,3 +683,25 @@ def test_a_fork_does_not_inherit_the_socket_that_reserves_a_port(tmp_path):
             print(server.getsockname()[1] == port)
     """
     assert script(tmp_path, text, PYTHONWARNINGS="ignore::DeprecationWarning").stdout == "True\n"
+
+
+def test_the_parts_of_a_librarys_object_in_a_module_refer_to_it_after_the_script_has_changed_it(tmp_path):
+    (library := tmp_path / "site-packages").mkdir()
+    module = """
+        class Figure:
+            def __init__(self): self.root, self.axes, self.title = self, [{"figure": self}, self], ""
+            def __getstate__(self): return vars(self)
+    """
+    (library / "drawing.py").write_text(textwrap.dedent(module))
+    (tmp_path / "lab.py").write_text("import drawing\nFIGURE = drawing.Figure()")
+    text = """
+        import lab, tasksprint
+        lab.FIGURE.title = "new"
+        def look():
+            it = lab.FIGURE
+            return it.title, it.root is it, it.axes[0]["figure"] is it, it.axes[1] is it
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(look).result())
+    """
+    done = script(tmp_path, text, PYTHONPATH=str(library))
+    assert (done.stdout, done.stderr) == ("('new', True, True, True)\n", "")

@@ -558,3 +558,27 @@ def test_classes_that_python_has_generated_survive_the_import(tmp_path, place):
         def connect(): return LINK.total_changes, look()
     """
     assert compare_with_fork(tmp_path, text, "look connect", **place) == ""
+
+
+def test_an_imported_part_of_a_librarys_object_stays_connected_to_it(tmp_path):
+    (library := tmp_path / "site-packages").mkdir()
+    module = """
+        class Image:  # As in Pillow, the pickle has the pixels, and a pen holds the object that stores them.
+            def __init__(self): self.core = bytearray(1)
+            def __getstate__(self): return bytes(self.core)
+            def __setstate__(self, state): self.core = bytearray(state)
+        class Pen:
+            def __init__(self, image): self.image, self.target = image, ink(image.core)
+        def ink(core):
+            while True:
+                core[0] += 1
+                yield
+    """
+    (library / "pictures.py").write_text(textwrap.dedent(module))
+    text = """
+        import pictures
+        PEN = pictures.Pen(IMAGE := pictures.Image())
+        def prepare(): ...
+        def connect(): return next(PEN.target), IMAGE.core[0]
+    """
+    assert compare_with_fork(tmp_path, text, "connect connect", PYTHONPATH=str(library)) == ""

@@ -24,6 +24,7 @@ class Pair(NamedTuple):
     holder: Any
     copy: Any
     twin: Any
+    is_whole: bool = True  # False if only a part of the twin is held. Overwriting the twin would drop that part.
 
 
 class HeldGlobals:
@@ -53,7 +54,7 @@ class HeldGlobals:
         self.searched.add(start.name)
         waiting, seen = [start], set()
         for pair in islice(waiting, layout.SEARCHED_OBJECTS):
-            name, _, copy, twin = pair
+            name, _, copy, twin, _ = pair
             if copy is twin or (kind := type(copy)) is not type(twin) or id(copy) in seen or issubclass(kind, type):
                 continue
             seen.add(id(copy))
@@ -73,12 +74,21 @@ class HeldGlobals:
                 object.__setattr__(twin, "__dict__", layout.own_dict(copy))
             elif is_held and has_state:
                 self._found.append(pair)
+            elif not (is_instance or is_container or callable(copy)) and self._lends_a_part(copy, twin):
+                self._found.append(pair._replace(is_whole=False))
+
+    def _lends_a_part(self, copy: Any, twin: Any) -> bool:
+        """Return whether a library's object has a compiled part that is held, and which its pickle has rebuilt."""
+        own, parts = layout.fields_of(copy), layout.fields_of(twin).items()
+        held = ((step, it) for step, it in parts if id(it) in self._held and it is not own.get(step))
+        return any(layout.has_identity(type(it)) and not layout.is_open(type(it)) for _, it in held)
 
     def replace(self, holders: Iterable[Any]) -> dict[int, Any]:
         """Put each twin in the place of its copy, also in `holders`. Return the twins by the `id` of their copies."""
         twins = {}
-        for name, _, copy, twin in self._found:
-            if trial_copies.overwrite(twin, copy) or trial_copies.digest(copy) == trial_copies.digest(twin):
+        for name, _, copy, twin, is_whole in self._found:
+            is_updated = is_whole and trial_copies.overwrite(twin, copy)
+            if is_updated or trial_copies.digest(copy) == trial_copies.digest(twin):
                 twins[id(copy)] = twin
             else:
                 _warn(name)
@@ -88,12 +98,7 @@ class HeldGlobals:
         # Changing the dictionary of a class directly would leave the interpreter's caches outdated.
         others = [it for it in others if layout.is_open(type(it)) and not (type(it) is dict and "__module__" in it)]
         for holder in {id(each): each for each in [*holders, *(each.holder for each in self._found), *others]}.values():
-            fields = layout.fields_of(holder)
-            changed = {step: twins[id(each)] for step, each in fields.items() if id(each) in twins}
-            if any(isinstance(step, int) for step in changed):
-                layout.set_items(holder, fields | changed)
-            for step in (step for step in changed if not isinstance(step, int)):
-                layout.set_field(holder, step, changed[step])
+            layout.replace_in(holder, twins)
         return twins
 
     def report_copies_in_use(self) -> None:

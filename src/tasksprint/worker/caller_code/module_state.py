@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from importlib import import_module
+from itertools import islice
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
@@ -384,6 +385,11 @@ class ModuleState:
         if number not in self._rewinders:
             self._remember(number)
         if trial_copies.overwrite(own, copy):
+            # The new parts may refer to the copy, as those of a matplotlib figure do. Searching them takes time.
+            unused = object()
+            is_in_use = layout.is_open(type(own)) and sys.getrefcount(copy) > sys.getrefcount(unused)
+            for *_, part in islice(layout.walk(own), layout.SEARCHED_OBJECTS if is_in_use else 0):
+                layout.replace_in(part, {id(copy): own})
             return own
         if layout.has_identity(type(own)) and record.parent >= 0 and not self._records[record.parent].is_whole:
             self._records.report(number, None, "it cannot be changed in place, so its library may keep the old one")

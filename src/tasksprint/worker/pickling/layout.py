@@ -8,7 +8,7 @@ import sys
 import threading
 from abc import ABCMeta
 from collections import OrderedDict, defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from enum import Enum, EnumType
@@ -270,6 +270,16 @@ def walk(root: Any) -> Iterator[tuple[Route, Any, Any]]:
             if id(each) not in seen and type(each) not in blobs.SIMPLE:
                 seen.add(id(each))
                 waiting.append(((*route, step), value, each))
+
+
+def replace_in(holder: Any, replacements: Mapping[int, Any]) -> None:
+    """Replace those fields of an object whose `id` is in the mapping."""
+    fields = fields_of(holder)
+    changed = {step: replacements[id(each)] for step, each in fields.items() if id(each) in replacements}
+    if any(isinstance(step, int) for step in changed):
+        set_items(holder, fields | changed)
+    for step in (step for step in changed if not isinstance(step, int)):
+        set_field(holder, step, changed[step])
 
 
 def follow(value: Any, route: Iterable[Step]) -> Any:
