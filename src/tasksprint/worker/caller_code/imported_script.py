@@ -14,13 +14,10 @@ from tasksprint.worker.caller_code.held_globals import HeldGlobals, Pair
 from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
 from tasksprint.worker.caller_code.script_import import Source, TakenGlobal
 from tasksprint.worker.pickling import notices, shared_memory
+from tasksprint.worker.pickling.layout import MISSING
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 Undoing = Callable[[], AbstractContextManager[None]]  # It takes back what an import of the script does to the process.
-
-
-class NotImported(Exception):
-    """A global cannot be taken from an import of the script."""
 
 
 class ImportedScript:
@@ -38,17 +35,17 @@ class ImportedScript:
         self._held = HeldGlobals()
 
     def value(self, name: str) -> Any:
-        """Return a global as the import creates it. Raise `NotImported` if that would not be right."""
+        """Return a global as the import creates it, or MISSING if it has none or that would not be right."""
         top, *rest = name.split(".")
         if (source := self._source()) is None or source.changes.get(top, ()) is None:
-            raise NotImported
+            return MISSING
         if not self.has_run:
             self.has_run = True  # The script must not run again for each call, even if it fails.
             with self._undoing():
                 self._run(source, top)
             gc.collect()  # A registry may have held the second version of a kept class until now.
         if top not in self._globals:
-            raise NotImported
+            return MISSING
         return self._globals[name] if name in self._globals else reduce(getattr, rest, self._globals[top])
 
     def _run(self, source: Source, wanted: str) -> None:
@@ -68,7 +65,9 @@ class ImportedScript:
 
     def take(self, name: str, version: bytes) -> Any:
         """Like `value`, for a global that calls use from now on. It gets the changes of this version."""
-        self._use(value := self.value(name))
+        if (value := self.value(name)) is MISSING:
+            return MISSING
+        self._use(value)
         if "." not in name:
             self._taken.setdefault(name, TakenGlobal(value))
             self.update(name, version)
@@ -113,10 +112,9 @@ class ImportedScript:
         names = [name for name, copy in copies.items() if name in self._globals and type(copy) is not Unsendable]
         # A twin must not get placeholders in place of its parts.
         for name in self._held.unsearched([name for name in names if name in partials]):
-            try:
-                self.graft(copies[name], self.value(name))
-            except NotImported:
+            if (imported := self.value(name)) is MISSING:
                 names.remove(name)
+            self.graft(copies[name], imported)
         for name in self._held.unsearched(names):
             holder = self._classes.by_name()[name.partition(".")[0]] if "." in name else self._module
             self._held.search(Pair(name, holder, copies[name], self._globals[name]), name in partials)

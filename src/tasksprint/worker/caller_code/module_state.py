@@ -198,9 +198,14 @@ class ModuleState:
         # Comparing takes a copy, which must be small and must not release the resources of the original.
         if not is_instance or isinstance(self._applied[number].content[1], int) or hasattr(kind, "__del__"):
             return trial_copies.restorer(value, is_large_kept=is_changed)
+        return partial(self._restore_unless_equal, value, layout.fields_of(value))
+
+    def _restore_unless_equal(self, value: Any, before: dict[Step, Any]) -> None:
         # If the import arrives at the same state, its objects are the better ones, because its classes refer to them.
-        layout.set_fields(before := layout.new_empty(kind), layout.fields_of(value))
-        return lambda: self._is_like_its_copy(value, before) or trial_copies.overwrite(value, before)
+        after, copy = layout.fields_of(value), self._copy_of(value)
+        layout.set_fields(value, before)  # The old parts may refer to the object, so it is compared with them in it.
+        if trial_copies.are_equal(copy, value):
+            layout.set_fields(value, after)
 
     def _put_back(self, number: int, fields: dict[Step, Any]) -> None:
         value, record = self._objects[number], self._records[number]
@@ -379,7 +384,8 @@ class ModuleState:
         ):
             return own
         if lost := _lost_by_pickle(own):
-            if is_first and record.is_whole and self._is_like_its_copy(own, copy):
+            # It may differ from the copy of the script's only in what its own copy would lose too.
+            if is_first and record.is_whole and trial_copies.are_equal(self._copy_of(own), copy):
                 return own
             self._records.report(number, None, f"its pickle leaves out {lost}")
         if number not in self._rewinders:
@@ -395,12 +401,10 @@ class ModuleState:
             self._records.report(number, None, "it cannot be changed in place, so its library may keep the old one")
         return self._bind(number, copy)
 
-    def _is_like_its_copy(self, own: Any, copy: Any) -> bool:
-        """Return whether an object differs from the copy of the script's only in what its own copy would lose too."""
+    def _copy_of(self, own: Any) -> Any:
         with suppress(Exception):
-            own_copy = self._load(trial_copies.dumps(own, lambda it: self._numbers.get(id(it))))
-            return trial_copies.are_equal(own_copy, copy)
-        return False
+            return self._load(trial_copies.dumps(own, lambda it: self._numbers.get(id(it))))
+        return MISSING
 
     def _load(self, data: Any) -> Any:
         try:

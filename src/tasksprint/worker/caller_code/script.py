@@ -19,7 +19,7 @@ from functools import partial, reduce
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.worker.caller_code.imported_script import ImportedScript, NotImported, Undoing
+from tasksprint.worker.caller_code.imported_script import ImportedScript, Undoing
 from tasksprint.worker.caller_code.initializer_stores import InitializerStores
 from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
 from tasksprint.worker.caller_code.script_import import SOURCE, Source
@@ -123,9 +123,9 @@ class Script:
         definition, top = self._table[name], name.partition(".")[0]
         generated = source.generated if name != SOURCE and (source := self._source()) else {}
         is_imported = self._imported.has_run and top not in self.classes
-        if top in generated and (is_imported or (generated[top] and not definition.is_optional)):
-            with suppress(NotImported):
-                return self._take(name)
+        is_wanted = top in generated and (is_imported or (generated[top] and not definition.is_optional))
+        if is_wanted and (taken := self._take(name)) is not layout.MISSING:
+            return taken
         try:
             return self._load(name)
         except (MemoryError, ModuleNotFoundError, given.InputFailed):
@@ -136,8 +136,8 @@ class Script:
                 return self.define(name, Unsendable(str(error).removesuffix(f". {unsendable.REMEDY}")))
             if definition.is_optional or name == SOURCE:
                 raise
-            with suppress(NotImported):
-                return self._take(name)
+            if (taken := self._take(name)) is not layout.MISSING:
+                return taken
             if self._depth:
                 raise
             text = f"the global {name!r} of the script fails with {type(error).__name__}: {error}".removesuffix(".")
@@ -163,7 +163,9 @@ class Script:
         return Source(*self.value(SOURCE)) if SOURCE in self._table else None
 
     def _take(self, name: str) -> Any:
-        value = self._imported.take(name, self._table[name].digest)
+        """Define a global by its value in an import of the script, and return that, or else MISSING."""
+        if (value := self._imported.take(name, self._table[name].digest)) is layout.MISSING:
+            return value
         self._loaded.pop(name, None)
         return self.define(name, value)
 
@@ -182,8 +184,7 @@ class Script:
             copy = self._loaded[name][1]
             is_searched = self._table[name].is_partial or id(placeholder) not in self._imported.originals
             if is_searched and any(part is placeholder for *_, part in layout.walk(copy)):
-                with suppress(NotImported):
-                    self._imported.graft(copy, self._take(name) if copy is placeholder else self._imported.value(name))
+                self._imported.graft(copy, self._take(name) if copy is placeholder else self._imported.value(name))
 
     def _share_held(self) -> None:
         if not self._imported.has_run:
