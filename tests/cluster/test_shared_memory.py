@@ -79,6 +79,13 @@ def test_an_array_that_replaces_a_modules_mapped_file_is_not_written_to_that_fil
     assert run(tmp_path, text, "local", array="OLD") == ("[0, 0, 0, 0]\n", "")
 
 
+@pytest.mark.parametrize("memory", ["multiprocessing.RawArray('i', 4)", "mapped()"])
+def test_writes_to_an_array_in_initargs_reach_the_script(tmp_path, memory):
+    text = f"WHOLE = numpy.frombuffer({memory}, 'i4')\n{ADD}def attach(view):\n    global COUNTS\n    COUNTS = view"
+    names = {"options": "initializer=attach, initargs=[WHOLE[:4]]", "array": "WHOLE"}
+    assert run(tmp_path, text, "local", **names) == run(tmp_path, text, "fork", **names) == (COUNTED, "")
+
+
 @pytest.mark.parametrize("home", ["", "lab."], ids=["script", "module"])
 @pytest.mark.parametrize("array", ["numpy.frombuffer(raw, 'i4')", "raw"])
 def test_the_scripts_view_of_a_shared_array_does_not_replace_the_initializers(tmp_path, array, home):

@@ -52,6 +52,20 @@ RECIPES = {
         print(sorted(answers.get(timeout=60) for _ in range(5)))
         pool.close(), pool.join()
     """,
+    "workers that read a global queue": """
+        REQUESTS, TOTAL = multiprocessing.JoinableQueue(), multiprocessing.Value("i")
+        def serve():
+            while True:
+                number = REQUESTS.get()
+                with TOTAL.get_lock():
+                    TOTAL.value += number
+                REQUESTS.task_done()
+        with Pool(2, serve):
+            for number in range(5):
+                REQUESTS.put(number)
+            REQUESTS.join()
+        print(TOTAL.value)
+    """,
 }
 MODULE = """
 import logging

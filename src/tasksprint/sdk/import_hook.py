@@ -39,6 +39,19 @@ class ImportHook:
         return spec
 
 
+def being_imported() -> set[str]:
+    """Return the modules whose code this thread is executing.
+
+    The stack is the only evidence, because a module that mypyc has compiled runs before it has a `__spec__`.
+    """
+    found, frame = set(), sys._getframe().f_back
+    while frame is not None:
+        if frame.f_code is sys.modules["_frozen_importlib"]._load_unlocked.__code__:
+            found.add(frame.f_locals["spec"].name)
+        frame = frame.f_back
+    return found
+
+
 class _Loader:
     """Stands in for a module's loader until the module is executed. A loader may be shared, so it is not changed."""
 

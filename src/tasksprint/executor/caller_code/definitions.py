@@ -202,12 +202,8 @@ class _LinkedPickler(_DefinitionPickler):
         is_in_file = region is not None and bool(region.file)
         if root is not None and (is_in_file or id(root) in subject.parts or id(root) in subject.references):
             return array_views.reduce_view(value, root)
-        if region is not None and is_in_file:
-            return memmaps.reduce_to_file(value, region)
-        if region is not None and shared_memory.is_primitive(owner := shared_memory.owner_of(value)):
-            return memmaps.reduce_to_ctypes(value, owner)
-        if (lent := self._lent(value)) is not NotImplemented:
-            return lent
+        if (shared := memmaps.reduce_shared(value, region) if region else self._lent(value)) is not NotImplemented:
+            return shared
         return super().reducer_override(value)
 
     def reduce_function(self, value: FunctionType) -> Any:

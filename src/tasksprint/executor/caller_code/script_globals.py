@@ -31,7 +31,7 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, plain, travelli
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.caller_code.script_classes import name_in
-from tasksprint.worker.caller_code.script_import import SOURCE
+from tasksprint.worker.caller_code.script_import import SOURCE, state_of
 from tasksprint.worker.pickling import by_value, bytecode, effects, layout, trial_copies
 from tasksprint.worker.pickling.blobs import SIMPLE
 from tasksprint.worker.pickling.module_locations import is_library
@@ -70,6 +70,7 @@ class _Global:
     is_doubtful: bool = False  # Whether a worker may have to take it from an import of the script.
     needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
     loss: str | None = None  # The path to some state that its pickle leaves out.
+    state: str = ""  # For a placeholder, what `script_import.state_of` returned when it was made.
     source: bytes = b""  # The pickle of an entry that is not a global.
     class_ref: weakref.ref[type] | None = None  # The value, if it is a class.
 
@@ -145,7 +146,9 @@ class ScriptGlobals:
         classes = {name: each.needs_import for name, each in needed.items() if _is_generated(_value_of(name))}
         sent = (kind for each in self._globals.values() if each.class_ref and (kind := each.class_ref()))
         data = sorted({name for kind in sent for name in self._snapshots.script.data_of(kind)})
-        made = plain((source.code, source.changes(doubtful), classes, source.rebound, source.setups(doubtful), data))
+        states = {name: each.state for name, each in needed.items() if each.state}
+        changes, setups = source.changes(doubtful), source.setups(doubtful)
+        made = plain((source.code, changes, classes, source.rebound, setups, data, states))
         return self._entry(SOURCE, replace(made, modules=source.modules))
 
     def _entry(self, name: str, made: Pickled) -> _Global:
@@ -258,7 +261,7 @@ class ScriptGlobals:
     def _new(self, value: Any, made: Pickled, *, is_partial: bool) -> _Global:
         digest = made.digest()
         found = _Global(digest, b"%b%d" % (digest, next(self._serials)), made, is_partial=is_partial)
-        found.is_doubtful = _is_generated(value)
+        found.is_doubtful, found.state = _is_generated(value), state_of(value) if is_partial else ""
         found.class_ref = weakref.ref(value) if issubclass(type(value), type) else None
         return found
 

@@ -9,8 +9,7 @@ from typing import Any
 
 from tasksprint.basics.user_warnings import warn_user
 from tasksprint.worker.actors import array_views
-from tasksprint.worker.pickling import given
-from tasksprint.worker.pickling.shared_memory import Region
+from tasksprint.worker.pickling import given, shared_memory
 
 # A read-only view of at most this size is copied into the call, so that the user may delete its file after `submit`.
 COPIED_BYTES = 64 << 20
@@ -48,13 +47,12 @@ def reduce(array: Any, *, is_local: bool, is_cached: bool) -> tuple[Any, ...] | 
     return None
 
 
-def reduce_to_file(array: Any, region: Region) -> tuple[Any, ...]:
-    """Return the pickle reduction for a plain, writable array that lies in a mapped file."""
-    return given.memmap_view, (region.file, "r+", *_layout(array, region.origin), False)
-
-
-def reduce_to_ctypes(array: Any, owner: Any) -> tuple[Any, ...]:
-    """Return the pickle reduction for a plain, writable array that lies in a ctypes object."""
+def reduce_shared(array: Any, region: shared_memory.Region) -> Any:
+    """Reduce a plain array in shared memory to a view of that memory. Return NotImplemented if that fails."""
+    if region.file:
+        return given.memmap_view, (region.file, "r+", *_layout(array, region.origin), False)
+    if not shared_memory.is_primitive(owner := shared_memory.owner_of(array)):
+        return NotImplemented
     offset = array_views.address(array) - sys.modules["ctypes"].addressof(owner)
     return type(array), (array.shape, array.dtype, owner, offset, array.strides)
 

@@ -27,7 +27,7 @@ from tasksprint.executor.pickling.spool import Spool, Spooled
 from tasksprint.sdk import machine_faults
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.script_classes import name_in
-from tasksprint.worker.pickling import blobs, by_value, bytecode, given, shared_memory
+from tasksprint.worker.pickling import blobs, by_value, bytecode, given, layout, shared_memory
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # Pickled arguments larger than this are cheaper to pass to local nodes in a temporary file than through the log.
@@ -275,10 +275,15 @@ class Pickler(by_value.Pickler):
 
 
 class LendingPickler(Pickler):
-    """Accepts all objects of `multiprocessing`, and not only pipes, as the standard pool does in `initargs`."""
+    """Accepts all objects of `multiprocessing`, and not only pipes, and keeps arrays in shared memory."""
 
     def reducer_override(self, value: Any) -> Any:
-        return super().reducer_override(value) if (lent := self._lent(value)) is NotImplemented else lent
+        shared = self._lent(value)
+        is_mapped = layout.is_array(value) and shared_memory.is_mapped(value) and memmaps.mapped_root(value) is None
+        if is_mapped and self._owner and self._owner.is_temporary:
+            region = shared_memory.regions_of([value]).get(id(value))
+            shared = memmaps.reduce_shared(value, region) if region else NotImplemented
+        return super().reducer_override(value) if shared is NotImplemented else shared
 
 
 class FunctionCopyingPickler(Pickler):

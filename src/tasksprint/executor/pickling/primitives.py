@@ -52,6 +52,12 @@ class Lender:
         finally:
             context.set_spawning_popen(None)
 
+    @property
+    def has_channels(self) -> bool:
+        """Whether a lock, a queue or a pipe has been lent, and not only memory."""
+        lent = (type(value).__module__ for value, _ in list(self._kept.values()))
+        return not {"multiprocessing.synchronize", "multiprocessing.connection"}.isdisjoint(lent)
+
     def duplicate_for_child(self, descriptor: int) -> int:
         return os.dup(descriptor)
 

@@ -88,14 +88,14 @@ class Pool:
             address,
             max_workers=None if processes is None else operator.index(processes),
             initializer=initializer,
-            initargs=(initargs := () if initializer is None else tuple(initargs)),
+            initargs=() if initializer is None else tuple(initargs),
             max_tasks_per_child=None if maxtasksperchild is None else int(maxtasksperchild),
             **settings,
         )
         self._dispatcher = Dispatcher(executor)
         self._state = "RUN"
-        # Such an initializer may serve the queue, without any call. A worker runs it only when it gets one.
-        if maxtasksperchild is None and any(type(each).__module__ == "multiprocessing.queues" for each in initargs):
+        # The script may wait for an initializer that has a queue or a barrier. A worker runs it only if it gets a call.
+        if maxtasksperchild is None and (lender := submission_of(executor).session.data.lender) and lender.has_channels:
             for _ in range(submission_of(executor).slots):
                 executor.submit(int)
 

@@ -7,7 +7,7 @@ import itertools
 from collections import deque
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
@@ -19,6 +19,9 @@ from tasksprint.executor.runtime.job import ExecutorJob
 from tasksprint.executor.runtime.open_calls import OpenCalls
 from tasksprint.submitter.errors import ClusterError
 from tasksprint.worker.pickling import blobs
+
+if TYPE_CHECKING:
+    from tasksprint.executor.pickling.primitives import Lender
 
 # Each release of results costs a log entry, so the results of garbage-collected futures are released in batches, once
 # their number exceeds DROPPED or their size exceeds DROPPED_BYTES.
@@ -37,7 +40,7 @@ class StoredData:
         self.cleanups: list[Callable[[], None]] = [self.spool.close] if self.spool else []  # For the session's end.
         # Any thread, without the lock, because finalizers drop futures:
         self.numbers = itertools.count(1)
-        self._lender: Any = None
+        self.lender: Lender | None = None
         self._private: set[int] = set()
         self._dropped: deque[int] = deque()  # The tasks whose futures have been garbage collected.
         self._dropped_bytes = 0
@@ -55,10 +58,10 @@ class StoredData:
             return NotImplemented
         from tasksprint.executor.pickling.primitives import Lender
 
-        if self._lender is None:
-            self._lender = lender = Lender()
+        if self.lender is None:
+            self.lender = lender = Lender()
             self.cleanups.append(lender.close)
-        return self._lender.reduce(primitive)
+        return self.lender.reduce(primitive)
 
     def give(self, pickled: Pickled) -> Shared:
         """Upload data to the cluster. It is written to a file immediately, so the caller may modify the original."""

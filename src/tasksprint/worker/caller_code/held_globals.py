@@ -46,6 +46,9 @@ class HeldGlobals:
                 self.searched.clear()
                 waiting += (each for each in gc.get_referents(value) if type(each) not in blobs.SIMPLE)
 
+    def holds(self, value: Any) -> bool:
+        return id(value) in self._held
+
     def unsearched(self, names: Iterable[str]) -> list[str]:
         return [name for name in names if name not in self.searched and name not in self.rebound]
 

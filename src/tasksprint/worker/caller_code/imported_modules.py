@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, suppre
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from tasksprint.sdk.import_hook import ImportHook
+from tasksprint.sdk.import_hook import ImportHook, being_imported
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code import user_code
 from tasksprint.worker.caller_code.module_state import ModuleState
@@ -191,19 +191,6 @@ class ImportedModules:
                 import_module(name)
         for name in filter(_is_complete, changed):
             self._state.assign_early(name, changed[name])
-
-
-def being_imported() -> set[str]:
-    """Return the modules whose code this thread is executing.
-
-    The stack is the only evidence, because a module that mypyc has compiled runs before it has a `__spec__`.
-    """
-    found, frame = set(), sys._getframe().f_back
-    while frame is not None:
-        if frame.f_code is sys.modules["_frozen_importlib"]._load_unlocked.__code__:
-            found.add(frame.f_locals["spec"].name)
-        frame = frame.f_back
-    return found
 
 
 def _is_complete(name: str) -> bool:

@@ -13,6 +13,7 @@ from tasksprint.worker.caller_code import script_import
 from tasksprint.worker.caller_code.held_globals import HeldGlobals, Pair
 from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
 from tasksprint.worker.caller_code.script_import import Source, TakenGlobal
+from tasksprint.worker.caller_code.spared_files import sparing_files
 from tasksprint.worker.pickling import notices, shared_memory
 from tasksprint.worker.pickling.layout import MISSING
 from tasksprint.worker.pickling.unsendable import Unsendable
@@ -33,6 +34,7 @@ class ImportedScript:
         self._taken: dict[str, TakenGlobal] = {}
         self.originals: dict[int, tuple[Unsendable, Any]] = {}  # What each placeholder stands for, by its `id`.
         self._held = HeldGlobals()
+        self._appending: list[Any] = []  # See `sparing_files`.
 
     def value(self, name: str) -> Any:
         """Return a global as the import creates it, or MISSING if it has none or that would not be right."""
@@ -41,7 +43,7 @@ class ImportedScript:
             return MISSING
         if not self.has_run:
             self.has_run = True  # The script must not run again for each call, even if it fails.
-            with self._undoing():
+            with self._undoing(), sparing_files(self._appending):
                 self._run(source, top)
             gc.collect()  # A registry may have held the second version of a kept class until now.
         if top not in self._globals:
@@ -68,6 +70,8 @@ class ImportedScript:
         if (value := self.value(name)) is MISSING:
             return MISSING
         self._use(value)
+        if (source := self._source()) and (state := source.states.get(name)) and name not in self._taken:
+            script_import.report_state(name, state, value)
         if "." not in name:
             self._taken.setdefault(name, TakenGlobal(value))
             self.update(name, version)
@@ -86,6 +90,11 @@ class ImportedScript:
 
     def _use(self, value: Any) -> None:
         self._held.add(value)
+        for file in filter(self._held.holds, self._appending):
+            notices.warn(
+                f"the workers append to {file.name!r}, but the script writes at its own position, and may overwrite "
+                "their lines: open it with mode 'a', or return the lines"
+            )
         if shared_memory.is_primitive(value):
             notices.warn(
                 f"each worker has its own multiprocessing.{type(value).__name__} from an import of the script, because "

@@ -70,6 +70,8 @@ class Script:
         self._imported = ImportedScript(self.module, self.classes, self._source, undoing)
         self.initializer_stores = InitializerStores(vars(self.module), self._is_from_script)
         self.watched = WatchedCopies()
+        # Parts of incomplete copies, whose `__del__` must not release the script's resources, such as a temporary file.
+        self._finalizable: list[Any] = []
         self._depth = 0  # The number of definitions that are being loaded.
         self._lock = threading.RLock()
 
@@ -146,14 +148,17 @@ class Script:
     def _load(self, name: str) -> Any:
         unpickler = self.open(self._table[name])
         unpickler.persistent_load = partial(self._referred, name)  # type: ignore[method-assign]
-        parts = {}
+        parts, is_whole = {}, False
         self._depth += 1
         try:
             value = unpickler.load()
             with suppress(EOFError):
                 parts = unpickler.load()
+            is_whole = not self._table[name].is_partial
         finally:
             self._depth -= 1
+            made = () if is_whole else unpickler.memo.copy().values()
+            self._finalizable += (each for each in made if hasattr(type(each), "__del__"))
         if not self._is_loaded(name):
             self.watched.watch(name, parts.pop(WATCHED, ()))
             self._parts[name] = parts

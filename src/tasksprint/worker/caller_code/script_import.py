@@ -15,11 +15,12 @@ from collections import ChainMap, Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import reduce
-from types import FunctionType
+from inspect import getgeneratorstate
+from types import FunctionType, GeneratorType
 from typing import Any, NamedTuple
 from weakref import WeakSet
 
-from tasksprint.worker.pickling import layout, notices, trial_copies
+from tasksprint.worker.pickling import layout, notices, transient, trial_copies
 from tasksprint.worker.pickling.layout import Route, Step
 from tasksprint.worker.pickling.unsendable import Unsendable
 
@@ -38,6 +39,7 @@ class Source(NamedTuple):
     rebound: Sequence[str]  # The globals that may be other objects by now.
     setups: Sequence[tuple[str, Route]]  # See `report_setups`.
     class_data: Sequence[str]  # The attributes of the script's classes that are not a library's own.
+    states: Mapping[str, str]  # See `state_of`.
 
 
 class _Namespace(dict[str, Any]):
@@ -155,6 +157,23 @@ def report_setups(setups: Iterable[tuple[str, Route]], imported: dict[str, Any])
                 f"the script has run the one-time setup in {function} on an object that the workers take from an "
                 "import of the script, which lacks its effects: move the call out of the guard, or into an initializer"
             )
+
+
+def state_of(value: Any) -> str:
+    """Return whether a generator has started, or how many rows a SQLite connection has changed, or else ""."""
+    with suppress(Exception):  # A connection may be closed.
+        if type(value) is layout.global_at("sqlite3", "Connection"):
+            return str(value.total_changes)
+    return getgeneratorstate(value) if type(value) is GeneratorType else ""
+
+
+def report_state(name: str, of_script: str, imported: Any) -> None:
+    """Warn if an imported object lacks state that no pickle shows. A database in a file has it nevertheless."""
+    if state_of(imported) != of_script and (type(imported) is GeneratorType or transient.state_of_handle(imported)):
+        notices.warn(
+            f"the workers take the global {name!r} from an import of the script, so it is not in the state that it has "
+            "in the script: prepare it outside the guard or in an initializer, or pass its data as an argument"
+        )
 
 
 def follow(value: Any, step: Step) -> Any:

@@ -25,6 +25,7 @@ _MODULES = frozenset(
         *("_thread", "threading", "asyncio.locks", "multiprocessing.synchronize", "_multiprocessing", "logging"),
         *("_socket", "_ssl", "ssl", "select", "selectors", "sqlite3", "subprocess", "tempfile", "_weakrefset"),
         *("asyncio.events", "concurrent.futures._base", "multiprocessing.pool", "multiprocessing.connection"),
+        "multiprocessing.managers",
     ]
 )
 _TYPES = frozenset(
