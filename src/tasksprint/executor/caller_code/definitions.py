@@ -118,8 +118,6 @@ class _DefinitionPickler(pickles.Pickler):
         subject.memo = self.memo
 
     def reducer_override(self, value: Any) -> Any:
-        if shared_memory.is_mapped(value):
-            self._subject.mapped[id(value)] = value
         if not self._subject.is_partial:
             return self._overridden(value)
         try:
@@ -131,8 +129,10 @@ class _DefinitionPickler(pickles.Pickler):
             return Unsendable, (self._explain(value, error),)
 
     def _overridden(self, value: Any) -> Any:
-        reduced = by_value.reduce_lock(value)
-        if shared_memory.is_primitive(value):
+        reduced, may_be_shared = by_value.reduce_lock(value), shared_memory.may_be_shared(type(value))
+        if may_be_shared and shared_memory.is_mapped(value):
+            self._subject.mapped[id(value)] = value
+        if may_be_shared and shared_memory.is_primitive(value):
             self._subject.has_primitive = True
             # The fingerprint has the contents of a shared value, because cache keys depend on them.
             reduced = reduced if shared_memory.is_of_ctypes(type(value)) else self._lent(value)

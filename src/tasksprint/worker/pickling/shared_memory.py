@@ -28,6 +28,12 @@ class Region(NamedTuple):
     origin: int  # The address that the first byte of the file would have.
 
 
+@layout.once_per_class
+def may_be_shared(kind: type) -> bool:
+    """Return whether `is_mapped` or `is_primitive` can be true of an instance."""
+    return _has_memory(kind) or _is_of_multiprocessing(kind)
+
+
 def is_mapped(value: Any) -> bool:
     """Return whether the value is an array or a ctypes object whose memory may be a mapping. This is quick."""
     if not _has_memory(type(value)):
