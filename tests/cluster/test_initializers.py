@@ -65,6 +65,7 @@ import argparse, concurrent.futures, multiprocessing, sqlite3, sys, lab, taskspr
 class App:
     def __init__(self): self.scale, self.results, self.inner = 1, [], {{"link": None}}
 APP, STATE, ITEMS, OPTIONS, SCALE = App(), {{"done": 0, "old": 1}}, [], argparse.Namespace(), 2
+STATE["long"] = list(range(20_000))
 def set_up():
     global SCALE, LATE
     {stores}
@@ -84,6 +85,7 @@ KEPT = {
     "key": ("STATE['scale'] = 10", "STATE['done'] += 1", "STATE['scale']"),
     "deleted key": ("del STATE['old']", "STATE['done'] += 1", "'old' in STATE"),
     "connection": ("APP.inner['link'] = lab.new_link()", "APP.scale += 1", "APP.inner['link'].total_changes"),
+    "beside a long list": ("STATE['scale'] = 10", "STATE['done'] += 1", "STATE['scale'], len(STATE['long'])"),
     "namespace": ("OPTIONS.scale = 10", "OPTIONS.round = _", "OPTIONS.scale"),
     "list in an object": ("APP.results.append(1)", "APP.scale += 1", "APP.results"),
     "changed by calls": ("STATE['seen'] = []", "STATE['done'] += 1", "STATE['seen'].append(1), STATE['seen']"),

@@ -9,13 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from itertools import islice
 from typing import Any
 
 from tasksprint.worker.pickling import effects, layout, notices, shared_memory, transient, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Route, Step
 
-PARTS_MAX, ITEMS_MAX = 1_000, 10_000  # The limits on the parts of a global, and on the items of one, that are compared.
+FIELDS_MAX = 10_000  # The number of attributes and items of a global that are compared. Each worker pays for them.
 
 
 class InitializerStores:
@@ -33,7 +32,7 @@ class InitializerStores:
         yield
         # An assignment of the object that a global already has, such as a small number, leaves no other trace.
         assigned = effects.globals_replaced(before.values(), self._namespace)
-        for name, value in self._namespace.items():
+        for name, value in self._namespace.copy().items():
             if name in assigned or not (value is before.get(name, MISSING) or self._is_from_script(name, value)):
                 self._stores[name] = {(): before.get(name, MISSING)}
             elif stores := dict(each for part in parts.get(name, ()) for each in _changes(*part)):
@@ -65,14 +64,15 @@ def report(path: str) -> None:
 def _parts(value: Any) -> Iterator[tuple[Route, Any, dict[Step, Any]]]:
     """Yield the containers and the user's objects in a global, with their routes and fields."""
     waiting: list[tuple[Route, Any]] = [((), value)]
-    seen = set()
-    for route, part in islice(waiting, PARTS_MAX):
+    seen, left = set(), FIELDS_MAX
+    for route, part in waiting:
         kind = type(part)
         is_container = issubclass(kind, dict | list)
         is_plain = is_container or layout.library_name(kind) in ("", "Namespace", "SimpleNamespace")
-        if id(part) not in seen and layout.is_open(kind) and is_plain and not (is_container and len(part) > ITEMS_MAX):
+        if id(part) not in seen and layout.is_open(kind) and is_plain and (len(part) if is_container else 1) <= left:
             seen.add(id(part))
             yield route, part, (fields := layout.fields_of(part))
+            left -= len(fields)
             inner = (each for each in fields.items() if not (isinstance(each[0], int) or layout.is_atom(each[1])))
             waiting += [((*route, step), each) for step, each in inner]
 
