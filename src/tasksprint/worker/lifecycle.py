@@ -34,11 +34,11 @@ def become_child(number: int, *, is_local: bool) -> None:
     current._identity = (number,)
     never_ready, _ = os.pipe()  # This pipe is never closed, so the parent always appears alive.
     internals._parent_process = internals._ParentProcess("MainProcess", os.getppid(), never_ready)
-    ImportHook(_leaving_memory_to_script, {"multiprocessing.shared_memory"}.__contains__).install()
+    ImportHook(_not_tracking_shared_memory, {"multiprocessing.shared_memory"}.__contains__).install()
 
 
 @contextmanager
-def _leaving_memory_to_script(_: str) -> Iterator[None]:
+def _not_tracking_shared_memory(_: str) -> Iterator[None]:
     """Keep this process's resource tracker from removing each `SharedMemory` that it has opened, when it ends.
 
     The workers of a process pool share their script's tracker instead. See https://github.com/python/cpython/issues/82300.

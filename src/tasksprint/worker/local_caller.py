@@ -141,7 +141,7 @@ def _datagram(logger: Any, record: Any) -> bytes:
     plain = {key: it if isinstance(it, str | int | float | None) else str(it) for key, it in fields.items()}
     # A module adds its filters and handlers in each process, and the script must not apply them again.
     applied = list(map(description, [*getLogger(record.name).filters, *logger.handlers]))
-    # A filter may look at the arguments. Others than plain values are merged into the message, as `QueueHandler` does.
+    # A filter may look at the arguments. Unless they are plain values, they are merged into the message.
     has_plain_arguments = type(record.msg) is str and is_atom(record.args)
     arguments = {"msg": record.msg, "args": record.args} if has_plain_arguments else {}
     data = pickle.dumps((logger.name, applied, plain | arguments))

@@ -69,8 +69,8 @@ class Subject:
             return {id(value): (0, value)}
         return {key: entry for key, entry in self.memo.copy().items() if is_shareable(entry[1])}
 
-    def has_shared_memory(self) -> bool:
-        """Find the parts of the latest pickle that are in shared memory. `memmaps` deals with a `numpy.memmap`."""
+    def find_shared_memory(self) -> bool:
+        """Set `regions` for the latest pickle, and return whether it has any. A `numpy.memmap` does not count."""
         parts = [it for each in self.mapped.values() for it in (each, root_of_view(each)) if it is not None]
         self.regions = shared_memory.regions_of([each for each in parts if memmaps.mapped_root(each) is None])
         return bool(self.regions)
@@ -134,8 +134,9 @@ class _DefinitionPickler(pickles.Pickler):
             self._subject.mapped[id(value)] = value
         if may_be_shared and shared_memory.is_primitive(value):
             self._subject.has_primitive = True
-            # The fingerprint has the contents of a shared value, because cache keys depend on them.
-            reduced = reduced if shared_memory.is_of_ctypes(type(value)) else self._lent(value)
+            # Only `_LinkedPickler` lends a ctypes object. The fingerprint needs its contents, for cache keys.
+            if not shared_memory.is_of_ctypes(type(value)):
+                reduced = self._lent(value)
         return super().reducer_override(value) if reduced is NotImplemented else reduced
 
     def _reduce(self, value: Any) -> Any:
@@ -180,7 +181,7 @@ class _LinkedPickler(_DefinitionPickler):
     def dump(self, value: Any) -> None:
         if references := self._subject.references:  # This is slow, because the pickler then asks about each object.
             self.persistent_id = lambda each: references.get(id(each))
-        self._subject.mapped = {}  # From now on, it gets only the parts that are copied.
+        self._subject.mapped = {}  # `_overridden` adds again only those parts that are copied instead of shared.
         super().dump(value)
         parts = self._subject.parts
         memo = self.memo.copy() if has_inner(parts, value) else {id(value): None}

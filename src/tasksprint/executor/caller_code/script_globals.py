@@ -65,8 +65,8 @@ class _Global:
     lenders: dict[str, _Global] = field(default_factory=dict)
     generation: int = 0  # The generation of the modules' records to which it refers, or 0 if there are none.
     is_partial: bool = False  # Whether it has placeholders.
-    has_primitive: bool = False
-    has_shared_memory: bool = False
+    has_primitive: bool = False  # Whether it has a lock, a shared value, a pipe or a queue of `multiprocessing`.
+    has_shared_memory: bool = False  # Whether it has an array or a ctypes object in shared memory.
     is_doubtful: bool = False  # Whether a worker may have to take it from an import of the script.
     needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
     loss: str | None = None  # The path to some state that its pickle leaves out.
@@ -337,7 +337,7 @@ class ScriptGlobals:
             references |= self._borrow(subject, wanted.keys() - references.keys(), found, checked)
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
         is_named = issubclass(type(value), by_value.NAMED)
-        found.has_primitive, found.has_shared_memory = subject.has_primitive, subject.has_shared_memory()
+        found.has_primitive, found.has_shared_memory = subject.has_primitive, subject.find_shared_memory()
         if references or definitions.has_inner(own, value) or subject.is_partial or is_named or found.has_shared_memory:
             found.pickled = subject.linked(references, own)
             found.pickled.names |= whole.names | found.lenders.keys()

@@ -275,7 +275,7 @@ class Pickler(by_value.Pickler):
 
 
 class LendingPickler(Pickler):
-    """Accepts all objects of `multiprocessing`, and not only pipes, and keeps arrays in shared memory."""
+    """Pickles `initargs`. Local workers share the objects of `multiprocessing` and the shared memory in them."""
 
     def reducer_override(self, value: Any) -> Any:
         shared = self._lent(value)

@@ -62,7 +62,7 @@ class HeldGlobals:
                 continue
             seen.add(id(copy))
             # Compiled code may hold a callback without telling the garbage collector.
-            is_held = kind is FunctionType or (id(twin) in self._held and layout.has_identity(kind))
+            is_held = kind is FunctionType or (self.holds(twin) and layout.has_identity(kind))
             is_held &= kind is not CellType
             is_container = issubclass(kind, dict | list | tuple | SimpleNamespace | CellType)
             is_users = layout.is_open(kind) and not layout.library_name(kind)
@@ -77,13 +77,13 @@ class HeldGlobals:
                 object.__setattr__(twin, "__dict__", layout.own_dict(copy))
             elif is_held and has_state:
                 self._found.append(pair)
-            elif not (is_instance or is_container or callable(copy)) and self._lends_a_part(copy, twin):
+            elif not (is_instance or is_container or callable(copy)) and self._has_held_part(copy, twin):
                 self._found.append(pair._replace(is_whole=False))
 
-    def _lends_a_part(self, copy: Any, twin: Any) -> bool:
+    def _has_held_part(self, copy: Any, twin: Any) -> bool:
         """Return whether a library's object has a compiled part that is held, and which its pickle has rebuilt."""
         own, parts = layout.fields_of(copy), layout.fields_of(twin).items()
-        held = ((step, it) for step, it in parts if id(it) in self._held and it is not own.get(step))
+        held = ((step, it) for step, it in parts if self.holds(it) and it is not own.get(step))
         return any(layout.has_identity(type(it)) and not layout.is_open(type(it)) for _, it in held)
 
     def replace(self, holders: Iterable[Any]) -> dict[int, Any]:

@@ -103,7 +103,7 @@ class ImportedModules:
                 notices.warn(f"the script's use of {function} does not reach the workers: repeat it in an initializer")
 
     def initializing(self) -> AbstractContextManager[None]:
-        """Do not warn of a difference between the modules that the block, which runs the initializer, replaces."""
+        """Return the context in which to run the initializer. See `ModuleState.initializing`."""
         return self._state.initializing()
 
     @contextmanager

@@ -14,7 +14,7 @@ from typing import Any
 from tasksprint.worker.pickling import effects, layout, notices, shared_memory, transient, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Route, Step
 
-FIELDS_MAX = 10_000  # The number of attributes and items of a global that are compared. Each worker pays for them.
+FIELDS_MAX = 10_000  # The number of attributes and items of a global that are compared, once in each worker.
 
 
 class InitializerStores:
@@ -80,12 +80,11 @@ def _parts(value: Any) -> Iterator[tuple[Route, Any, dict[Step, Any]]]:
 def _changes(route: Route, part: Any, before: dict[Step, Any]) -> Iterator[tuple[Route, Any]]:
     """Yield the route to each field that has changed, and its old value. Items with positions count as a whole."""
     kind: type = type(part)
-    now = layout.fields_of(part)
-    changed = [step for step in {**before, **now} if before.get(step, MISSING) is not now.get(step, MISSING)]
+    changed = layout.changed_steps(before, layout.fields_of(part))
     if any(isinstance(step, int) for step in changed):
         layout.set_fields(old := layout.new_empty(kind), before)
         yield route, old
-    else:  # A cache may depend on the fields that the script changes.
+    else:  # Cached properties are left out, because they may depend on fields that the script changes.
         stored = (step for step in changed if step not in transient.derived(kind))
         yield from (((*route, step), before.get(step, MISSING)) for step in stored)
 

@@ -131,7 +131,7 @@ class ModuleState:
 
     @contextmanager
     def initializing(self) -> Iterator[None]:
-        """Report differences only at the end of the block, and not those in what the block has replaced."""
+        """Postpone the warnings about differences while the initializer runs, and drop those that it has resolved."""
         reports = self._records.postponed = []
         try:
             yield
@@ -203,7 +203,7 @@ class ModuleState:
     def _restore_unless_equal(self, value: Any, before: dict[Step, Any]) -> None:
         # If the import arrives at the same state, its objects are the better ones, because its classes refer to them.
         after, copy = layout.fields_of(value), self._copy_of(value)
-        layout.set_fields(value, before)  # The old parts may refer to the object, so it is compared with them in it.
+        layout.set_fields(value, before)  # Compare in place, because the old parts may refer to this very object.
         if trial_copies.are_equal(copy, value):
             layout.set_fields(value, after)
 
@@ -384,7 +384,7 @@ class ModuleState:
         ):
             return own
         if lost := _lost_by_pickle(own):
-            # It may differ from the copy of the script's only in what its own copy would lose too.
+            # If its own copy equals the script's, the only difference is what every copy loses.
             if is_first and record.is_whole and trial_copies.are_equal(self._copy_of(own), copy):
                 return own
             self._records.report(number, None, f"its pickle leaves out {lost}")

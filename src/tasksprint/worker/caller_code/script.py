@@ -70,7 +70,7 @@ class Script:
         self._imported = ImportedScript(self.module, self.classes, self._source, undoing)
         self.initializer_stores = InitializerStores(vars(self.module), self._is_from_script)
         self.watched = WatchedCopies()
-        # Parts of incomplete copies, whose `__del__` must not release the script's resources, such as a temporary file.
+        # Keeps parts of incomplete copies alive, because their `__del__` could delete the script's temporary files.
         self._finalizable: list[Any] = []
         self._depth = 0  # The number of definitions that are being loaded.
         self._lock = threading.RLock()

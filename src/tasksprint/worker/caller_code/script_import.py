@@ -168,7 +168,7 @@ def state_of(value: Any) -> str:
 
 
 def report_state(name: str, of_script: str, imported: Any) -> None:
-    """Warn if an imported object lacks state that no pickle shows. A database in a file has it nevertheless."""
+    """Warn if an imported object lacks state that no pickle shows. A database in a file needs no warning."""
     if state_of(imported) != of_script and (type(imported) is GeneratorType or transient.state_of_handle(imported)):
         notices.warn(
             f"the workers take the global {name!r} from an import of the script, so it is not in the state that it has "

@@ -231,10 +231,15 @@ def set_items(value: Any, fields: dict[Step, Any]) -> None:
             base.__setitem__(value, key, each)
 
 
+def changed_steps(one: dict[Step, Any], other: dict[Step, Any]) -> list[Step]:
+    """Return the fields that are not the same object in both versions, including those that only one has."""
+    return [step for step in {**one, **other} if one.get(step, MISSING) is not other.get(step, MISSING)]
+
+
 def set_fields(value: Any, fields: dict[Step, Any]) -> None:
     """Give an object exactly these fields. A module keeps the submodules that it has gained."""
     now = fields_of(value)
-    changed = [step for step in {**fields, **now} if now.get(step, MISSING) is not fields.get(step, MISSING)]
+    changed = changed_steps(fields, now)
     if any(not isinstance(step, str) for step in changed):
         set_items(value, fields)
     for step in changed:
