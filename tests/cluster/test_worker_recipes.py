@@ -66,6 +66,24 @@ RECIPES = {
             REQUESTS.join()
         print(TOTAL.value)
     """,
+    "workers that read a manager's queue": """
+        def serve(requests):
+            for number in iter(requests.get, None):
+                ANSWERS.put(number * number)
+        manager = multiprocessing.Manager()
+        requests, ANSWERS = manager.Queue(), manager.Queue()
+        with Pool(2, serve, [requests]):
+            for number in range(5):
+                requests.put(number)
+            print(sorted(ANSWERS.get(timeout=30) for _ in range(5)))
+    """,
+    "programs that outlive their worker": """
+        def start(name): os.system(f"(until [ -e go ]; do sleep 0.05; done; touch {name}.done) &")
+        with Pool(1, maxtasksperchild=1) as pool:
+            pool.map(start, "abc", 1)
+            os.system("touch go; for _ in `seq 300`; do [ -e a.done -a -e b.done -a -e c.done ] || sleep 0.1; done")
+        print(sorted(glob.glob("*.done")))
+    """,
 }
 MODULE = """
 import logging
@@ -84,3 +102,17 @@ def test_a_recipe_prints_what_it_prints_with_the_standard_pool(tmp_path, recipe)
         done = script(folder, START + textwrap.dedent(RECIPES[recipe]), where)
         printed.append((done.stdout, done.stderr))
     assert printed[1] == printed[0]
+
+
+def test_starting_the_workers_at_once_does_not_change_the_random_numbers(tmp_path):
+    source = """
+        import random
+        LOCK = multiprocessing.Lock()
+        def with_lock(): return LOCK
+        def draw(_): return random.random()
+        for initializer in (with_lock, int):
+            with Pool(2, initializer, seed=1) as pool:
+                print(pool.map(draw, range(4)))
+    """
+    eager, lazy = script(tmp_path, START + textwrap.dedent(source), "local").stdout.splitlines()
+    assert eager == lazy

@@ -71,10 +71,10 @@ class Session:
         with self.thread.lock:
             return sum(not isinstance(call, ItemsCall) for call in self.open_calls.calls) + self.ranges.unfinished
 
-    def submit(self, name: str, request: CallRequest) -> Call[Any]:
+    def submit(self, name: str, request: CallRequest, number: int = 0) -> Call[Any]:
         with self.thread.lock:
             self.open_calls.check_open()
-            call: Call[Any] = Call(self, next(self.open_calls.numbers), name, request)
+            call: Call[Any] = Call(self, number or next(self.open_calls.numbers), name, request)
             call.weight = request.weight
             self.named.add(call)
             self.thread.post(self.ranges.start_in_order, call)

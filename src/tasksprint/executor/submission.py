@@ -10,6 +10,7 @@ from concurrent.futures import Future
 from pickle import PicklingError
 from typing import Any
 
+from tasksprint.executor.actors.method_call import FIRST_NUMBER
 from tasksprint.executor.call_counter import Expected
 from tasksprint.executor.futures import Call
 from tasksprint.executor.map.items import CallSubmitter, ItemSubmitter, OnDone, Submitter, Weigh, allow_ranges
@@ -67,6 +68,12 @@ class Submission:
         except PicklingError as error:
             return self.session.open_calls.failed(name_of(function), error)
         return self._submit(once, args, kwargs)
+
+    def start_workers(self) -> None:
+        """Submit an empty call for each slot, because a worker runs the initializer only if it gets a call."""
+        function = self.requests.function(int, self.options)
+        for number in range(FIRST_NUMBER - self.slots, FIRST_NUMBER):  # The user's calls keep their numbers and seeds.
+            self.session.submit(function.name, self.requests.request(function, (), {}, self.options, None), number)
 
     def submitter(self, function: Callable[..., Any], arrays: Arrays | None, on_done: OnDone | None) -> Submitter:
         """Pickle `function` once, and return the object that submits its calls for a `map`."""

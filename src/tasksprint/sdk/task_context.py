@@ -85,7 +85,6 @@ class TaskContext:
 
     def retire(self) -> NoReturn:
         """Have the client kill this process, and run the current task in one with a new process id and number."""
-        self.at_exit()
         self.send('{"type":"log","text":"","retires":true}\n')
         while not self._inbox.over:
             self._inbox.wait()

@@ -54,6 +54,16 @@ def _unless_memory(track: Callable[[str, str], None], name: str, rtype: str) -> 
         track(name, rtype)
 
 
+def may_have_programs() -> bool:
+    """Return whether another process may be running in this one's process group. Only Linux can rule that out."""
+    others = [] if sys.platform != "linux" else {*filter(str.isdecimal, os.listdir("/proc"))} - {str(os.getpid())}
+    for name in others:
+        with suppress(OSError):  # The process may have ended.
+            if os.getpgid(int(name)) == os.getpgrp() and os.readlink(f"/proc/{name}/exe"):  # A zombie has no link.
+                return True
+    return sys.platform != "linux"
+
+
 def finish() -> None:
     """Do what the interpreter does at exit: wait for threads, run the exit handlers, and close open files."""
     # These hooks stop the idle threads of thread pools.

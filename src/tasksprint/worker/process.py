@@ -83,6 +83,9 @@ class Worker:
         """
         self._calls += 1
         if self._calls > self._calls_limit:
+            self._finish()
+            if lifecycle.may_have_programs():  # The client would kill them along with this process.
+                self.start_over()
             self._work.retire()
         if blob == self._context and monotonic() > self._code.check_s:
             with self._work.using_disk("repair the script's modules and files"):

@@ -8,7 +8,7 @@ import multiprocessing
 import operator
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
-from types import MappingProxyType, SimpleNamespace
+from types import FunctionType, MappingProxyType, SimpleNamespace
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
 
 from tasksprint.api.connect import OpenCluster
@@ -20,7 +20,7 @@ from tasksprint.executor.requests import name_of
 from tasksprint.executor.settings import DefaultSeed
 from tasksprint.worker.integrations.pool_functions import Chunk, Plain, StarChunk
 from tasksprint.worker.integrations.task_seeds import derive
-from tasksprint.worker.pickling import given
+from tasksprint.worker.pickling import bytecode, given, layout
 
 if TYPE_CHECKING:
     from tasksprint.api.cluster import Cluster
@@ -84,20 +84,21 @@ class Pool:
             raise RuntimeError("a worker process cannot create a Pool: use tasksprint.Executor for nested calls")
         if "seed" not in settings and (number := next(_unseeded_pools)):
             settings["seed"] = DefaultSeed(derive(0, "pool", number))
+        initargs = () if initializer is None else tuple(initargs)
         executor = Executor(
             address,
             max_workers=None if processes is None else operator.index(processes),
             initializer=initializer,
-            initargs=() if initializer is None else tuple(initargs),
+            initargs=initargs,
             max_tasks_per_child=None if maxtasksperchild is None else int(maxtasksperchild),
             **settings,
         )
         self._dispatcher = Dispatcher(executor)
         self._state = "RUN"
-        # The script may wait for an initializer that has a queue or a barrier. A worker runs it only if it gets a call.
-        if maxtasksperchild is None and (lender := submission_of(executor).session.data.lender) and lender.has_channels:
-            for _ in range(submission_of(executor).slots):
-                executor.submit(int)
+        # The script may wait for an initializer that has a queue or a barrier.
+        has_channels = (lender := submission_of(executor).session.data.lender) and lender.has_channels
+        if maxtasksperchild is None and (has_channels or _may_serve_a_manager(initializer, initargs)):
+            submission_of(executor).start_workers()
 
     # --- Calls ---
 
@@ -371,6 +372,14 @@ class Pool:
     def _check_running(self) -> None:
         if self._state != "RUN":
             raise ValueError("Pool not running")
+
+
+def _may_serve_a_manager(initializer: Any, arguments: Iterable[Any]) -> bool:
+    """Return whether an initializer has a loop, and a proxy among its arguments or globals."""
+    if type(initializer) is not FunctionType or not bytecode.has_loop(initializer.__code__):
+        return False
+    values = [*arguments, *map(initializer.__globals__.get, bytecode.globals_used(initializer))]
+    return any(layout.global_at("multiprocessing.managers", "BaseProxy") in type(each).__mro__ for each in values)
 
 
 def _outcome(result: AsyncResult[_T]) -> _T:

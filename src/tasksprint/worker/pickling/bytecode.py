@@ -94,6 +94,10 @@ def imports(code: CodeType, package: str) -> frozenset[str]:
     return frozenset(filter(None, found | {name.rpartition(".")[0] for name in found}))
 
 
+def has_loop(code: CodeType) -> bool:
+    return any("JUMP_BACKWARD" in step.opname for step in dis.get_instructions(code))
+
+
 def steps_of(code: CodeType) -> list[dis.Instruction]:
     return [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
 
