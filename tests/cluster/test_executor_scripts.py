@@ -705,3 +705,31 @@ def test_the_parts_of_a_librarys_object_in_a_module_refer_to_it_after_the_script
     """
     done = script(tmp_path, text, PYTHONPATH=str(library))
     assert (done.stdout, done.stderr) == ("('new', True, True, True)\n", "")
+
+
+@pytest.mark.parametrize("change", ["pass", pytest.param("FIGURE.width = 2", marks=pytest.mark.warns)])
+def test_a_modules_object_is_replaced_only_if_it_differs_in_more_than_addresses(tmp_path, change):
+    (library := tmp_path / "site-packages").mkdir()
+    module = """
+        class Figure:  # As in matplotlib, the pickle has addresses, advances a counter, and lacks a callback.
+            def __init__(self): self.parents, self.width, self.serial, self.callback = {id(self): self}, 1, 0, len
+            def __getstate__(self):
+                self.serial += 1
+                return vars(self) | {"callback": None}
+    """
+    (library / "drawing.py").write_text(textwrap.dedent(module))
+    (tmp_path / "lab.py").write_text("import drawing\nFIGURE = drawing.Figure()")
+    text = f"""
+        import tasksprint
+        from lab import FIGURE
+        {change}
+        def look(): return FIGURE.width, FIGURE.callback is len
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(look).result(), ex.submit(look).result())
+    """
+    done = script(tmp_path, text, PYTHONPATH=str(library))
+    if change == "pass":
+        assert (done.stdout, done.stderr) == ("(1, True) (1, True)\n", "")
+    else:
+        assert done.stdout.startswith("(2, ")
+        assert "its pickle leaves out .callback" in done.stderr

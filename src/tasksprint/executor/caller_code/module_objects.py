@@ -302,11 +302,11 @@ class ModuleObjects:
 
         value = self.nodes[number].value
         try:
-            found.pickled = trial_copies.dumps(value, number_of)
+            digest, found.pickled = trial_copies.dumps(value, number_of)
         except Exception as error:
             found.parts.clear()
             return graph.OPAQUE, f"a {type(value).__name__} cannot be pickled: {error}"
-        return graph.LEAF, (blobs.checksum(*found.pickled), None)
+        return graph.LEAF, (digest, None)
 
 
 @layout.once_per_class

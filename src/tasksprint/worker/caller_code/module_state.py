@@ -403,7 +403,7 @@ class ModuleState:
 
     def _copy_of(self, own: Any) -> Any:
         with suppress(Exception):
-            return self._load(trial_copies.dumps(own, lambda it: self._numbers.get(id(it))))
+            return self._load(trial_copies.dumps(own, lambda it: self._numbers.get(id(it)))[1])
         return MISSING
 
     def _load(self, data: Any) -> Any:

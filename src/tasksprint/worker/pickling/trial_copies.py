@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from copy import deepcopy
 from functools import partial
+from itertools import zip_longest
 from types import FunctionType
 from typing import Any
 
@@ -19,6 +20,7 @@ from tasksprint.worker.pickling import blobs, by_value, layout, shared_memory
 COMPARED_OBJECTS = 1_000_000
 CHECKED_OBJECTS, CHECKED_BYTES = 100, 4 << 20  # The limits of one search for lost state.
 _FAITHFUL = frozenset(["ndarray", "set", "bytearray", "deque", "function", "cell", "partial", "lock", "RLock"])
+_ADDRESS_MIN = 1 << 32
 NumberOf = Callable[[Any], int | None]
 
 
@@ -38,6 +40,21 @@ class _Pickler(by_value.Pickler):
 
 
 class _ContentsPickler(_Pickler):
+    """Also lists the integers, which it leaves out with `omits_integers`, and the `id` of each reference."""
+
+    def __init__(self, *arguments: Any, omits_integers: bool, **options: Any) -> None:
+        self._omits_integers, self.integers, self.referred = omits_integers, list[int](), set[int]()
+        super().__init__(*arguments, **options)
+
+    def persistent_id(self, value: Any) -> Any:
+        if type(value) is int:
+            self.integers.append(value)
+            return -1 if self._omits_integers else None
+        if type(value) in blobs.SIMPLE or value is self._root or (number := self._number_of(value)) is None:
+            return None
+        self.referred.add(id(value))
+        return number
+
     def reducer_override(self, value: Any) -> Any:
         if type(value) is io.TextIOWrapper or layout.library_name(type(value)) == "memmap":
             raise TypeError("it refers to an open file")  # The pickle would hold the file's contents.
@@ -46,14 +63,33 @@ class _ContentsPickler(_Pickler):
         return super().reducer_override(value)
 
 
-def dumps(value: Any, number_of: NumberOf) -> tuple[bytes, blobs.Buffers]:
-    return by_value.dumps(value, partial(_ContentsPickler, root=value, number_of=number_of))
+def dumps(value: Any, number_of: NumberOf) -> tuple[bytes, tuple[bytes, blobs.Buffers]]:
+    """Return the digest of a value, and its pickle.
+
+    A pickle may have the `id` of a part, as the keys in a matplotlib figure do. The digest then depends neither on
+    those, nor on counters that each pickling advances.
+    """
+
+    def dump(*, omits_integers: bool) -> tuple[_ContentsPickler, tuple[bytes, blobs.Buffers]]:
+        stream, collector = io.BytesIO(), blobs.BufferCollector()
+        pickler = _ContentsPickler(stream, collector, root=value, number_of=number_of, omits_integers=omits_integers)
+        pickler.dump(value)
+        return pickler, (stream.getvalue(), collector.buffers)
+
+    first, pickled = dump(omits_integers=False)
+    parts = first.memo.copy().keys() | first.referred if max(first.integers, default=0) >= _ADDRESS_MIN else set()
+    if not (addresses := {each: [at] for at, each in enumerate(first.integers) if each in parts}):
+        return blobs.checksum(*pickled), pickled
+    second, (data, buffers) = dump(omits_integers=True)
+    pairs = zip_longest(first.integers, second.integers)
+    stable = [addresses.get(each, each) if each == again else None for each, again in pairs]
+    return blobs.checksum(data + repr(stable).encode(), buffers), pickled
 
 
 def digest(value: Any, number_of: NumberOf = lambda _: None) -> bytes:
     """Return the digest of a value's pickle, or `b""` if it has none. Equal objects may have different digests."""
     with suppress(Exception):
-        return blobs.checksum(*dumps(value, number_of))
+        return dumps(value, number_of)[0]
     return b""
 
 
