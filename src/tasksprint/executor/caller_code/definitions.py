@@ -9,18 +9,20 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import islice
 from types import BuiltinMethodType, CellType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from cloudpickle import cloudpickle as internals
 
+from tasksprint.executor.caller_code.script_code import ScriptCode
 from tasksprint.executor.pickling import memmaps, pickles
 from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
 from tasksprint.worker.actors import array_views
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import blobs, by_value, shared_memory
-from tasksprint.worker.pickling.layout import has_identity, is_array, path_to
+from tasksprint.worker.pickling.layout import SEARCHED_OBJECTS, has_identity, is_array, path_to, walk
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 PATHS_MAX = 10  # Finding the path to a part is slow, so it is done only for this many parts of a global.
@@ -43,6 +45,8 @@ class Subject:
     parts: Parts = field(default_factory=dict)
     mapped: dict[int, Any] = field(default_factory=dict)  # The parts that may be in shared memory, by `id`.
     regions: dict[int, shared_memory.Region] = field(default_factory=dict)  # The shared memory of those that are.
+    unsendable: set[int] = field(default_factory=set)  # The `id` of each part that cannot be pickled.
+    lazy: set[int] = field(default_factory=set)  # Those that are sent as None, because a worker creates them again.
     described: int = 0  # The number of parts that `describe` has been asked about.
     memo: Any = None  # The memo of the latest pickler.
 
@@ -74,6 +78,13 @@ class Subject:
         parts = [it for each in self.mapped.values() for it in (each, root_of_view(each)) if it is not None]
         self.regions = shared_memory.regions_of([each for each in parts if memmaps.mapped_root(each) is None])
         return bool(self.regions)
+
+    def find_lazy(self, code: ScriptCode) -> set[int]:
+        """Set and return `lazy`, for the latest pickle."""
+        for route, _, part in islice(walk(self.value), SEARCHED_OBJECTS) if self.unsendable and code.lazy else ():
+            if id(part) in self.unsendable and (self.name.rpartition(".")[2], *route)[-1] in code.lazy:
+                self.lazy.add(id(part))
+        return self.lazy
 
     def describe(self, part: Any) -> str:
         if part is self.value:
@@ -125,6 +136,9 @@ class _DefinitionPickler(pickles.Pickler):
                 self._reduce(value.__self__)  # Unpickling a method would use its object.
             return self._reduce(value)
         except Exception as error:
+            if id(value) in self._subject.lazy:
+                return type(None), ()
+            self._subject.unsendable.add(id(value))
             self._subject.has_resource |= hasattr(type(value), "close")
             return Unsendable, (self._explain(value, error),)
 

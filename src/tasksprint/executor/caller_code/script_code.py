@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 import sys
 import threading
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property, lru_cache
@@ -70,6 +71,25 @@ class ScriptCode:
         reserved = {name for name in vars(kind) if name[:1] == name[-1:] == "_" or name == "_abc_impl"}
         own = {name for name in reserved - SET_BY_PYTHON if name in self.changed or self.is_assigned_by_user(name)}
         return [name for name in vars(kind) if name in own or name not in reserved]
+
+    @cached_property
+    def lazy(self) -> set[Any]:
+        """The globals and attributes that are None until a function fills them, and that no function uses otherwise."""
+        blank, fillers = set(), defaultdict[Any, set[str]](set)
+        functions = [code for code, (_, has_run) in self._own_codes.items() if not has_run]
+        for code in self._own_codes:
+            tested = {each.path for each in effects.of(code) if each.action == effects.TESTS}
+            for each in (each for each in effects.of(code) if each.action == ASSIGNS):
+                if each.arguments == (((None,),),):
+                    blank.add(each.path[-1])
+                elif each.path in tested and code in functions:
+                    fillers[each.path[-1]].add(code.co_name)
+
+        def is_safe(code: CodeType, name: Any) -> bool:
+            assigns = any(each.action == ASSIGNS and each.path[-1] == name for each in effects.of(code))
+            return assigns or name not in code.co_names or not fillers[name].isdisjoint(code.co_names)
+
+        return {name for name in blank & fillers.keys() if all(is_safe(code, name) for code in functions)}
 
     @cached_property
     def strings(self) -> set[str]:

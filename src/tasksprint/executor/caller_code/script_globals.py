@@ -333,6 +333,9 @@ class ScriptGlobals:
         wanted = {key: part for key, (_, part) in parts.items()} | {id(it): it for it in roots if it is not None}
         references: dict[int, Any] = self._snapshots.link(subject.name, wanted, value)
         found.generation = self._snapshots.generation if references else 0
+        for key in subject.find_lazy(self._snapshots.script) - references.keys():  # They are neither lent nor borrowed.
+            wanted.pop(key, None)
+            parts.pop(key, None)
         if id(value) not in references and wanted.keys() - references.keys():
             references |= self._borrow(subject, wanted.keys() - references.keys(), found, checked)
         own = {key: entry for key, entry in parts.items() if key not in references and id(value) not in references}
