@@ -63,7 +63,7 @@ def test_the_warning_stays_if_the_initializer_may_keep_the_copy(tmp_path):
 LATER = """
 import argparse, concurrent.futures, multiprocessing, sqlite3, sys, lab, tasksprint
 class App:
-    def __init__(self): self.scale, self.results, self.inner = 1, [], {{"link": None}}
+    def __init__(self): self.scale, self.results, self.inner, self.buffer = 1, [], {{"link": None}}, bytearray(1)
 APP, STATE, ITEMS, OPTIONS, SCALE = App(), {{"done": 0, "old": 1}}, [], argparse.Namespace(), 2
 STATE["long"] = list(range(20_000))
 def set_up():
@@ -90,12 +90,14 @@ KEPT = {
     "list in an object": ("APP.results.append(1)", "APP.scale += 1", "APP.results"),
     "changed by calls": ("STATE['seen'] = []", "STATE['done'] += 1", "STATE['seen'].append(1), STATE['seen']"),
     "equal to the script's old value": ("ITEMS.append(1); LATE = 1", "globals().update(LATE=1)", "LATE"),
+    "compiled object": ("APP.buffer[0] = 10", "APP.scale += 1", "APP.buffer"),
     "module's other global": ("lab.link = 5", "lab.box = _", "lab.link"),
 }
 REPLACED = {
     "SCALE": ("SCALE = 2", "SCALE = 7", "SCALE"),
     "LATE": ("LATE = 1", "LATE = 7", "LATE"),
     "APP.scale": ("APP.scale = 10", "APP.scale = 7", "APP.scale"),
+    "APP.buffer": ("APP.buffer[0] = 10", "APP.buffer[0] = 7", "APP.buffer[0]"),
     "ITEMS": ("ITEMS.append(1)", "ITEMS[:] = [7]", "ITEMS[0]"),
     "lab.link": ("lab.link = 5", "lab.link = 7", "lab.link"),
 }

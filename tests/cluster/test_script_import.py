@@ -296,6 +296,39 @@ def test_a_filter_that_the_initializer_adds_does_not_hide_one_of_the_scripts(tmp
     assert compare_with_fork(tmp_path, text, "look") == "***\n"
 
 
+def test_a_filter_sees_the_context_variables_of_the_call(tmp_path):
+    (tmp_path / "lab.py").write_text("import contextvars\nUSER = contextvars.ContextVar('user')")
+    text = """
+        import contextvars, logging, lab
+        JOB = contextvars.ContextVar("job", default="-")
+        logging.basicConfig(format="%(job)s %(message)s")
+        def label(record):
+            record.job = JOB.get(), lab.USER.get(None)
+            return True
+        logging.root.handlers[0].addFilter(label)
+        def prepare(): ...
+        def look(): logging.warning("a"), JOB.set(1), lab.USER.set({"name": "x"}), logging.warning("b")
+    """
+    assert compare_with_fork(tmp_path, text, "look") == "('-', None) a\n(1, {'name': 'x'}) b\n"
+
+
+def test_a_handler_with_another_address_does_not_hide_the_scripts(tmp_path):
+    text = """
+        import atexit, logging.handlers, os, socket, sys
+        def add_handler(path): logging.root.addHandler(logging.handlers.DatagramHandler(path, None))
+        def prepare():
+            global OTHER
+            (OTHER := socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)).bind(f"other {sys.argv[1]}")
+            add_handler(f"other {sys.argv[1]}")
+        def look(): logging.warning("word")
+        if __name__ == "__main__":
+            (listener := socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)).bind(sys.argv[1])
+            add_handler(sys.argv[1])
+            atexit.register(lambda: print(b"word" in listener.recv(9999, socket.MSG_DONTWAIT), file=sys.stderr))
+    """
+    assert compare_with_fork(tmp_path, text, "look") == "True\n"
+
+
 @pytest.mark.warns
 @pytest.mark.parametrize("holder", ["logging.root", "logging.root.handlers[0]"])
 def test_a_filter_sees_plain_arguments_and_its_failure_on_others_is_reported(tmp_path, holder):
@@ -580,5 +613,51 @@ def test_an_imported_part_of_a_librarys_object_stays_connected_to_it(tmp_path):
         PEN = pictures.Pen(IMAGE := pictures.Image())
         def prepare(): ...
         def connect(): return next(PEN.target), IMAGE.core[0]
+    """
+    assert compare_with_fork(tmp_path, text, "connect connect", PYTHONPATH=str(library)) == ""
+
+
+@pytest.mark.parametrize("holder", ["pictures.Settings()", "types.SimpleNamespace(values={})"])
+def test_an_imported_object_that_holds_both_a_global_and_its_part_sees_changes_to_the_part(tmp_path, holder):
+    (library := tmp_path / "site-packages").mkdir()
+    module = """
+        class Settings:
+            def __init__(self): self.values, self.log, self.add = {}, (log := []), log.append
+    """
+    (library / "pictures.py").write_text(textwrap.dedent(module))
+    text = f"""
+        import types, pictures
+        def render(settings, values):  # A jinja template holds its environment, and the environment's globals.
+            while True:
+                yield values.get("unit")
+        SETTINGS = {holder}
+        TEMPLATE = render(SETTINGS, SETTINGS.values)
+        def set_unit(settings): settings.values["unit"] = "kg"
+        def prepare(): ...
+        def connect(): return len(SETTINGS.values), next(TEMPLATE)
+        if __name__ == "__main__":
+            set_unit(SETTINGS)
+    """
+    assert compare_with_fork(tmp_path, text, "connect connect", PYTHONPATH=str(library)) == ""
+
+
+def test_an_imported_object_that_hides_what_it_holds_stays_connected_to_it(tmp_path):
+    (library := tmp_path / "site-packages").mkdir()
+    module = """
+        import numpy
+        class Image:
+            def __init__(self): self.core = numpy.zeros(1)
+            def __getstate__(self): return list(self.core)
+            def __setstate__(self, state): self.core = numpy.array(state)
+            def load(self): return self.core.flat  # Like Pillow's PixelAccess, it is opaque to the garbage collector.
+    """
+    (library / "pictures.py").write_text(textwrap.dedent(module))
+    text = """
+        import pictures
+        PIXELS = (IMAGE := pictures.Image()).load()
+        def prepare(): ...
+        def connect():
+            PIXELS[0] += 1
+            return IMAGE.core[0]
     """
     assert compare_with_fork(tmp_path, text, "connect connect", PYTHONPATH=str(library)) == ""

@@ -130,10 +130,13 @@ def description(part: Any) -> str:
     """Describe a filter or a handler, so that the script can tell which of its own a worker has too."""
     stream = getattr(part, "stream", part)
     is_standard = [stream is getattr(sys, it) or stream is getattr(sys, f"__{it}__") for it in ("stdout", "stderr")]
-    return f"{signature(part)} {getattr(part, 'baseFilename', is_standard)}"
+    has_address = type(part).__module__ == "logging.handlers"
+    address = [getattr(part, name, None) for name in ("address", "host", "mailhost")] if has_address else None
+    return f"{signature(part)} {getattr(part, 'baseFilename', is_standard)} {address}"
 
 
 def _datagram(logger: Any, record: Any) -> bytes:
+    from contextvars import copy_context
     from logging import Formatter, getLogger
 
     trace = record.exc_text or (Formatter().formatException(record.exc_info) if record.exc_info else None)
@@ -144,9 +147,13 @@ def _datagram(logger: Any, record: Any) -> bytes:
     # A filter may look at the arguments. Unless they are plain values, they are merged into the message.
     has_plain_arguments = type(record.msg) is str and is_atom(record.args)
     arguments = {"msg": record.msg, "args": record.args} if has_plain_arguments else {}
-    data = pickle.dumps((logger.name, applied, plain | arguments))
+    variables = {each.name: value for each, value in copy_context().items() if _is_plain(value)}
+    data = pickle.dumps((logger.name, applied, plain | arguments, variables))
     if len(data) > RECORD_BYTES:
-        data = pickle.dumps(
-            (logger.name, applied, {key: it[:_TEXT_CHARS] if isinstance(it, str) else it for key, it in plain.items()})
-        )
+        short = {key: it[:_TEXT_CHARS] if isinstance(it, str) else it for key, it in plain.items()}
+        data = pickle.dumps((logger.name, applied, short, {}))
     return data
+
+
+def _is_plain(value: Any) -> bool:
+    return is_atom(tuple(value.items()) if type(value) is dict else value)

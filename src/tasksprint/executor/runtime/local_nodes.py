@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import fcntl
+import functools
 import logging
 import os
 import pickle
@@ -16,11 +18,12 @@ import socket
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from tasksprint.worker import local_caller
 from tasksprint.worker.lifecycle import EXIT_MS
 from tasksprint.worker.local_caller import CANCELLED, NAME_BYTES, RECORD_BYTES, STARTED, Descriptors
+from tasksprint.worker.pickling.layout import own_dict
 
 _Part = TypeVar("_Part")
 POLL_S = 0.002
@@ -59,17 +62,22 @@ class LocalNodes:
         """Pass the received log records to the script's logging handlers."""
         with contextlib.suppress(BlockingIOError):
             while True:
-                logger, applied, fields = pickle.loads(self.records.recv(RECORD_BYTES))
-                record, rest = logging.makeLogRecord(fields | {"args": fields["args"] or ()}), logging.Filterer()
-                rest.filters = list(_without(applied, logging.getLogger(record.name).filters))
+                contextvars.copy_context().run(self._handle, *pickle.loads(self.records.recv(RECORD_BYTES)))
+
+    def _handle(self, logger: str, applied: list[str], fields: dict[str, Any], variables: dict[str, Any]) -> None:
+        for name, value in variables.items():  # A filter may read the call's context variables.
+            for each in _variables_named(name):
+                each.set(value)
+        record, rest = logging.makeLogRecord(fields | {"args": fields["args"] or ()}), logging.Filterer()
+        rest.filters = list(_without(applied, logging.getLogger(record.name).filters))
+        with self._reporting_failure():
+            if not (kept := rest.filter(record)):
+                return
+            record = kept if isinstance(kept, logging.LogRecord) else record
+        for handler in _without(applied, logging.getLogger(logger).handlers):
+            if record.levelno >= handler.level:
                 with self._reporting_failure():
-                    if not (kept := rest.filter(record)):
-                        continue
-                    record = kept if isinstance(kept, logging.LogRecord) else record
-                for handler in _without(applied, logging.getLogger(logger).handlers):
-                    if record.levelno >= handler.level:
-                        with self._reporting_failure():
-                            handler.handle(record)
+                    handler.handle(record)
 
     @contextlib.contextmanager
     def _reporting_failure(self) -> Iterator[None]:
@@ -101,6 +109,13 @@ class LocalNodes:
         self.records.close()
         for descriptor in self.descriptors:
             os.close(descriptor)
+
+
+@functools.lru_cache(1_024)
+def _variables_named(name: str) -> list[contextvars.ContextVar[Any]]:
+    """Return the context variables with this name that are globals of a module."""
+    values = (each for module in list(sys.modules.values()) for each in list(own_dict(module).values()))
+    return [each for each in values if type(each) is contextvars.ContextVar and each.name == name]
 
 
 def _without(applied: list[str], parts: Iterable[_Part]) -> Iterator[_Part]:

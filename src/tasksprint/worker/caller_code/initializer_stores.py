@@ -9,12 +9,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import islice
+from types import FunctionType
 from typing import Any
 
 from tasksprint.worker.pickling import effects, layout, notices, shared_memory, transient, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Route, Step
 
 FIELDS_MAX = 10_000  # The number of attributes and items of a global that are compared, once in each worker.
+DIGESTS_MAX, PICKLE_BYTES = 20, 256 << 10  # The limits for those that are compared by their pickles.
+
+
+class _Digest(bytes):
+    """Stands for the earlier state of an object that the initializer may change in place."""
+
+    @classmethod
+    def of(cls, value: Any) -> _Digest:
+        return cls(trial_copies.digest(value, limit_bytes=PICKLE_BYTES))
 
 
 class InitializerStores:
@@ -29,14 +40,16 @@ class InitializerStores:
         """Note what the block, which runs the initializer, stores in the globals."""
         before = dict(self._namespace)
         parts = {name: list(_parts(value)) for name, value in before.items()}
+        digests = {name: _digests(each) for name, each in parts.items()}
         yield
         # An assignment of the object that a global already has, such as a small number, leaves no other trace.
         assigned = effects.globals_replaced(before.values(), self._namespace)
         for name, value in self._namespace.copy().items():
             if name in assigned or not (value is before.get(name, MISSING) or self._is_from_script(name, value)):
                 self._stores[name] = {(): before.get(name, MISSING)}
-            elif stores := dict(each for part in parts.get(name, ()) for each in _changes(*part)):
-                self._stores[name] = stores
+            elif name in parts:
+                changed = {at: it for at, it in digests[name].items() if not are_alike(it, layout.follow(value, at))}
+                self._stores[name] = changed | dict(each for part in parts[name] for each in _changes(*part))
 
     def merged(self, name: str, new: Any) -> Any:
         """Return the value that a global should have, given the script's new version, which this may change."""
@@ -77,6 +90,18 @@ def _parts(value: Any) -> Iterator[tuple[Route, Any, dict[Step, Any]]]:
             waiting += [((*route, step), each) for step, each in inner]
 
 
+def _digests(parts: list[tuple[Route, Any, dict[Step, Any]]]) -> dict[Route, _Digest]:
+    """Return the digests of the arrays and libraries' objects in these parts, whose fields are not compared."""
+    entered = {id(part) for _, part, _ in parts}
+    inner = (((*route, step), it) for route, _, fields in parts for step, it in fields.items() if id(it) not in entered)
+    data = (each for each in inner if not isinstance(each[0][-1], int) and _is_data(each[1]))
+    return {route: found for route, each in islice(data, DIGESTS_MAX) if (found := _Digest.of(each))}
+
+
+def _is_data(value: Any) -> bool:
+    return layout.has_identity(type(value)) and type(value) is not FunctionType and not shared_memory.is_mapped(value)
+
+
 def _changes(route: Route, part: Any, before: dict[Step, Any]) -> Iterator[tuple[Route, Any]]:
     """Yield the route to each field that has changed, and its old value. Items with positions count as a whole."""
     kind: type = type(part)
@@ -91,6 +116,8 @@ def _changes(route: Route, part: Any, before: dict[Step, Any]) -> Iterator[tuple
 
 def are_alike(one: Any, other: Any) -> bool:
     """Return whether two values may be equal. The contents of shared memory do not count, since calls change them."""
+    if type(one) is _Digest:
+        return one == _Digest.of(other)
     if one is other or one is MISSING or layout.is_atom(one):
         return one is other or layout.is_same_atom(one, other)
     if type(one) is not type(other):

@@ -63,15 +63,15 @@ class _ContentsPickler(_Pickler):
         return super().reducer_override(value)
 
 
-def dumps(value: Any, number_of: NumberOf) -> tuple[bytes, tuple[bytes, blobs.Buffers]]:
-    """Return the digest of a value, and its pickle.
+def dumps(value: Any, number_of: NumberOf, limit_bytes: int = sys.maxsize) -> tuple[bytes, tuple[bytes, blobs.Buffers]]:
+    """Return the digest of a value, and its pickle. The limit does not count the pickle's buffers.
 
     A pickle may have the `id` of a part, as the keys in a matplotlib figure do. The digest then depends neither on
     those, nor on counters that each pickling advances.
     """
 
     def dump(*, omits_integers: bool) -> tuple[_ContentsPickler, tuple[bytes, blobs.Buffers]]:
-        stream, collector = io.BytesIO(), blobs.BufferCollector()
+        stream, collector = by_value.BoundedStream(limit_bytes), blobs.BufferCollector()
         pickler = _ContentsPickler(stream, collector, root=value, number_of=number_of, omits_integers=omits_integers)
         pickler.dump(value)
         return pickler, (stream.getvalue(), collector.buffers)
@@ -86,10 +86,10 @@ def dumps(value: Any, number_of: NumberOf) -> tuple[bytes, tuple[bytes, blobs.Bu
     return blobs.checksum(data + repr(stable).encode(), buffers), pickled
 
 
-def digest(value: Any, number_of: NumberOf = lambda _: None) -> bytes:
+def digest(value: Any, number_of: NumberOf = lambda _: None, limit_bytes: int = sys.maxsize) -> bytes:
     """Return the digest of a value's pickle, or `b""` if it has none. Equal objects may have different digests."""
     with suppress(Exception):
-        return dumps(value, number_of)[0]
+        return dumps(value, number_of, limit_bytes)[0]
     return b""
 
 
