@@ -733,3 +733,18 @@ def test_a_modules_object_is_replaced_only_if_it_differs_in_more_than_addresses(
     else:
         assert done.stdout.startswith("(2, ")
         assert "its pickle leaves out .callback" in done.stderr
+
+
+@pytest.mark.parametrize("call", ["read", "work.read"])
+def test_a_module_that_only_a_call_imports_sees_the_scripts_changes_to_its_imports(tmp_path, call):
+    (tmp_path / "settings.py").write_text("RATE, TABLE = 1, {}")
+    (tmp_path / "middle.py").write_text("import settings\nSIZE = len(settings.TABLE)")
+    (tmp_path / "core.py").write_text("from middle import SIZE\nfrom settings import RATE")
+    (tmp_path / "work.py").write_text(read := "def read():\n import core\n return core.RATE, core.SIZE\n")
+    text = """
+        import settings, tasksprint, work
+        settings.RATE, settings.TABLE["key"] = 7, 1
+        with tasksprint.Executor(1) as ex:
+    """
+    done = script(tmp_path, read + textwrap.dedent(text) + f"    print(ex.submit({call}).result())")
+    assert (done.stdout, done.stderr) == ("(7, 1)\n", "")

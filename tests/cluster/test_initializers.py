@@ -98,6 +98,7 @@ REPLACED = {
     "LATE": ("LATE = 1", "LATE = 7", "LATE"),
     "APP.scale": ("APP.scale = 10", "APP.scale = 7", "APP.scale"),
     "APP.buffer": ("APP.buffer[0] = 10", "APP.buffer[0] = 7", "APP.buffer[0]"),
+    "STATE['scale']": ("STATE['scale'] = 10", "STATE = {}", "STATE.get('scale', 7)"),
     "ITEMS": ("ITEMS.append(1)", "ITEMS[:] = [7]", "ITEMS[0]"),
     "lab.link": ("lab.link = 5", "lab.link = 7", "lab.link"),
 }
@@ -133,3 +134,16 @@ def test_what_an_import_of_the_script_defines_is_not_taken_for_the_initializers(
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("[1, 2]\n", "")
+
+
+def test_a_module_that_seeds_when_the_initializer_imports_it_does_not_change_the_calls_numbers(tmp_path):
+    (tmp_path / "lab.py").write_text("import random\nrandom.seed(1)")
+    text = """
+        import random, tasksprint
+        def set_up(): import lab
+        for initializer in (set_up, None):
+            with tasksprint.Executor(1, initializer=initializer, seed=1) as ex:
+                print(ex.submit(random.random).result())
+    """
+    first, second = script(tmp_path, text).stdout.split()
+    assert first == second

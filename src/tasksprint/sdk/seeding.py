@@ -19,7 +19,7 @@ from importlib import import_module
 from types import MethodType, ModuleType
 from typing import Any
 
-from tasksprint.sdk.import_hook import ImportHook
+from tasksprint.sdk.import_hook import ImportHook, being_imported
 
 _SEED_SALT = 0x9E3779B97F4A7C15  # Mixed into the seed, so that `random` and `self.random` give different numbers.
 _WATCHED = ("random", "numpy.random", "torch")
@@ -203,7 +203,8 @@ def _notice_calls(module: ModuleType, function: str) -> None:
         called(*args, **kwargs)
         if users_seeds.is_watching and (generator is None or args[0] is generator):
             given = (*args[generator is not None :], *kwargs.values())
-            if any(each is not None for each in given):
+            # Whether an import runs here depends on what the process has imported before.
+            if any(each is not None for each in given) and not being_imported():
                 users_seeds.modules.add(name)
 
     if generator is None:

@@ -101,6 +101,7 @@ class ScriptGlobals:
         self._too_large: dict[str, int] = {}  # The `id()` of each optional global that is not sent.
         self._set_by_initializer: set[str] = set()
         self._replaced_by_initializer: set[str] = set()  # Those of them that it assigns without reading them first.
+        self._initialized: dict[str, Any] = {}  # The globals that it gets. Each is _ABSENT once it has been rebound.
         self._class_versions: dict[str, tuple[weakref.ref[type], int]] = {}
         self._serials = itertools.count(1)
         self._in_progress: set[str] = set()  # The globals that are being defined. They cannot lend yet.
@@ -123,6 +124,7 @@ class ScriptGlobals:
             if initializes:
                 for each in (*needs, *(found.pickled for found in needed.values())):
                     self._set_by_initializer |= each.assigned
+                self._initialized = {name: _value_of(name) for name in needed}
                 self._replaced_by_initializer = effects.globals_replaced(map(_value_of, needed), _namespace())
             optional = self._optional(roots.union(*[found.pickled.names for found in needed.values()]), checked)
             while has_modules and changes is not self._snapshots.changes:  # A global has added to the changes.
@@ -301,6 +303,8 @@ class ScriptGlobals:
             self._warn_of_cost(name, spent_s)
             return known
         found = self._new(value, made, is_partial=subject.is_partial)
+        if self._initialized.get(name, value) is not value:
+            self._initialized[name], found.version = _ABSENT, found.version + script.REBOUND
         if self._is_left_to_import(subject):
             found.pickled = replace(_placeholder(f"the class {name} cannot be copied"), names=made.names)
             found.needs_import = True

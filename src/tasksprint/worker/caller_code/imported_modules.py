@@ -23,6 +23,7 @@ from tasksprint.worker.caller_code.object_graph import Record, Records
 from tasksprint.worker.caller_code.own_values import Environment, OwnValues
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.pickling import notices
+from tasksprint.worker.pickling.module_locations import is_library
 
 
 class Imports(NamedTuple):
@@ -84,7 +85,9 @@ class ImportedModules:
         """Do the work for all modules that have been imported since the last time."""
         if len(sys.modules) == self._module_count or self._user_imports:
             return
-        if not being_imported() <= {just_imported}:  # The end of the outermost import leads here again.
+        # The end of the outermost import leads here again. A user module that only a call imports does not count,
+        # because it must see the script's state, and because no module of the script can need it.
+        if any(name in self._code.modules or is_library(name) for name in being_imported() - {just_imported}):
             return
 
         def is_ready(name: str) -> bool:

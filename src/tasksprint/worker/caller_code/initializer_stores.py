@@ -51,12 +51,12 @@ class InitializerStores:
                 changed = {at: it for at, it in digests[name].items() if not are_alike(it, layout.follow(value, at))}
                 self._stores[name] = changed | dict(each for part in parts[name] for each in _changes(*part))
 
-    def merged(self, name: str, new: Any) -> Any:
+    def merged(self, name: str, new: Any, *, is_rebound: bool) -> Any:
         """Return the value that a global should have, given the script's new version, which this may change."""
         own, stores = self._namespace.get(name, MISSING), self._stores.get(name, {})
         for route, old in list(stores.items()):
             ours, theirs, holder = layout.follow(own, route), layout.follow(new, route), layout.follow(new, route[:-1])
-            if holder is MISSING or not are_alike(old, theirs):
+            if holder is MISSING or (route and is_rebound) or not are_alike(old, theirs):
                 if not are_alike(ours, theirs):
                     del stores[route]
                     report(name + "".join(map(layout.step_text, route)))

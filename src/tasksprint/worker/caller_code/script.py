@@ -31,6 +31,7 @@ from tasksprint.worker.pickling.unsendable import Unsendable
 # result does not define it.
 FALLBACK_BYTES = 1 << 20
 CHANGES = "$changes"  # The entry of a table that holds the script's changes to modules, instead of a global.
+REBOUND = b" rebound"  # It ends the digest of a global that is no longer the object which the initializer has got.
 
 
 class Definition(NamedTuple):
@@ -223,7 +224,8 @@ class Script:
         if not self._is_loaded(name):
             self._loaded[name] = (self._table[name].digest, value)
             if "." not in name:  # Otherwise it is an attribute of a class.
-                vars(self.module)[name] = self.initializer_stores.merged(name, value)
+                is_rebound = self._table[name].digest.endswith(REBOUND)
+                vars(self.module)[name] = self.initializer_stores.merged(name, value, is_rebound=is_rebound)
             self._fallbacks.clear()
             self._imported.note_copy(name)
         return self._loaded[name][1]

@@ -61,7 +61,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if issubclass(kind, BaseException):
             return exceptions.reduce(value)
         if is_pipe(kind):  # Its pickle would have only the number of its descriptor.
-            raise TypeError("the end of a pipe can be sent only by a script to the workers of its local cluster")
+            raise TypeError("cannot pickle the end of a pipe, except for a call on the script's local cluster")
         if kind is types.CodeType:
             return reduce_code(value)
         if kind is CachedFunction and not is_importable(value):
