@@ -81,7 +81,8 @@ def _parts(value: Any) -> Iterator[tuple[Route, Any, dict[Step, Any]]]:
     for route, part in waiting:
         kind = type(part)
         is_container = issubclass(kind, dict | list)
-        is_plain = is_container or layout.library_name(kind) in ("", "Namespace", "SimpleNamespace")
+        # A library's class without a public attribute, such as `argparse.Namespace`, only holds the user's data.
+        is_plain = is_container or not layout.library_name(kind) or all(name[0] == "_" for name in dir(kind))
         if id(part) not in seen and layout.is_open(kind) and is_plain and (len(part) if is_container else 1) <= left:
             seen.add(id(part))
             yield route, part, (fields := layout.fields_of(part))
