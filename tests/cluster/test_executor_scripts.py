@@ -748,3 +748,22 @@ def test_a_module_that_only_a_call_imports_sees_the_scripts_changes_to_its_impor
     """
     done = script(tmp_path, read + textwrap.dedent(text) + f"    print(ex.submit({call}).result())")
     assert (done.stdout, done.stderr) == ("(7, 1)\n", "")
+
+
+@pytest.mark.parametrize("start", ["import base", "import wrapper, base"])
+def test_a_library_that_only_a_call_imports_sees_the_scripts_changes_to_another(tmp_path, start):
+    (library := tmp_path / "site-packages").mkdir()
+    (library / "base.py").write_text("RATE = 1")
+    (library / "wrapper.py").write_text("from base import RATE")
+    (library / "addon.py").write_text(f"{start}\nRATE = base.RATE")
+    text = """
+        import base, wrapper, tasksprint
+        base.RATE = 7
+        def read():
+            import addon, wrapper
+            return addon.RATE, wrapper.RATE
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(read).result()[: 2 if "wrapper" in {start!r} else 1])
+    """
+    done = script(tmp_path, text.format(start=start), PYTHONPATH=str(library))
+    assert (done.stdout, done.stderr) == ("(7, 1)\n" if "wrapper" in start else "(7,)\n", "")

@@ -263,5 +263,13 @@ def generate(seed):
         script.lines.append("import sqlite3\nLINK = sqlite3.connect(':memory:')")
         script.lines.append("def connect():\n    return LINK.execute('select 1').fetchall()")
         calls.insert(rng.randrange(len(calls)), "connect")
+    if rng.random() < 0.5:  # A module that only a call imports. Its statements are valid only after the other calls.
+        extra, place = begin("extra"), rng.choice([0, rng.randrange(len(calls)), len(calls)])
+        for _ in range(2 if place == len(calls) else 0):
+            extra.run(extra.change())
+        shown = ", ".join(extra.variables + extra.views)
+        files["extra.py"] = "\n".join([*extra.lines, f"SEEN = describe([{shown}])\ndef look(): return [{shown}]"])
+        script.lines.append("def use_extra():\n    import extra\n    return extra.SEEN, describe(extra.look())")
+        calls.insert(place, "use_extra")
     files["script.py"] = "\n".join(script.lines) + ENDING.format("prepare" * has_initializer, ", ".join(calls))
     return ModuleProgram(files, uses_library)

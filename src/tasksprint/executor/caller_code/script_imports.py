@@ -18,7 +18,7 @@ from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling.pickles import Owner
 from tasksprint.limits import MIB
 from tasksprint.worker import settings
-from tasksprint.worker.caller_code.imported_modules import Imports, install
+from tasksprint.worker.caller_code.imported_modules import PACKAGES, Imports, install
 from tasksprint.worker.caller_code.user_code import Archive
 from tasksprint.worker.pickling.by_value import small_pickle
 from tasksprint.worker.pickling.module_locations import may_be_user_module
@@ -77,6 +77,8 @@ class ScriptImports:
         repeated = [
             (it, sorted(hosts)) for name, hosts in self._repeated.items() for it in [*before.get(name, ()), name]
         ]
+        if snapshot:
+            late[PACKAGES] = [], frozenset(it for it in sys.modules.keys() - sys.stdlib_module_names if "." not in it)
         unrepeated: dict[str, list[str]] = {}
         for module, function in sorted(script.unrepeated) if self.sends_settings else ():
             unrepeated.setdefault(module, []).append(f"{module}.{function}")

@@ -25,6 +25,10 @@ from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.pickling import notices
 from tasksprint.worker.pickling.module_locations import is_library
 
+# The entry of `Imports.late` that has the packages which the script has imported, apart from the standard library.
+PACKAGES = "$packages"
+_STANDARD = sys.stdlib_module_names
+
 
 class Imports(NamedTuple):
     """What the script's imports and its changes to modules have left behind. This is part of stored calls."""
@@ -68,7 +72,19 @@ class ImportedModules:
     def _is_watched(self, name: str) -> bool:
         imports, roots = self.imports, self._records.roots
         is_listed = name in roots or name in imports.settings or name in imports.unrepeated
-        return is_listed or (bool(imports.repeated or roots) and not being_imported())
+        return is_listed or (bool(imports.repeated or roots) and not self._is_inside_import())
+
+    def _is_inside_import(self, ignored: str = "") -> bool:
+        """Return whether this thread is repeating an import that the script has made.
+
+        A module that only a call imports must see the script's state, and no module of the script can need it.
+        """
+        packages = self.imports.late.get(PACKAGES, ([], None))[1]
+        for name in being_imported() - {ignored}:
+            is_in_script = packages is None or (top := name.partition(".")[0]) in packages or top in _STANDARD
+            if name in self._code.modules or (is_in_script and is_library(name)):
+                return True
+        return False
 
     def change(self, changes: Mapping[int, Record], *, is_frozen: bool) -> None:
         with self._working():
@@ -85,9 +101,7 @@ class ImportedModules:
         """Do the work for all modules that have been imported since the last time."""
         if len(sys.modules) == self._module_count or self._user_imports:
             return
-        # The end of the outermost import leads here again. A user module that only a call imports does not count,
-        # because it must see the script's state, and because no module of the script can need it.
-        if any(name in self._code.modules or is_library(name) for name in being_imported() - {just_imported}):
+        if self._is_inside_import(just_imported):  # Its end leads here again.
             return
 
         def is_ready(name: str) -> bool:
