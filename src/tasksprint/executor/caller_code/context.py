@@ -156,7 +156,7 @@ class Contexts:
     def _send(self, setup: Setup) -> SentContext:
         owner, imports, (path, authkey) = self._owner, self.imports, self._local
         packed = [*([] if owner.is_local else imports.packed(self._store)), *self._files]
-        snapshot, given = imports.snapshots.snapshot()
+        snapshot, given = imports.snapshots.snapshot(imports.modules.pinned)
         chunks = archives.embed(snapshot) if owner.is_temporary else self._store(snapshot)
         described = imports.described(chunks, reports_draws=self._preparation.reports_draws)
         path = [os.path.abspath(entry) for entry in path if isinstance(entry, str)]

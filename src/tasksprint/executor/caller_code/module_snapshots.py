@@ -9,8 +9,7 @@ from __future__ import annotations
 import os
 import pickle
 import sys
-from collections.abc import Iterable
-from functools import lru_cache
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from tasksprint.executor.caller_code import script_code, watches
@@ -19,8 +18,8 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Intent, Record, Snapshot
-from tasksprint.worker.pickling import blobs, layout
-from tasksprint.worker.pickling.layout import Route
+from tasksprint.worker.caller_code.user_code import Module
+from tasksprint.worker.pickling import blobs
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # Most leaves are the same in the worker, so it does not need their pickles. Beyond this total, only their digests are
@@ -84,7 +83,7 @@ class ModuleSnapshots:
         if self._extend([*map(self._objects.root, names), *(each for each in places if each is not None)]):
             self._publish()
 
-    def snapshot(self) -> tuple[bytes, dict[int, Shared]]:
+    def snapshot(self, modules: Mapping[str, Module]) -> tuple[bytes, dict[int, Shared]]:
         """Return the pickled snapshot, or `b""` if it is empty, and the uploads that it refers to."""
         if not self._base:
             return b"", {}
@@ -99,9 +98,9 @@ class ModuleSnapshots:
         snapshot = Snapshot(records, Intent(*names, frozenset(script.passed), taken))
         data = pickle.dumps(snapshot, blobs.PROTOCOL)
         if not (self._owner and self._owner.is_local) and any(map(_has_data, records.values())):
-            routes = graph.routes(records)
-            versions = tuple(id(layout.global_at(str(each[0]), "__spec__")) for each in routes if len(each) == 1)
-            data += _fresh_import(routes, versions) if routes else b""
+            from tasksprint.executor.caller_code import import_evidence
+
+            data += import_evidence.pickled(graph.routes(records), modules)
         return data, self._uploads_of(records.values())
 
     def look_for_changes(self) -> None:
@@ -226,14 +225,6 @@ def _has_data(record: Record) -> bool:
     is_holder = record.kind in (graph.ROOT, graph.NAMED)
     has_atoms = is_holder and any(type(each) is not list for each in record.fields.values())
     return not record.is_internal and (has_atoms or record.kind >= graph.OBJECT)
-
-
-@lru_cache(16)
-def _fresh_import(routes: tuple[Route, ...], versions: tuple[int, ...]) -> bytes:
-    """Return the evidence with which a remote worker tells the script's changes from the values of its machine."""
-    from tasksprint.worker.caller_code import fresh_import
-
-    return pickle.dumps(fresh_import.read(routes, None, os.environ, is_worker=False), blobs.PROTOCOL)
 
 
 def _is_current(sent: Record, new: Record) -> bool:

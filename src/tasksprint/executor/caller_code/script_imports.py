@@ -90,7 +90,8 @@ class ScriptImports:
 def standalone_source(modules: set[str]) -> str:
     """Return Python source that makes the given user modules importable in the programs of another job."""
     (imports := ScriptImports(None)).update(modules)
-    described = imports.described(archives.embed(imports.snapshots.snapshot()[0]), reports_draws=False)
+    snapshot, _ = imports.snapshots.snapshot(imports.modules.pinned)
+    described = imports.described(archives.embed(snapshot), reports_draws=False)
     arguments = imports.modules.pinned, imports.packed(archives.embed, STANDALONE_PACKAGE_BYTES), described
     text = base64.b64encode(zlib.compress(pickle.dumps(arguments), 1))
     return (

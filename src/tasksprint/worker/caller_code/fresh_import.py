@@ -6,28 +6,24 @@ import os
 import pickle
 import signal
 import sys
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from importlib import import_module
 from subprocess import DEVNULL, PIPE, Popen
-from typing import Any
+from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
+from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker import lifecycle
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.import_inputs import ImportInputs
 from tasksprint.worker.caller_code.object_graph import Fingerprints
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import given, layout, trial_copies
-from tasksprint.worker.pickling.layout import Route
+from tasksprint.worker.pickling.layout import Route, Step
 
 TIMEOUT_S = 60  # The import may wait for something that the first import holds, such as a lock on a file.
-_WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT
-# The starts of the audit events that act outside the process. See "Audit events table" in Python's documentation.
-_CHANGING = (
-    *("os.chmod", "os.exec", "os.fork", "os.kill", "os.link", "os.mkdir", "os.posix_spawn", "os.remove", "os.rename"),
-    *("os.rmdir", "os.symlink", "os.system", "os.truncate", "os.utime", "socket.connect", "socket.send", "subprocess."),
-)
 _PROGRAM = f"import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); import {__name__} as it; it.answer()"
 
 
@@ -45,51 +41,76 @@ def fingerprint(value: Any) -> int:
     return xxh3_64_intdigest(digest or layout.signature(value).encode())
 
 
+class Imported(NamedTuple):
+    fields: Fingerprints = {}
+    files: Collection[str] = ()  # See `ImportInputs`.
+    variables: Collection[str] = ()
+    required: Collection[str] = ()  # The hidden files without which an import has failed.
+
+
 def read(
-    routes: Sequence[Route], code: UserCode | None, environment: Mapping[str, str], *, is_worker: bool
-) -> Fingerprints:
-    """Import the modules at which the routes start, and return the fields of the objects to which they lead."""
+    routes: Sequence[Route],
+    code: UserCode,
+    environment: Mapping[str, str],
+    *,
+    is_worker: bool = False,
+    hidden: Collection[str] | None = None,
+) -> Imported:
+    """Import the modules at which the routes start, and return the fields of the objects to which they lead.
+
+    The script passes `hidden`, for `ImportInputs`. A field that another module's import changes is then OF_SCRIPT.
+    """
     command, variables = [sys.executable, "-P", "-c", _PROGRAM], {**environment, "PYTHONHASHSEED": "0"}
     # With that seed, equal sets have equal pickles. The child keeps the time, since a simulator's clock is virtual.
     with suppress(Exception), Popen(command, stdin=PIPE, stdout=PIPE, stderr=DEVNULL, env=variables) as child:
         assert child.stdin is not None and child.stdout is not None
         with child.stdin:
-            child.stdin.write(pickle.dumps(sys.path) + pickle.dumps((routes, code, sys.argv, is_worker)))
-        found: Fingerprints = pickle.load(child.stdout)
-        return found
-    return {}
+            child.stdin.write(pickle.dumps(sys.path) + pickle.dumps((routes, code, sys.argv, is_worker, hidden)))
+        return Imported(*pickle.load(child.stdout))
+    return Imported()
 
 
-def _refuse_changes(event: str, arguments: tuple[Any, ...]) -> None:
-    """Keep an import on the script's machine, where no worker would run it, from changing files or using services."""
-    is_written = event == "open" and isinstance(arguments[0], str | bytes | os.PathLike) and arguments[2] & _WRITING
-    is_database = event == "sqlite3.connect" and arguments[0] != ":memory:"
-    if event.startswith(_CHANGING) or is_database or (is_written and arguments[0] != os.devnull):
-        raise PermissionError(f"{event} is not allowed while TaskSprint looks at a fresh import")
+def differences(one: Fingerprints, other: Fingerprints) -> Iterator[tuple[Route, Step]]:
+    """Yield the fields that differ, in the objects that both imports have."""
+    for route in one.keys() & other.keys():
+        yield from ((route, step) for step, _ in one[route].items() ^ other[route].items())
 
 
 def answer() -> None:
     """Do the work of `read` in the new process."""
-    routes, code, sys.argv[:], is_worker = pickle.load(sys.stdin.buffer)
+    routes, code, sys.argv[:], is_worker, hidden = pickle.load(sys.stdin.buffer)
     signal.alarm(TIMEOUT_S)
-    output = os.dup(1)
+    output, modules, first, required = os.dup(1), {}, Fingerprints(), list[str]()
     os.dup2(2, 1)  # A module may print.
     given.is_node = True  # A module must not start a cluster of its own.
+    sys.meta_path.insert(0, code)
     if is_worker:
         lifecycle.become_child(0, is_local=True)
-    if code is None:
-        sys.addaudithook(_refuse_changes)
-    else:
-        sys.meta_path.insert(0, code)
-    modules = {}
+
+    @contextmanager
+    def noting(name: str) -> Iterator[None]:
+        yield
+        first.update(_fields(routes, {name: sys.modules[name]}))
+
+    if inputs := hidden is not None and ImportInputs(code.modules, hidden):
+        ImportHook(noting, code.modules.__contains__).install()
     for name in (route[0] for route in routes if len(route) == 1):
-        with suppress(Exception, SystemExit):
+        try:
             modules[name] = import_module(name)
+        except (Exception, SystemExit):
+            required += [inputs.last_missed] if inputs else []
+    read = ([*inputs.files], inputs.variables, required) if inputs else ()
+    found = _fields(routes, modules)
+    for route, step in list(differences(first, found)):
+        found[route][step] = graph.OF_SCRIPT
+    with open(output, "wb") as stream:
+        pickle.dump((found, *read), stream)
+    os._exit(0)  # The modules' threads and exit handlers must not act on behalf of another process.
+
+
+def _fields(routes: Sequence[Route], modules: dict[Any, Any]) -> Fingerprints:
     objects: dict[Route, dict[Any, Any]] = {(): modules}
     for route in routes:
         if route[-1] in objects.get(route[:-1], ()):
             objects[route] = layout.fields_of(objects[route[:-1]][route[-1]])
-    found = {route: {step: fingerprint(it) for step, it in each.items()} for route, each in objects.items() if route}
-    with open(output, "wb") as stream:
-        pickle.dump(found, stream)
-    os._exit(0)  # The modules' threads and exit handlers must not act on behalf of another process.
+    return {route: {step: fingerprint(it) for step, it in each.items()} for route, each in objects.items() if route}

@@ -140,9 +140,9 @@ class ModuleState:
             for number, before in self._initialized.items():
                 now = layout.fields_of(self._objects[number]).items()
                 self._initialized[number] = {step: it for step, it in now if it is not before.get(step, MISSING)}
-            for number, step, reason in reports:
+            for number, step, *texts in reports:
                 if not self._is_replaced(number, step):
-                    self._records.report(number, step, reason)
+                    self._records.report(number, step, *texts)
 
     def _is_replaced(self, number: int, step: Step | None) -> bool:
         """Return whether something has assigned a field that the comparison left alone, or an object on its path."""

@@ -39,6 +39,10 @@ SET_BY_PYTHON = frozenset([
 ])  # fmt: skip
 ANY = ""  # The signature for which any object can stand.
 Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after a fresh import of their modules.
+OF_SCRIPT = -1  # In place of a fingerprint, it says that the field has the script's value on every machine.
+# The start of a route in the script's `Fingerprints` whose fields come from an import without the variables that the
+# modules read. The route that has only this step lists their names.
+WITHOUT_VARIABLES = "$without variables"
 
 
 class Record(NamedTuple):
@@ -96,7 +100,7 @@ class Records:
         self.roots: dict[str, list[int]] = {}  # The records of each module's namespace, or of its parts.
         self.imported_by_script: Fingerprints = {}  # It is pickled after the snapshot, where release 0.4 ignores it.
         self.is_muted = False
-        self.postponed: list[tuple[int, Step | None, str]] | None = None  # If it is a list, it collects the reports.
+        self.postponed: list[tuple[int, Step | None, str, str]] | None = None  # A list collects the reports.
 
     def __getitem__(self, number: int) -> Record:
         return self.changes.get(number) or self.snapshot.records[number]
@@ -124,13 +128,13 @@ class Records:
             steps.append(record.step)
         return number, steps[::-1]
 
-    def report(self, number: int, step: Step | None, reason: str) -> None:
+    def report(self, number: int, step: Step | None, reason: str, remedy: str = "Set it in an initializer") -> None:
         """Warn that an object, or one of its fields, stays different."""
         if self.postponed is not None and not self.is_muted:
-            self.postponed.append((number, step, reason))
+            self.postponed.append((number, step, reason, remedy))
         elif not self[number].is_internal:
             path = self.describe(number) + ("" if step is None else layout.step_text(step))
-            self.warn(f"{path} is not the same in the workers as in the script: {reason}. Set it in an initializer")
+            self.warn(f"{path} is not the same in the workers as in the script: {reason}. {remedy}")
 
     def warn(self, text: str) -> None:
         if not self.is_muted:

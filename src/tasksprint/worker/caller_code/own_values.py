@@ -5,7 +5,7 @@ evidence is two fresh imports (`fresh_import`), one under the script's condition
 
 1. If they agree, the field does not depend on where the import runs. The script has changed it.
 2. If the second gives the worker's value again, the field depends on the machine or the environment. It is the worker's
-   own if the first gives the script's value.
+   own if the first gives the script's value, unless that comes from a data file or from another module's import.
 3. Otherwise it differs in each process, as `time.time()` does. It is the worker's own unless some code may assign it.
 
 A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
@@ -63,7 +63,13 @@ class OwnValues:
                 return True
             # A script of release 0.4 does not say which globals it deletes.
             is_added = other is layout.MISSING and not steps and graph.LISTS_ALL in records[root].fields
-            return is_added and not may_be_changed if there is None else there == fingerprint(other)
+            if there is None or there != fingerprint(other):
+                return there is None and is_added and not may_be_changed
+            if records.imported_by_script.get((graph.WITHOUT_VARIABLES, *route), {}).get(step) == present:
+                names = ", ".join(map(str, [*records.imported_by_script[(graph.WITHOUT_VARIABLES,)]][:5]))
+                reason = f"they lack a variable that your modules read ({names})"
+                records.report(holder, step, reason, "Pass it with Executor(environment=...)")
+            return True
         if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
             if may_be_changed or top in intent.mentioned - intent.in_functions:
                 records.report(holder, step, "it is created without a seed, so each worker keeps its own")
@@ -80,7 +86,7 @@ class OwnValues:
             self._imports[key] = self.records.imported_by_script
         elif key not in self._imports:
             routes = graph.routes(self.records.snapshot.records)
-            self._imports[key] = fresh_import.read(routes, self.code, environment, is_worker=is_worker)
+            self._imports[key] = fresh_import.read(routes, self.code, environment, is_worker=is_worker).fields
         return self._imports[key][route].get(step, 0) if route in self._imports[key] else None
 
     def _may_assign(self, top: Step, name: object) -> bool:

@@ -1,0 +1,70 @@
+"""Watches a fresh import on the script's machine, where no worker would run it, and keeps it from changing anything."""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+from collections.abc import Collection
+from typing import Any
+
+_WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT
+# The starts of the audit events that act outside the process. See "Audit events table" in Python's documentation.
+_CHANGING = (
+    *("os.chmod", "os.exec", "os.fork", "os.kill", "os.link", "os.mkdir", "os.posix_spawn", "os.remove", "os.rename"),
+    *("os.rmdir", "os.symlink", "os.system", "os.truncate", "os.utime", "socket.connect", "socket.send", "subprocess."),
+)
+_READING = ("open", "os.listdir", "os.scandir")
+_OF_MACHINE = ("/dev/", "/proc/", "/sys/")
+
+
+class ImportInputs:
+    """What the user's `modules` read from now on. The `hidden` files and directories seem to be missing or empty."""
+
+    def __init__(self, modules: Collection[str], hidden: Collection[str]) -> None:
+        self.files: set[str] = set()  # Those that exist and have been opened or listed.
+        self.variables: set[str] = set()  # Those that exist and have been looked up.
+        self.last_missed = ""
+        self._modules, self._hidden = modules, hidden
+        sys.addaudithook(self._audit)
+        if hidden:  # The import system has its own references to these functions.
+            stat, listdir = os.stat, os.listdir
+            vars(os)["stat"] = lambda path, **options: self._check(path) or stat(path, **options)
+            vars(os)["listdir"] = lambda path=".": [] if _absolute(path) in hidden else listdir(path)
+        kind: Any = type(os.environ)
+        lookup = kind.__getitem__
+        kind.__getitem__ = lambda mapping, key: self._note(key, lookup(mapping, key))
+
+    def _audit(self, event: str, arguments: tuple[Any, ...]) -> None:
+        is_database = event == "sqlite3.connect" and arguments[0] != ":memory:"
+        is_written = event == "open" and arguments[2] & _WRITING and _absolute(arguments[0]) not in ("", os.devnull)
+        if event.startswith(_CHANGING) or is_database or is_written:
+            raise PermissionError(f"{event} is not allowed while TaskSprint looks at a fresh import")
+        if event in _READING and self._is_for_user(sys._getframe(1)):
+            self._check(path := _absolute("." if arguments[0] is None else arguments[0]))
+            if not f"{path}/".startswith(_OF_MACHINE) and os.access(path, os.R_OK):
+                self.files.add(path)
+
+    def _is_for_user(self, frame: Any) -> bool:
+        """Return whether the innermost import is that of a user's module, and is executing it."""
+        while frame and frame.f_code.co_name != "<module>" and "<frozen importlib" not in frame.f_code.co_filename:
+            frame = frame.f_back
+        return bool(frame) and frame.f_globals.get("__name__") in self._modules
+
+    def _check(self, path: Any) -> Any:
+        if _absolute(path) in self._hidden:
+            self.last_missed = _absolute(path)
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
+
+    def _note(self, name: Any, value: Any) -> Any:
+        frame: Any = sys._getframe(2)
+        while frame.f_globals.get("__name__") in ("os", "collections.abc"):
+            frame = frame.f_back
+        if frame.f_globals.get("__name__") in self._modules:
+            self.variables.add(os.fsdecode(name))
+        return value
+
+
+def _absolute(path: Any) -> str:
+    """Return "" for a file descriptor."""
+    return os.path.abspath(os.fsdecode(path)) if isinstance(path, str | bytes | os.PathLike) else ""

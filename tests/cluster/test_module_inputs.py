@@ -1,0 +1,79 @@
+"""On another machine, a module keeps what it learns about that machine, and gets the script's data."""
+
+import textwrap
+
+import pytest
+from tests.cluster.isolated import isolated_cluster
+from tests.cluster.running import script
+
+SETTINGS = """
+import configparser, glob, json, os, pathlib
+HOME, PLACES, HAS_CACHE, VALUE = os.path.expanduser("~"), {"cwd": os.getcwd()}, os.path.exists("cache"), 1
+def look(): return VALUE, HAS_CACHE, (HOME, PLACES["cwd"]) == (os.path.expanduser("~"), os.getcwd())
+"""
+SCRIPT = """
+import sys, settings, other, tasksprint
+with tasksprint.Executor(sys.argv[1], environment=dict.fromkeys(sys.argv[2:], "2")) as ex:
+    print(ex.submit(settings.look).result(), settings.look()[0])
+"""
+OF_FILES = {
+    "optional file": "if os.path.exists('rate.json'): VALUE = json.loads(pathlib.Path('rate.json').read_text())",
+    "absolute path": "try: VALUE = int(pathlib.Path(__file__).with_name('rate.json').read_text())\nexcept OSError: ...",
+    "configparser": "(ini := configparser.ConfigParser()).read('a.ini')\nVALUE = ini.getint('a', 'b', fallback=1)",
+    "glob": "VALUE = glob.glob('*.json')",
+    "pathlib": "VALUE = {each.name: [1] for each in pathlib.Path().glob('*.json')}",
+    "listdir": "VALUE = {'rate.json'}.intersection(os.listdir())",
+}
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with isolated_cluster(tmp_path_factory.mktemp("inputs"), clients=1) as cluster:
+        yield cluster
+
+
+def run(folder, cluster, line, *passed, other="", text=SCRIPT):
+    files = {"settings.py": SETTINGS + line, "other.py": other, "rate.json": "2", "a.ini": "[a]\nb=2", "cache": ""}
+    for name, contents in files.items():
+        (folder / name).write_text(contents)
+    return script(folder, text, cluster.address, *passed, RATE="2", **cluster.variables)
+
+
+@pytest.mark.parametrize("kind", OF_FILES)
+def test_a_value_from_a_file_that_the_worker_lacks_is_the_scripts(tmp_path, cluster, kind):
+    done = run(tmp_path, cluster, OF_FILES[kind])
+    of_call, _, of_script = done.stdout.strip().rpartition(") ")
+    assert (of_call, done.stderr) == (f"({of_script}, False, True", "")
+
+
+def test_a_file_that_the_worker_has_does_not_hide_the_dependence_on_one_that_it_lacks(tmp_path, cluster):
+    text = SCRIPT.replace("environment=", "files=['a.ini'], environment=")
+    done = run(tmp_path, cluster, "pathlib.Path('a.ini').read_text()\n" + OF_FILES["optional file"], text=text)
+    assert (done.stdout, done.stderr) == ("(2, False, True) 2\n", "")
+
+
+def test_a_value_that_another_module_assigns_is_the_scripts(tmp_path, cluster):
+    done = run(tmp_path, cluster, "", other="import os, settings\nsettings.VALUE = int(os.getenv('RATE', 1))")
+    assert (done.stdout, done.stderr) == ("(2, False, True) 2\n", "")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("line", ["VALUE = int(os.getenv('RATE', 1))", "VALUE += 'RATE' in os.environ"])
+def test_a_value_from_a_variable_that_the_worker_lacks_causes_a_warning_until_it_is_passed(tmp_path, cluster, line):
+    lacking, passed = run(tmp_path, cluster, line), run(tmp_path, cluster, line, "RATE")
+    assert (lacking.stdout, lacking.stderr.count("is not the same")) == ("(1, False, True) 2\n", 1)
+    assert "settings.VALUE is not the same" in lacking.stderr and "(RATE)" in lacking.stderr
+    assert (passed.stdout, passed.stderr) == ("(2, False, True) 2\n", "")
+
+
+def test_a_change_arrives_although_the_file_has_been_edited_in_the_same_way(tmp_path, cluster):
+    text = """
+        import os, sys, settings, tasksprint
+        with tasksprint.Executor(sys.argv[1]) as ex:
+            with open("settings.py", "a") as file:  # IPython's autoreload then only assigns the new value.
+                file.write("VALUE = 2")
+            exec("settings.VALUE = 2")
+            print(ex.submit(settings.look).result())
+    """
+    done = run(tmp_path, cluster, "", text=textwrap.dedent(text))
+    assert (done.stdout, done.stderr) == ("(2, False, True)\n", "")
