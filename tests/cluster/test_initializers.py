@@ -147,3 +147,32 @@ def test_a_module_that_seeds_when_the_initializer_imports_it_does_not_change_the
     """
     first, second = script(tmp_path, text).stdout.split()
     assert first == second
+
+
+def test_a_cache_that_the_initializer_has_filled_does_not_outlive_the_scripts_change(tmp_path):
+    text = """
+        import tasksprint
+        class Model:
+            def __init__(self): self.set(1)
+            def set(self, weight): self.weight, self.square = weight, None
+            def get(self):
+                if self.square is None:
+                    self.square = self.weight ** 2
+                return self.square
+        MODEL, STATE = Model(), {"rate": 1, "known": {}, "link": None}
+        def scaled(number):
+            if number not in STATE["known"]:
+                STATE["known"][number] = number * STATE["rate"]
+            return STATE["known"][number]
+        def look(): return MODEL.get(), scaled(1), STATE["link"]
+        def set_up():
+            look()
+            if STATE["link"] is None:
+                STATE["link"] = "open"
+        with tasksprint.Executor(1, initializer=set_up) as ex:
+            print(ex.submit(look).result())
+            MODEL.set(3), STATE.update(rate=3)
+            print(ex.submit(look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("(1, 1, 'open')\n(9, 3, 'open')\n", "")

@@ -22,6 +22,9 @@ OF_FILES = {
     "configparser": "(ini := configparser.ConfigParser()).read('a.ini')\nVALUE = ini.getint('a', 'b', fallback=1)",
     "glob": "VALUE = glob.glob('*.json')",
     "pathlib": "VALUE = {each.name: [1] for each in pathlib.Path().glob('*.json')}",
+    "then a directory": "if glob.glob('*.json'): VALUE = 2\nos.makedirs(f'out{VALUE}', exist_ok=True)",
+    "then a log": "VALUE = len(glob.glob('*.json'))\nimport logging\nlogging.basicConfig(filename='log', filemode='w')",
+    "then a temporary file": "VALUE = len(glob.glob('*.json'))\nimport tempfile\nPLACES['tmp'] = tempfile.gettempdir()",
     "listdir": "VALUE = {'rate.json'}.intersection(os.listdir())",
 }
 
@@ -39,11 +42,13 @@ def run(folder, cluster, line, *passed, other="", text=SCRIPT):
     return script(folder, text, cluster.address, *passed, RATE="2", **cluster.variables)
 
 
+@pytest.mark.warns  # Some of the modules create a file in the job's directory.
 @pytest.mark.parametrize("kind", OF_FILES)
 def test_a_value_from_a_file_that_the_worker_lacks_is_the_scripts(tmp_path, cluster, kind):
     done = run(tmp_path, cluster, OF_FILES[kind])
     of_call, _, of_script = done.stdout.strip().rpartition(") ")
-    assert (of_call, done.stderr) == (f"({of_script}, False, True", "")
+    assert of_call == f"({of_script}, False, True"
+    assert all("has created a file" in line for line in done.stderr.splitlines())
 
 
 def test_a_file_that_the_worker_has_does_not_hide_the_dependence_on_one_that_it_lacks(tmp_path, cluster):
@@ -77,3 +82,43 @@ def test_a_change_arrives_although_the_file_has_been_edited_in_the_same_way(tmp_
     """
     done = run(tmp_path, cluster, "", text=textwrap.dedent(text))
     assert (done.stdout, done.stderr) == ("(2, False, True)\n", "")
+
+
+@pytest.mark.parametrize("where", ["local", "remote"])
+@pytest.mark.parametrize("default", ["1", "pathlib.Path('a.ini').read_text() if glob.glob('*.ini') else 1"])
+def test_a_value_from_a_variable_that_the_executor_sets_is_the_workers(tmp_path, cluster, where, default):
+    text = f"""
+        import sys, settings, tasksprint
+        address = sys.argv[1] if {where == "remote"} else 1
+        with tasksprint.Executor(address, environment={{"RATE": "9", "LEVEL": "8"}}) as ex:
+            print(ex.submit(settings.look).result()[0])
+    """
+    done = run(tmp_path, cluster, f"VALUE = [os.getenv('RATE'), os.getenv('LEVEL', {default})]", text=text)
+    assert (done.stdout, done.stderr) == ("['9', '8']\n", "")
+
+
+def test_the_scripts_own_import_leaves_its_files_alone(tmp_path, cluster):
+    line = """
+        if os.getenv("RATE"):
+            open("log", "a").write("x"), pathlib.Path(f"new{os.getpid()}").mkdir()
+            os.close(os.open("mark", os.O_WRONLY | os.O_CREAT | os.O_TRUNC))
+            if os.path.exists("second"): os.remove("second")
+    """
+    text = SCRIPT.replace("with ", "open('second', 'w').close(), settings.pathlib.Path('mark').write_text('x')\nwith ")
+    run(tmp_path, cluster, textwrap.dedent(line), text=text)
+    assert [(tmp_path / name).read_text() for name in ("log", "mark", "second")] == ["x", "x", ""]
+    assert len(list(tmp_path.glob("new*"))) == 1
+
+
+def test_a_temporary_directory_that_a_module_creates_on_first_use_is_the_workers(tmp_path, cluster):
+    line = """
+        import tempfile
+        FOLDER = None
+        def look():
+            global FOLDER
+            if FOLDER is None:
+                FOLDER = tempfile.TemporaryDirectory()
+            return [os.path.isdir(FOLDER.name)]
+    """
+    done = run(tmp_path, cluster, textwrap.dedent(line), text=SCRIPT.replace("with ", "settings.look()\nwith "))
+    assert (done.stdout, done.stderr) == ("[True] True\n", "")

@@ -8,6 +8,8 @@ import os
 # environment and open files, as the workers of a `ProcessPoolExecutor` would.
 ENVIRONMENT = "TASKSPRINT_INHERIT_ENVIRONMENT"  # If set, programs inherit all environment variables.
 DESCRIPTORS = "TASKSPRINT_INHERIT_DESCRIPTORS"  # The comma-separated file descriptors that programs inherit.
+# A JSON object with the script's own value, or null, for each variable that `Executor(environment=...)` sets.
+REPLACED = "TASKSPRINT_REPLACED_VARIABLES"
 
 # The module to import in a spare node, which a client starts before any job needs it (`programs.spare_node`).
 SPARE_MODULE = "TASKSPRINT_SPARE_MODULE"

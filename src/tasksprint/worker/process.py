@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 import os
 import pickle
@@ -30,6 +31,8 @@ if TYPE_CHECKING:
     from tasksprint.sdk.task_context import TaskContext
 
 _IGNORE_ALL = ("ignore", None, Warning, None, 0)
+# Programs that a call starts must not inherit these variables.
+_NOT_INHERITED = (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS, inheritance.REPLACED)
 
 
 class MissingModule(ModuleNotFoundError):
@@ -55,8 +58,7 @@ class Worker:
         self._base_environment: dict[str, str] = work.carried[0] if work.carried else dict(os.environ)
         self._environment: Mapping[str, str | None] = work.carried[1] if work.carried else {}
         self.local = LocalCaller.inherited()
-        # Programs that a call starts must not inherit these variables.
-        for name in (inheritance.ENVIRONMENT, inheritance.DESCRIPTORS):
+        for name in _NOT_INHERITED:
             os.environ.pop(name, None)
         # The id of the Executor whose calls this process runs. Legacy: it is None before the first call, and "" if the
         # caller uses release 0.2.
@@ -165,7 +167,7 @@ class Worker:
     def _scripts_environment(self) -> dict[str, str] | None:
         """Return the variables with which the script started its local cluster, or None on another cluster."""
         assigned = {"CUDA_VISIBLE_DEVICES": None} if inheritance.ASSIGNED_GPUS in self._base_environment else {}
-        hidden = dict.fromkeys([inheritance.ENVIRONMENT, inheritance.DESCRIPTORS])
+        hidden = json.loads(self._base_environment.get(inheritance.REPLACED, "{}")) | dict.fromkeys(_NOT_INHERITED)
         return None if self.local is None else _changed(self._base_environment, assigned | hidden)
 
     def _load_table(self, table: Blob, later: Blob = "") -> None:
@@ -314,7 +316,7 @@ class Worker:
     def _call_initializer(self, blob: Blob, table: Blob, of_call: Blob) -> None:
         self._load_table(table, of_call)
         initializer, arguments = self.load(blob)
-        with seeding.users_seeds, self._script.initializer_stores.recording():
+        with seeding.users_seeds, self._script.initializer_stores.recording(initializer):
             initializer(*arguments)
 
     def _initialize(self, call: Callable[[], None]) -> None:

@@ -14,7 +14,7 @@ from typing import Any
 
 from tasksprint.programs.child import MACHINE_VARIABLES
 from tasksprint.worker.caller_code import fresh_import
-from tasksprint.worker.caller_code.object_graph import OF_SCRIPT, WITHOUT_VARIABLES
+from tasksprint.worker.caller_code.object_graph import WITHOUT_FILES, WITHOUT_VARIABLES, Fingerprints
 from tasksprint.worker.caller_code.user_code import Module, UserCode
 from tasksprint.worker.pickling import blobs, layout
 from tasksprint.worker.pickling.layout import Route
@@ -33,20 +33,22 @@ def _pickled(routes: tuple[Route, ...], versions: tuple[tuple[str, Any, int], ..
     code = UserCode("")
     code.modules = {name: Module._make([*fields, {}]) for name, fields, _ in versions}
     found, files, variables, _ = fresh_import.read(routes, code, os.environ, hidden=())
-    evidence = {route: dict(each) for route, each in found.items()}
+    evidence = dict(found)
+
+    def add(start: str, other: Fingerprints) -> None:
+        for route, step in fresh_import.differences(found, other):
+            evidence.setdefault((start, *route), {})[step] = other[route].get(step, 0)
+
     sent = tuple(f"{folder}/" for each in code.modules.values() for folder in each.folders or ())
     hidden = {path for path in files if is_user_path(f"{path}/", 0) and not f"{path}/".startswith(sent)}
     for _ in range(HIDING_TRIES):
         imported = fresh_import.read(routes, code, os.environ, hidden=hidden) if hidden else fresh_import.Imported()
-        for route, step in fresh_import.differences(found, imported.fields):
-            evidence[route][step] = OF_SCRIPT
+        add(WITHOUT_FILES, imported.fields)
         if hidden.isdisjoint(imported.required):
             break
         hidden.difference_update(imported.required)  # A worker that can import the module has these files.
     if names := sorted({*variables} - {*MACHINE_VARIABLES}):
         others = {name: value for name, value in os.environ.items() if name not in names}
-        without = fresh_import.read(routes, code, others, hidden=()).fields
+        add(WITHOUT_VARIABLES, fresh_import.read(routes, code, others, hidden=()).fields)
         evidence[(WITHOUT_VARIABLES,)] = dict.fromkeys(names, 0)
-        for route, step in fresh_import.differences(found, without):
-            evidence.setdefault((WITHOUT_VARIABLES, *route), {})[step] = without[route].get(step, 0)
     return pickle.dumps(evidence, blobs.PROTOCOL)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import shutil
 import sys
@@ -82,6 +83,7 @@ class LocalBackend:
             **os.environ,  # Copy the environment now, because the cluster starts later in another thread.
             **environment,
             inheritance.ENVIRONMENT: "1",
+            inheritance.REPLACED: json.dumps({name: os.getenv(name) for name in environment}),
             inheritance.DESCRIPTORS: ",".join(map(str, self.nodes.descriptors)),
             # Legacy: these two variables are for calls that release 0.2 stored in the data directory. Such calls read
             # `sys.path` and the working directory from them.

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import builtins
 import errno
+import io
 import os
 import sys
 from collections.abc import Collection
@@ -27,6 +29,7 @@ class ImportInputs:
         self.last_missed = ""
         self._modules, self._hidden = modules, hidden
         sys.addaudithook(self._audit)
+        _discard_writes()
         if hidden:  # The import system has its own references to these functions.
             stat, listdir = os.stat, os.listdir
             vars(os)["stat"] = lambda path, **options: self._check(path) or stat(path, **options)
@@ -63,6 +66,23 @@ class ImportInputs:
         if frame.f_globals.get("__name__") in self._modules:
             self.variables.add(os.fsdecode(name))
         return value
+
+
+def _discard_writes() -> None:
+    """Let the common ways to create a log file or a directory succeed without an effect. The others are refused."""
+    open_file, open_descriptor = io.open, os.open
+
+    def discarding(file: Any, mode: str = "r", *arguments: Any, **options: Any) -> Any:
+        is_written = _absolute(file) and not {*mode}.isdisjoint("awx")
+        return open_file(os.devnull if is_written else file, mode.replace("x", "w"), *arguments, **options)
+
+    def discarding_descriptor(path: Any, flags: int, *arguments: Any, **options: Any) -> int:
+        if flags & os.O_CREAT:
+            return open_descriptor(os.devnull, os.O_RDWR)
+        return open_descriptor(path, flags, *arguments, **options)
+
+    builtins.open = io.open = discarding
+    vars(os).update(dict.fromkeys(["mkdir", "remove", "unlink"], lambda *_, **__: None), open=discarding_descriptor)
 
 
 def _absolute(path: Any) -> str:

@@ -7,7 +7,7 @@ allow, so the user gets a warning.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import islice
 from types import FunctionType
@@ -15,6 +15,7 @@ from typing import Any
 
 from tasksprint.worker.pickling import effects, layout, notices, shared_memory, transient, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Route, Step
+from tasksprint.worker.pickling.module_locations import is_library
 
 FIELDS_MAX = 10_000  # The number of attributes and items of a global that are compared, once in each worker.
 DIGESTS_MAX, PICKLE_BYTES = 20, 256 << 10  # The limits for those that are compared by their pickles.
@@ -36,7 +37,7 @@ class InitializerStores:
         self._stores: dict[str, dict[Route, Any]] = {}
 
     @contextmanager
-    def recording(self) -> Iterator[None]:
+    def recording(self, initializer: Any) -> Iterator[None]:
         """Note what the block, which runs the initializer, stores in the globals."""
         before = dict(self._namespace)
         parts = {name: list(_parts(value)) for name, value in before.items()}
@@ -49,7 +50,11 @@ class InitializerStores:
                 self._stores[name] = {(): before.get(name, MISSING)}
             elif name in parts:
                 changed = {at: it for at, it in digests[name].items() if not are_alike(it, layout.follow(value, at))}
-                self._stores[name] = changed | dict(each for part in parts[name] for each in _changes(*part))
+                changed.update(each for part in parts[name] for each in _changes(*part))
+                # A cache may depend on what the script changes, and the calls can fill it again.
+                holders = [*before.values(), *{type(part) for _, part, _ in parts[name]}] if changed else []
+                caches = _caches(each for each in holders if each is not initializer)
+                self._stores[name] = {at: it for at, it in changed.items() if not _is_in(caches, (name, *at))}
 
     def merged(self, name: str, new: Any, *, is_rebound: bool) -> Any:
         """Return the value that a global should have, given the script's new version, which this may change."""
@@ -94,13 +99,37 @@ def _parts(value: Any) -> Iterator[tuple[Route, Any, dict[Step, Any]]]:
 def _digests(parts: list[tuple[Route, Any, dict[Step, Any]]]) -> dict[Route, _Digest]:
     """Return the digests of the arrays and libraries' objects in these parts, whose fields are not compared."""
     entered = {id(part) for _, part, _ in parts}
-    inner = (((*route, step), it) for route, _, fields in parts for step, it in fields.items() if id(it) not in entered)
-    data = (each for each in inner if not isinstance(each[0][-1], int) and _is_data(each[1]))
+    data = (
+        ((*route, step), each)
+        for route, part, fields in parts
+        for step, each in fields.items()
+        if id(each) not in entered and not isinstance(step, int) and _is_data(each)
+        if not (isinstance(step, str) and transient.is_internal(type(part), step))
+    )
     return {route: found for route, each in islice(data, DIGESTS_MAX) if (found := _Digest.of(each))}
 
 
 def _is_data(value: Any) -> bool:
     return layout.has_identity(type(value)) and type(value) is not FunctionType and not shared_memory.is_mapped(value)
+
+
+def _caches(values: Iterable[Any]) -> set[effects.Path]:
+    """Return the ends of the paths that the user's functions and classes among the values fill on first use."""
+    found: set[effects.Path] = set()
+    for value in values:
+        is_class = issubclass(type(value), type) and not is_library(value.__module__)
+        members = [it for base in value.__mro__ for it in vars(base).values()] if is_class else [value]
+        for each in (it.fget if type(it) is property else it for it in members):
+            if type(each) is FunctionType and not is_library(each.__module__):
+                steps = effects.of(each.__code__)
+                used = {it.path for it in steps if it.action in (effects.TESTS, effects.RETURNS)}
+                filled = (it.path for it in steps if it.action == effects.ASSIGNS and it.path in used)
+                found.update(path[-2:] if path[-1] == effects.COMPUTED_KEY else path[-1:] for path in filled)
+    return found
+
+
+def _is_in(caches: set[effects.Path], path: effects.Path) -> bool:
+    return path[-1:] in caches or (*path[-2:-1], effects.COMPUTED_KEY) in caches
 
 
 def _changes(route: Route, part: Any, before: dict[Step, Any]) -> Iterator[tuple[Route, Any]]:

@@ -40,9 +40,9 @@ SET_BY_PYTHON = frozenset([
 ANY = ""  # The signature for which any object can stand.
 Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after a fresh import of their modules.
 OF_SCRIPT = -1  # In place of a fingerprint, it says that the field has the script's value on every machine.
-# The start of a route in the script's `Fingerprints` whose fields come from an import without the variables that the
-# modules read. The route that has only this step lists their names.
-WITHOUT_VARIABLES = "$without variables"
+# Each starts those routes in the script's `Fingerprints` whose fields differ in an import without the data files, or
+# without the variables, that the modules read. The route that has only the second lists the variables.
+WITHOUT_FILES, WITHOUT_VARIABLES = "$without files", "$without variables"
 
 
 class Record(NamedTuple):

@@ -19,7 +19,7 @@ from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling import effects, layout
+from tasksprint.worker.pickling import effects, layout, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, IMPORTS, RETURNS, TESTS, Effect
 
 _METHODS = vars(list).keys() | vars(dict).keys() | vars(set).keys()  # They change nothing but their container.
@@ -92,10 +92,10 @@ def left_to_worker(
         setup = _Setup(holder, vars(sys.modules[module]), function, body)
         results = setup.results
         parts = [part for it in results if (part := records.part(number, it)) is not None]
-        # A plain value or a generator that comes from a library alone may describe the process or the machine.
+        # A plain value, a generator or a handle from a library alone may describe the process or the machine.
         data = {it for it in setup.inputs - results if not callable(own.get(it, id))}
         is_local = setup.asks_library and all(_is_module(own[it]) for it in data)
-        is_local = is_local and all(_is_random_generator(records[it].signature) for it in parts)
+        is_local = is_local and all(_is_of_process(records[it].signature) for it in parts)
         has_others = setup.has_others or not all(map(is_sendable, parts))
         if flag != name and not (flag in results and (has_others or is_local)):
             continue
@@ -115,8 +115,10 @@ def left_to_worker(
     return left
 
 
-def _is_random_generator(signature: str) -> bool:
-    return signature.startswith(("random.", "numpy.")) and signature.rpartition(".")[2] in layout.GENERATORS
+def _is_of_process(signature: str) -> bool:
+    module, _, name = signature.rpartition(".")
+    is_generator = signature.startswith(("random.", "numpy.")) and name in layout.GENERATORS
+    return is_generator or module in transient.HANDLE_MODULES
 
 
 def _has_run(records: graph.Records, number: int, own: dict[layout.Step, Any], step: str) -> bool:

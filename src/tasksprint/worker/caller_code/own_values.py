@@ -9,7 +9,7 @@ evidence is two fresh imports (`fresh_import`), one under the script's condition
 3. Otherwise it differs in each process, as `time.time()` does. It is the worker's own unless some code may assign it.
 
 A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
-remote cluster, unless it is of release 0.4, or the import would change something on its machine.
+remote cluster, unless it is of release 0.4, or the import starts a program or opens a connection.
 """
 
 from __future__ import annotations
@@ -65,17 +65,24 @@ class OwnValues:
             is_added = other is layout.MISSING and not steps and graph.LISTS_ALL in records[root].fields
             if there is None or there != fingerprint(other):
                 return there is None and is_added and not may_be_changed
-            if records.imported_by_script.get((graph.WITHOUT_VARIABLES, *route), {}).get(step) == present:
-                names = ", ".join(map(str, [*records.imported_by_script[(graph.WITHOUT_VARIABLES,)]][:5]))
-                reason = f"they lack a variable that your modules read ({names})"
-                records.report(holder, step, reason, "Pass it with Executor(environment=...)")
-            return True
+            return self._is_of_machine(holder, route, step, present)
         if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
             if may_be_changed or top in intent.mentioned - intent.in_functions:
                 records.report(holder, step, "it is created without a seed, so each worker keeps its own")
             return True
         is_alike = type(own) is type(other) and not layout.has_identity(type(own))
         return is_alike and not may_be_changed and (is_constant or intent.mentioned.isdisjoint([top, name]))
+
+    def _is_of_machine(self, holder: int, route: Route, step: Step, present: int) -> bool:
+        """Return False if the lack of the script's data files explains a value. Warn if that of its variables does."""
+        evidence = self.records.imported_by_script
+        if evidence.get((graph.WITHOUT_FILES, *route), {}).get(step) == present:
+            return False
+        if evidence.get((graph.WITHOUT_VARIABLES, *route), {}).get(step) == present:
+            names = ", ".join(map(str, [*evidence[(graph.WITHOUT_VARIABLES,)]][:5]))
+            reason = f"they lack a variable that your modules read ({names})"
+            self.records.report(holder, step, reason, "Pass it with Executor(environment=...)")
+        return True
 
     def _imported(self, route: Route, step: Step, *, is_worker: bool) -> int | None:
         """Return the fingerprint of a field after a fresh import, or None if it is unknown."""

@@ -20,7 +20,7 @@ from tasksprint.worker.pickling.module_locations import is_library
 
 ROWS_MAX = 10_000  # The number of rows of a database that are compared.
 # Every type of these modules is a lock or a handle.
-_MODULES = frozenset(
+HANDLE_MODULES = frozenset(
     [
         *("_thread", "threading", "asyncio.locks", "multiprocessing.synchronize", "_multiprocessing", "logging"),
         *("_socket", "_ssl", "ssl", "select", "selectors", "sqlite3", "subprocess", "tempfile", "_weakrefset"),
@@ -75,7 +75,7 @@ def _name(kind: type) -> str:
 def is_handle(kind: type) -> bool:
     """Return whether the objects of a type are locks, or stand for something outside the object that holds them."""
     return any(
-        base.__module__ in _MODULES
+        base.__module__ in HANDLE_MODULES
         or _name(base) in _TYPES
         or (_is_client(base.__name__) and not base.__dictoffset__ and _is_of_library(base))
         for base in kind.__mro__
