@@ -122,3 +122,32 @@ def test_a_temporary_directory_that_a_module_creates_on_first_use_is_the_workers
     """
     done = run(tmp_path, cluster, textwrap.dedent(line), text=SCRIPT.replace("with ", "settings.look()\nwith "))
     assert (done.stdout, done.stderr) == ("[True] True\n", "")
+
+
+OF_VARIABLES = {
+    "module": "import json, pickle\nCODEC = json if os.getenv('LEVEL') else pickle\ndef look(): return CODEC is json",
+    "partial": "import functools\nlook = functools.partial(bool, os.getenv('LEVEL'))",
+    "removed variable": "LEVEL = os.environ.pop('LEVEL', None)\ndef look(): return LEVEL == '8'",
+    "empty dict": "SET = {name: 1 for name in os.environ if name == 'LEVEL'}\ndef look(): return bool(SET)",
+    "missing key": "SET = {} if os.getenv('LEVEL') else {'default': 1}\ndef look(): return not SET",
+}
+
+
+@pytest.mark.parametrize("where", ["local", "remote"])
+@pytest.mark.parametrize("kind", OF_VARIABLES)
+def test_any_kind_of_value_may_depend_on_a_variable_that_the_executor_sets(tmp_path, cluster, where, kind):
+    text = f"""
+        import sys, settings, tasksprint
+        with tasksprint.Executor(sys.argv[1] if {where == "remote"} else 1, environment={{"LEVEL": "8"}}) as ex:
+            print(settings.look(), ex.submit(lambda: settings.look()).result())
+    """
+    done = run(tmp_path, cluster, OF_VARIABLES[kind], text=text)
+    assert (done.stdout, done.stderr) == ("False True\n", "")
+
+
+def test_a_value_from_a_file_is_the_scripts_although_the_initializer_changes_the_directory(tmp_path, cluster):
+    (tmp_path / "inner").mkdir()
+    (tmp_path / "inner" / "rate.json").write_text("3")
+    options = "files=['rate.json', 'inner'], initializer=settings.os.chdir, initargs=['inner'], environment="
+    line = "VALUE = json.loads(pathlib.Path('rate.json').read_text())"
+    assert run(tmp_path, cluster, line, text=SCRIPT.replace("environment=", options)).stdout.startswith("(2, ")

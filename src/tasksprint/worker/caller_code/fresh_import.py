@@ -8,8 +8,10 @@ import signal
 import sys
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from importlib import import_module
 from subprocess import DEVNULL, PIPE, Popen
+from types import ModuleType
 from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest
@@ -36,7 +38,10 @@ def fingerprint(value: Any) -> int:
         return 0
     if kind is graph.Record:  # It stands for an object of the script that has not been built.
         return xxh3_64_intdigest(value.signature.encode())
-    is_leaf = not callable(value) and kind is not tuple and (not layout.is_open(kind) or layout.has_own_pickling(kind))
+    if kind is partial:
+        return fingerprint(tuple(map(fingerprint, [value.func, *value.args, *value.keywords.values()])))
+    is_named = issubclass(kind, ModuleType) or callable(value)
+    is_leaf = not is_named and kind is not tuple and (not layout.is_open(kind) or layout.has_own_pickling(kind))
     digest = trial_copies.digest(value) if is_leaf else b""
     return xxh3_64_intdigest(digest or layout.signature(value).encode())
 
@@ -53,6 +58,7 @@ def read(
     code: UserCode,
     environment: Mapping[str, str],
     *,
+    folder: str | None = None,
     is_worker: bool = False,
     hidden: Collection[str] | None = None,
 ) -> Imported:
@@ -62,7 +68,10 @@ def read(
     """
     command, variables = [sys.executable, "-P", "-c", _PROGRAM], {**environment, "PYTHONHASHSEED": "0"}
     # With that seed, equal sets have equal pickles. The child keeps the time, since a simulator's clock is virtual.
-    with suppress(Exception), Popen(command, stdin=PIPE, stdout=PIPE, stderr=DEVNULL, env=variables) as child:
+    with (
+        suppress(Exception),
+        Popen(command, stdin=PIPE, stdout=PIPE, stderr=DEVNULL, env=variables, cwd=folder) as child,
+    ):
         assert child.stdin is not None and child.stdout is not None
         with child.stdin:
             child.stdin.write(pickle.dumps(sys.path) + pickle.dumps((routes, code, sys.argv, is_worker, hidden)))

@@ -53,7 +53,8 @@ class ImportedModules:
         self._code = code
         self._hook = ImportHook(self._importing, self._is_watched)
         self._records = Records()
-        self._state = ModuleState(OwnValues(self._records, code, environment))
+        self._own_values = OwnValues(self._records, code, environment)
+        self._state = ModuleState(self._own_values)
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
         self._repeated: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
@@ -61,6 +62,7 @@ class ImportedModules:
         self._module_count = 0  # The size of `sys.modules` when all work was last done.
 
     def apply(self, imports: Imports, read: Callable[[int], bytes]) -> None:
+        self._own_values.note_start()
         if imports.snapshot and imports.snapshot != self.imports.snapshot:
             stream = user_code.joined(imports.snapshot, read)
             self._state.look_for(self._records.extend(pickle.load(stream)))

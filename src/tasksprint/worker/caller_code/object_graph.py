@@ -86,7 +86,7 @@ def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:
     for number, record in sorted(records.items()):
         if record.kind == ROOT and record.is_whole:
             found[number] = (record.content[0],)
-        elif record.parent in found and record.fields:
+        elif record.parent in found and (record.fields or record.kind == OBJECT):
             found[number] = (*found[record.parent], record.step)
     return tuple(found.values())
 

@@ -32,6 +32,12 @@ class OwnValues:
     def __init__(self, records: Records, code: UserCode, environment: Environment) -> None:
         self.records, self.code, self._environment = records, code, environment
         self._imports: dict[tuple[int, bool], Fingerprints] = {}  # By the snapshot's size, and whether as a worker.
+        self._start: tuple[str | None, dict[str, str]] = None, {}
+
+    def note_start(self) -> None:
+        """Note the directory and the variables of this process, before any user code can change them."""
+        if not self._start[1]:
+            self._start = os.getcwd(), dict(os.environ)
 
     def is_own(self, holder: int, step: Step, own: Any, other: Any) -> bool:
         """Return whether the worker keeps `own` in a field of an object that its import has made."""
@@ -49,7 +55,7 @@ class OwnValues:
             return False
         # An import is not worth its time for what has plainly been filled in since.
         is_blank = own is layout.MISSING or (own is None and self._may_assign(top, name))
-        if is_blank and self._environment() is not None:
+        if is_blank and self._environment() == self._start[1]:
             return False
         route, present = (module, *steps), fingerprint(own)
         there = self._imported(route, step, is_worker=False)
@@ -88,12 +94,13 @@ class OwnValues:
         """Return the fingerprint of a field after a fresh import, or None if it is unknown."""
         from tasksprint.worker.caller_code import fresh_import
 
-        key = len(self.records.snapshot.records), is_worker
-        if (environment := os.environ if is_worker else self._environment()) is None:
+        key, (folder, variables) = (len(self.records.snapshot.records), is_worker), self._start
+        if (environment := {**variables, **os.environ} if is_worker else self._environment()) is None:
             self._imports[key] = self.records.imported_by_script
         elif key not in self._imports:
             routes = graph.routes(self.records.snapshot.records)
-            self._imports[key] = fresh_import.read(routes, self.code, environment, is_worker=is_worker).fields
+            imported = fresh_import.read(routes, self.code, environment, folder=folder, is_worker=is_worker)
+            self._imports[key] = imported.fields
         return self._imports[key][route].get(step, 0) if route in self._imports[key] else None
 
     def _may_assign(self, top: Step, name: object) -> bool:
