@@ -110,6 +110,19 @@ def test_the_scripts_own_import_leaves_its_files_alone(tmp_path, cluster):
     assert len(list(tmp_path.glob("new*"))) == 1
 
 
+@pytest.mark.warns  # The worker creates the file in the job's directory.
+@pytest.mark.parametrize("path", ["'rate.json'", "pathlib.Path(__file__).resolve().with_name('rate.json')"])
+def test_an_import_without_a_file_does_not_overwrite_it_from_compiled_code(tmp_path, cluster, path):
+    line = f"""
+        import ctypes
+        if not os.path.exists(path := {path}):
+            os.write(ctypes.CDLL(None).creat(os.fsencode(path), 0o600), b"5")
+        VALUE = int(pathlib.Path(path).read_text())
+    """
+    done = run(tmp_path, cluster, textwrap.dedent(line))
+    assert ((tmp_path / "rate.json").read_text(), done.stdout) == ("2", "(2, False, True) 2\n")
+
+
 def test_a_temporary_directory_that_a_module_creates_on_first_use_is_the_workers(tmp_path, cluster):
     line = """
         import tempfile

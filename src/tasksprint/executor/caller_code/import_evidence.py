@@ -8,12 +8,19 @@ from __future__ import annotations
 
 import os
 import pickle
-from collections.abc import Mapping
+import shutil
+import site
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from functools import lru_cache
+from tempfile import TemporaryDirectory
 from typing import Any
 
+from tasksprint.limits import MIB
 from tasksprint.programs.child import MACHINE_VARIABLES
 from tasksprint.worker.caller_code import fresh_import
+from tasksprint.worker.caller_code.fresh_import import Imported
+from tasksprint.worker.caller_code.import_inputs import ImportInputs
 from tasksprint.worker.caller_code.object_graph import WITHOUT_FILES, WITHOUT_VARIABLES, Fingerprints
 from tasksprint.worker.caller_code.user_code import Module, UserCode
 from tasksprint.worker.pickling import blobs, layout
@@ -21,34 +28,76 @@ from tasksprint.worker.pickling.layout import Route
 from tasksprint.worker.pickling.module_locations import is_user_path
 
 HIDING_TRIES = 3
+COPIED_BYTES = 64 * MIB  # The size limit for a file without which the modules cannot be imported.
 
 
 def pickled(routes: tuple[Route, ...], modules: Mapping[str, Module]) -> bytes:
-    versions = tuple((name, each[:-1], id(layout.global_at(name, "__spec__"))) for name, each in modules.items())
+    versions = tuple((name, *each[:3], id(layout.global_at(name, "__spec__"))) for name, each in modules.items())
     return _pickled(routes, versions) if routes else b""
 
 
 @lru_cache(16)
-def _pickled(routes: tuple[Route, ...], versions: tuple[tuple[str, Any, int], ...]) -> bytes:
-    code = UserCode("")
-    code.modules = {name: Module._make([*fields, {}]) for name, fields, _ in versions}
-    found, files, variables, _ = fresh_import.read(routes, code, os.environ, hidden=())
+def _pickled(routes: tuple[Route, ...], versions: tuple[Any, ...]) -> bytes:
+    modules = {name: Module(file, folders, code, "", {}) for name, file, folders, code, _ in versions}
+    found, files, variables, _ = _read(routes, modules, os.environ)
     evidence = dict(found)
 
     def add(start: str, other: Fingerprints) -> None:
         for route, step in fresh_import.differences(found, other):
             evidence.setdefault((start, *route), {})[step] = other[route].get(step, 0)
 
-    sent = tuple(f"{folder}/" for each in code.modules.values() for folder in each.folders or ())
-    hidden = {path for path in files if is_user_path(f"{path}/", 0) and not f"{path}/".startswith(sent)}
+    sent = tuple(f"{folder}/" for each in modules.values() for folder in each.folders or ())
+    files = {path for path in files if is_user_path(f"{path}/", 0)}
+    hidden = {path for path in files if not f"{path}/".startswith(sent)}
     for _ in range(HIDING_TRIES):
-        imported = fresh_import.read(routes, code, os.environ, hidden=hidden) if hidden else fresh_import.Imported()
+        imported = _read_elsewhere(routes, modules, files - hidden, hidden) if hidden else Imported()
         add(WITHOUT_FILES, imported.fields)
         if hidden.isdisjoint(imported.required):
             break
         hidden.difference_update(imported.required)  # A worker that can import the module has these files.
     if names := sorted({*variables} - {*MACHINE_VARIABLES}):
         others = {name: value for name, value in os.environ.items() if name not in names}
-        add(WITHOUT_VARIABLES, fresh_import.read(routes, code, others, hidden=()).fields)
+        add(WITHOUT_VARIABLES, _read_elsewhere(routes, modules, files, set(), others).fields)
         evidence[(WITHOUT_VARIABLES,)] = dict.fromkeys(names, 0)
     return pickle.dumps(evidence, blobs.PROTOCOL)
+
+
+def _read_elsewhere(
+    routes: tuple[Route, ...],
+    modules: Mapping[str, Module],
+    copied: set[str],
+    hidden: set[str],
+    environment: Mapping[str, str] = os.environ,
+) -> Imported:
+    """Import the modules with their paths, the working directory and the home directory below a temporary one.
+
+    This import may take another branch than the script's, such as one that rebuilds a missing file. Compiled code
+    cannot be kept from writing, so it must not get the real paths.
+    """
+    with suppress(OSError), TemporaryDirectory(prefix="tasksprint-") as folder:
+        root, home = os.path.realpath(folder), os.path.expanduser("~")
+        moved = {name: each._replace(file=each.file and root + each.file) for name, each in modules.items()}
+        paths = [*copied, *hidden, *(each.file for each in modules.values())]
+        for path in (os.getcwd(), home, *map(os.path.dirname, paths)):
+            os.makedirs(root + path, exist_ok=True)
+        for path in copied | hidden:
+            if os.path.isdir(path):
+                os.makedirs(root + path, exist_ok=True)
+            elif path in copied and os.path.isfile(path) and os.path.getsize(path) <= COPIED_BYTES:
+                shutil.copyfile(path, root + path)
+        variables = {**environment, "HOME": root + home, "PYTHONUSERBASE": site.getuserbase()}
+        return _read(routes, moved, variables, root, hidden)
+    return Imported()
+
+
+def _read(
+    routes: tuple[Route, ...],
+    modules: Mapping[str, Module],
+    environment: Mapping[str, str],
+    root: str = "",
+    hidden: Collection[str] = (),
+) -> Imported:
+    code = UserCode("")
+    code.modules = modules
+    inputs = ImportInputs(set(modules), root, hidden)
+    return fresh_import.read(routes, code, environment, folder=root + os.getcwd() if root else None, inputs=inputs)

@@ -50,7 +50,7 @@ class Imported(NamedTuple):
     fields: Fingerprints = {}
     files: Collection[str] = ()  # See `ImportInputs`.
     variables: Collection[str] = ()
-    required: Collection[str] = ()  # The hidden files without which an import has failed.
+    required: Collection[str] = ()  # For each import that has failed, the last file that it tried to read.
 
 
 def read(
@@ -60,11 +60,11 @@ def read(
     *,
     folder: str | None = None,
     is_worker: bool = False,
-    hidden: Collection[str] | None = None,
+    inputs: ImportInputs | None = None,
 ) -> Imported:
     """Import the modules at which the routes start, and return the fields of the objects to which they lead.
 
-    The script passes `hidden`, for `ImportInputs`. A field that another module's import changes is then OF_SCRIPT.
+    Only the script passes `inputs`. A field that another module's import changes is then OF_SCRIPT.
     """
     command, variables = [sys.executable, "-P", "-c", _PROGRAM], {**environment, "PYTHONHASHSEED": "0"}
     # With that seed, equal sets have equal pickles. The child keeps the time, since a simulator's clock is virtual.
@@ -74,7 +74,8 @@ def read(
     ):
         assert child.stdin is not None and child.stdout is not None
         with child.stdin:
-            child.stdin.write(pickle.dumps(sys.path) + pickle.dumps((routes, code, sys.argv, is_worker, hidden)))
+            child.stdin.write(pickle.dumps(list(map(os.path.abspath, sys.path))))
+            child.stdin.write(pickle.dumps((routes, code, sys.argv, is_worker, inputs)))
         return Imported(*pickle.load(child.stdout))
     return Imported()
 
@@ -87,7 +88,7 @@ def differences(one: Fingerprints, other: Fingerprints) -> Iterator[tuple[Route,
 
 def answer() -> None:
     """Do the work of `read` in the new process."""
-    routes, code, sys.argv[:], is_worker, hidden = pickle.load(sys.stdin.buffer)
+    routes, code, sys.argv[:], is_worker, inputs = pickle.load(sys.stdin.buffer)
     signal.alarm(TIMEOUT_S)
     output, modules, first, required = os.dup(1), {}, Fingerprints(), list[str]()
     os.dup2(2, 1)  # A module may print.
@@ -101,13 +102,14 @@ def answer() -> None:
         yield
         first.update(_fields(routes, {name: sys.modules[name]}))
 
-    if inputs := hidden is not None and ImportInputs(code.modules, hidden):
+    if inputs:
+        inputs.install()
         ImportHook(noting, code.modules.__contains__).install()
     for name in (route[0] for route in routes if len(route) == 1):
         try:
             modules[name] = import_module(name)
         except (Exception, SystemExit):
-            required += [inputs.last_missed] if inputs else []
+            required += [inputs.last_read] if inputs else []
     read = ([*inputs.files], inputs.variables, required) if inputs else ()
     found = _fields(routes, modules)
     for route, step in list(differences(first, found)):

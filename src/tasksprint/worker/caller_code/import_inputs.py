@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import builtins
-import errno
 import io
 import os
 import sys
@@ -21,19 +20,24 @@ _OF_MACHINE = ("/dev/", "/proc/", "/sys/")
 
 
 class ImportInputs:
-    """What the user's `modules` read from now on. The `hidden` files and directories seem to be missing or empty."""
+    """What the user's `modules` read once this is installed.
 
-    def __init__(self, modules: Collection[str], hidden: Collection[str]) -> None:
+    With a `root`, the import runs in a directory below it, which stands for the root of the file system. Each path
+    there seems to exist if the real one does, unless that is among the `hidden` files and directories.
+    """
+
+    def __init__(self, modules: Collection[str], root: str = "", hidden: Collection[str] = ()) -> None:
         self.files: set[str] = set()  # Those that exist and have been opened or listed.
         self.variables: set[str] = set()  # Those that exist and have been looked up.
-        self.last_missed = ""
-        self._modules, self._hidden = modules, hidden
+        self.last_read = ""  # The real path of the last file that the import has tried to read.
+        self._modules, self._root, self._hidden = modules, root, hidden
+
+    def install(self) -> None:
         sys.addaudithook(self._audit)
         _discard_writes()
-        if hidden:  # The import system has its own references to these functions.
-            stat, listdir = os.stat, os.listdir
-            vars(os)["stat"] = lambda path, **options: self._check(path) or stat(path, **options)
-            vars(os)["listdir"] = lambda path=".": [] if _absolute(path) in hidden else listdir(path)
+        if self._root:  # The import system has its own reference to this function.
+            stat = os.stat
+            vars(os)["stat"] = lambda path, **options: stat(self._visible(path), **options)
         kind: Any = type(os.environ)
         lookup = kind.__getitem__
         kind.__getitem__ = lambda mapping, key: self._note(key, lookup(mapping, key))
@@ -44,7 +48,7 @@ class ImportInputs:
         if event.startswith(_CHANGING) or is_database or is_written:
             raise PermissionError(f"{event} is not allowed while TaskSprint looks at a fresh import")
         if event in _READING and self._is_for_user(sys._getframe(1)):
-            self._check(path := _absolute("." if arguments[0] is None else arguments[0]))
+            path = self.last_read = _absolute("." if arguments[0] is None else arguments[0]).removeprefix(self._root)
             if not f"{path}/".startswith(_OF_MACHINE) and os.access(path, os.R_OK):
                 self.files.add(path)
 
@@ -54,10 +58,9 @@ class ImportInputs:
             frame = frame.f_back
         return bool(frame) and frame.f_globals.get("__name__") in self._modules
 
-    def _check(self, path: Any) -> Any:
-        if _absolute(path) in self._hidden:
-            self.last_missed = _absolute(path)
-            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
+    def _visible(self, path: Any) -> Any:
+        real = _absolute(path).removeprefix(self._root)
+        return path if not real or real in self._hidden else real
 
     def _note(self, name: Any, value: Any) -> Any:
         frame: Any = sys._getframe(2)
