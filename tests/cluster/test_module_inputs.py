@@ -164,3 +164,14 @@ def test_a_value_from_a_file_is_the_scripts_although_the_initializer_changes_the
     options = "files=['rate.json', 'inner'], initializer=settings.os.chdir, initargs=['inner'], environment="
     line = "VALUE = json.loads(pathlib.Path('rate.json').read_text())"
     assert run(tmp_path, cluster, line, text=SCRIPT.replace("environment=", options)).stdout.startswith("(2, ")
+
+
+def test_a_default_argument_may_depend_on_a_variable_in_a_module_without_other_data(tmp_path, cluster):
+    (tmp_path / "plain.py").write_text("import os\ndef look(level=os.getenv('LEVEL', '1')): return level")
+    text = """
+        import sys, plain, tasksprint
+        with tasksprint.Executor(sys.argv[1], environment={"LEVEL": "8"}) as ex:
+            print(ex.submit(plain.look).result())
+    """
+    done = script(tmp_path, text, cluster.address, **cluster.variables)
+    assert (done.stdout, done.stderr) == ("8\n", "")

@@ -224,7 +224,7 @@ class ModuleSnapshots:
 def _has_data(record: Record) -> bool:
     is_holder = record.kind in (graph.ROOT, graph.NAMED)
     has_atoms = is_holder and any(type(each) is not list for each in record.fields.values())
-    return not record.is_internal and (has_atoms or record.kind >= graph.OBJECT)
+    return not record.is_internal and (has_atoms or record.kind >= graph.OBJECT or "__defaults__" in record.fields)
 
 
 def _is_current(sent: Record, new: Record) -> bool:
