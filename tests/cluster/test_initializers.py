@@ -66,6 +66,9 @@ class App:
     def __init__(self): self.scale, self.results, self.inner, self.buffer = 1, [], {{"link": None}}, bytearray(1)
 APP, STATE, ITEMS, OPTIONS, SCALE = App(), {{"done": 0, "old": 1}}, [], argparse.Namespace(), 2
 STATE["long"] = list(range(20_000))
+def set_scale():
+    APP.scale = 10
+    return APP.scale
 def set_up():
     global SCALE, LATE
     {stores}
@@ -90,6 +93,7 @@ KEPT = {
     "list in an object": ("APP.results.append(1)", "APP.scale += 1", "APP.results"),
     "changed by calls": ("STATE['seen'] = []", "STATE['done'] += 1", "STATE['seen'].append(1), STATE['seen']"),
     "equal to the script's old value": ("ITEMS.append(1); LATE = 1", "globals().update(LATE=1)", "LATE"),
+    "returned by its setter": ("set_scale()", "APP.results.append(1)", "APP.scale"),
     "compiled object": ("APP.buffer[0] = 10", "APP.scale += 1", "APP.buffer"),
     "module's other global": ("lab.link = 5", "lab.box = _", "lab.link"),
 }

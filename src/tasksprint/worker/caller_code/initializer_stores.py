@@ -122,7 +122,8 @@ def _caches(values: Iterable[Any]) -> set[effects.Path]:
         for each in (it.fget if type(it) is property else it for it in members):
             if type(each) is FunctionType and not is_library(each.__module__):
                 steps = effects.of(each.__code__)
-                used = {it.path for it in steps if it.action in (effects.TESTS, effects.RETURNS)}
+                used = {it.path for it in steps if it.action == effects.TESTS}
+                used |= {it.path for it in steps if (it.action, it.path[-1]) == (effects.RETURNS, effects.COMPUTED_KEY)}
                 filled = (it.path for it in steps if it.action == effects.ASSIGNS and it.path in used)
                 found.update(path[-2:] if path[-1] == effects.COMPUTED_KEY else path[-1:] for path in filled)
     return found
