@@ -203,7 +203,7 @@ def _notice_calls(module: ModuleType, function: str) -> None:
         called(*args, **kwargs)
         if users_seeds.is_watching and (generator is None or args[0] is generator):
             given = (*args[generator is not None :], *kwargs.values())
-            # Whether an import runs here depends on what the process has imported before.
+            # A seed that an import sets does not count, because another worker may have imported the module earlier.
             if any(each is not None for each in given) and not being_imported():
                 users_seeds.modules.add(name)
 

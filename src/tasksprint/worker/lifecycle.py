@@ -56,12 +56,13 @@ def _unless_memory(track: Callable[[str, str], None], name: str, rtype: str) -> 
 
 def may_have_programs() -> bool:
     """Return whether another process may be running in this one's process group. Only Linux can rule that out."""
-    others = [] if sys.platform != "linux" else {*filter(str.isdecimal, os.listdir("/proc"))} - {str(os.getpid())}
-    for name in others:
+    if sys.platform != "linux":
+        return True
+    for name in {*filter(str.isdecimal, os.listdir("/proc"))} - {str(os.getpid())}:
         with suppress(OSError):  # The process may have ended.
             if os.getpgid(int(name)) == os.getpgrp() and os.readlink(f"/proc/{name}/exe"):  # A zombie has no link.
                 return True
-    return sys.platform != "linux"
+    return False
 
 
 def finish() -> None:

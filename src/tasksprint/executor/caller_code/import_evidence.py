@@ -27,7 +27,7 @@ from tasksprint.worker.pickling import blobs, layout
 from tasksprint.worker.pickling.layout import Route
 from tasksprint.worker.pickling.module_locations import is_user_path
 
-HIDING_TRIES = 3
+HIDING_TRIES = 3  # If an import fails without a file, it is repeated with that file.
 COPIED_BYTES = 64 * MIB  # The size limit for a file without which the modules cannot be imported.
 
 
@@ -72,7 +72,7 @@ def _read_elsewhere(
     """Import the modules with their paths, the working directory and the home directory below a temporary one.
 
     This import may take another branch than the script's, such as one that rebuilds a missing file. Compiled code
-    cannot be kept from writing, so it must not get the real paths.
+    cannot be kept from writing, so it must not get the real paths. Absolute paths in the code stay real.
     """
     with suppress(OSError), TemporaryDirectory(prefix="tasksprint-") as folder:
         root, home = os.path.realpath(folder), os.path.expanduser("~")

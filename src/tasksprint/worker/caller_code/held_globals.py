@@ -25,7 +25,7 @@ class Pair(NamedTuple):
     holder: Any
     copy: Any
     twin: Any
-    # If the twin lies inside one that is overwritten, the objects that are also held on a way past that one.
+    # For a part of a twin that will be overwritten: the objects that are held other than through that twin.
     outside: Collection[int] | None = None
     is_whole: bool = True  # False if only a part of the twin is held. Overwriting the twin would drop that part.
 

@@ -89,5 +89,5 @@ def _discard_writes() -> None:
 
 
 def _absolute(path: Any) -> str:
-    """Return "" for a file descriptor."""
+    """Return the absolute form of a path, or "" for a file descriptor."""
     return os.path.abspath(os.fsdecode(path)) if isinstance(path, str | bytes | os.PathLike) else ""

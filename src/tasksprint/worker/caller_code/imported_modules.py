@@ -27,7 +27,6 @@ from tasksprint.worker.pickling.module_locations import is_library
 
 # The entry of `Imports.late` that has the packages which the script has imported, apart from the standard library.
 PACKAGES = "$packages"
-_STANDARD = sys.stdlib_module_names
 
 
 class Imports(NamedTuple):
@@ -83,7 +82,8 @@ class ImportedModules:
         """
         packages = self.imports.late.get(PACKAGES, ([], None))[1]
         for name in being_imported() - {ignored}:
-            is_in_script = packages is None or (top := name.partition(".")[0]) in packages or top in _STANDARD
+            top = name.partition(".")[0]
+            is_in_script = packages is None or top in packages or top in sys.stdlib_module_names
             if name in self._code.modules or (is_in_script and is_library(name)):
                 return True
         return False
@@ -103,7 +103,7 @@ class ImportedModules:
         """Do the work for all modules that have been imported since the last time."""
         if len(sys.modules) == self._module_count or self._user_imports:
             return
-        if self._is_inside_import(just_imported):  # Its end leads here again.
+        if self._is_inside_import(just_imported):  # This is called again when that import ends.
             return
 
         def is_ready(name: str) -> bool:

@@ -32,12 +32,13 @@ class OwnValues:
     def __init__(self, records: Records, code: UserCode, environment: Environment) -> None:
         self.records, self.code, self._environment = records, code, environment
         self._imports: dict[tuple[int, bool], Fingerprints] = {}  # By the snapshot's size, and whether as a worker.
-        self._start: tuple[str | None, dict[str, str]] = None, {}
+        self._first_folder: str | None = None
+        self._first_variables: dict[str, str] = {}
 
     def note_start(self) -> None:
         """Note the directory and the variables of this process, before any user code can change them."""
-        if not self._start[1]:
-            self._start = os.getcwd(), dict(os.environ)
+        if self._first_folder is None:
+            self._first_folder, self._first_variables = os.getcwd(), dict(os.environ)
 
     def is_own(self, holder: int, step: Step, own: Any, other: Any) -> bool:
         """Return whether the worker keeps `own` in a field of an object that its import has made."""
@@ -55,7 +56,7 @@ class OwnValues:
             return False
         # An import is not worth its time for what has plainly been filled in since.
         is_blank = own is layout.MISSING or (own is None and self._may_assign(top, name))
-        if is_blank and self._environment() == self._start[1]:
+        if is_blank and self._environment() == self._first_variables:
             return False
         route, present = (module, *steps), fingerprint(own)
         there = self._imported(route, step, is_worker=False)
@@ -80,7 +81,7 @@ class OwnValues:
         return is_alike and not may_be_changed and (is_constant or intent.mentioned.isdisjoint([top, name]))
 
     def _is_of_machine(self, holder: int, route: Route, step: Step, present: int) -> bool:
-        """Return False if the lack of the script's data files explains a value. Warn if that of its variables does."""
+        """Return False if the worker's value is due to a missing data file. Warn if it is due to a missing variable."""
         evidence = self.records.imported_by_script
         if evidence.get((graph.WITHOUT_FILES, *route), {}).get(step) == present:
             return False
@@ -94,8 +95,8 @@ class OwnValues:
         """Return the fingerprint of a field after a fresh import, or None if it is unknown."""
         from tasksprint.worker.caller_code import fresh_import
 
-        key, (folder, variables) = (len(self.records.snapshot.records), is_worker), self._start
-        if (environment := {**variables, **os.environ} if is_worker else self._environment()) is None:
+        key, folder = (len(self.records.snapshot.records), is_worker), self._first_folder
+        if (environment := {**self._first_variables, **os.environ} if is_worker else self._environment()) is None:
             self._imports[key] = self.records.imported_by_script
         elif key not in self._imports:
             routes = graph.routes(self.records.snapshot.records)
