@@ -83,7 +83,7 @@ GRID = numpy.zeros((3, 3))
 EDGE = GRID[:, 0]
 increase, current = counter()
 TOOLS = Element("tools")
-COSTLY = {1: 2}
+COSTLY, SEALED = {1: bytearray(2)}, list(range(1000))
 SIMULATORS = {"a": Forgetful()}
 
 
@@ -135,6 +135,9 @@ def check_a_global_that_is_costly_to_check_causes_one_warning(ex):
     with warned("to check whether the global 'COSTLY' has changed"), mock.patch.object(script_globals, "time", clock):
         for _ in range(6):
             assert ex.submit(lambda: len(COSTLY)).result() == 1
+    with warned("to check whether the global 'SEALED' has changed"), mock.patch.object(script_globals, "time", clock):
+        for _ in range(6):
+            assert ex.submit(lambda: len(SEALED)).result() == 1000
 
 
 def check_later_changes_to_a_modules_objects_keep_what_calls_have_stored(ex):

@@ -14,7 +14,7 @@ import threading
 import time
 import weakref
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from types import FunctionType
 from typing import Any
@@ -22,7 +22,7 @@ from typing import Any
 import xxhash
 
 from tasksprint.basics.user_warnings import warn_user
-from tasksprint.executor.caller_code import definitions, script_source, watches
+from tasksprint.executor.caller_code import definitions, script_source, seals
 from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
@@ -59,7 +59,8 @@ class _Global:
     inspected: bytes = b""
     identity: int = 0  # The `id()` of the global's value.
     # It returns whether the value is unchanged. Without it, only pickling the value again reveals a change.
-    seal: Callable[[], bool] | None = None
+    seal: seals.Seal | None = None
+    checks: int = 0  # How often the value has been pickled with this result.
     parts: dict[int, int] = field(default_factory=dict)  # The position of each object that it can lend, by `id`.
     shared: set[int] = field(default_factory=set)  # The `id` of each inner part that is lent or borrowed.
     lenders: dict[str, _Global] = field(default_factory=dict)
@@ -243,13 +244,15 @@ class ScriptGlobals:
         # Assume that an optional global is unchanged, because pickling all of the script's data for each call would be
         # too slow.
         is_assumed = is_optional and not issubclass(type(value), by_value.NAMED)
-        is_same = known and known.identity == id(value) and not known.lenders
-        if known and is_same and (is_assumed or (known.seal and known.seal())):
-            checked[name] = known
-            return known
-        seal = watches.seal(value, has_changed=bool(known and known.seal))
+        is_same, began_s = known and known.identity == id(value), time.thread_time()
+        is_same = known and is_same and ((is_assumed and not known.lenders) or (known.seal and known.seal()))
+        self._warn_of_cost(name, time.thread_time() - began_s if is_same else 0)
         self._in_progress.add(name)
         try:
+            if known and is_same and self._still_borrows(known, checked):
+                checked[name] = known
+                return known
+            seal = seals.seal(name, value, known.checks if known else 0)
             found = checked[name] = self._current(self._subject(name, value), known, checked, is_optional=is_optional)
         except pickle.PicklingError as error:  # No part of it can be pickled.
             made = _placeholder(str(error))
@@ -257,7 +260,7 @@ class ScriptGlobals:
             found = checked[name] = known if known and is_same else self._new(value, made, is_partial=True)
         finally:
             self._in_progress.discard(name)
-        found.identity, found.seal = id(value), seal
+        found.identity, found.seal, found.checks = id(value), seal, found.checks + 1
         return self._replace(name, found)
 
     def _new(self, value: Any, made: Pickled, *, is_partial: bool) -> _Global:
@@ -299,7 +302,8 @@ class ScriptGlobals:
             self._tables.clear()
         is_same = known and (known.identity == id(value) or type(value) in SIMPLE) and known.digest == digest
         spent_s = time.thread_time() - began_s
-        if known and is_same and self._still_shares(subject, known, checked):
+        is_same = known and is_same and (not known.shared or known.shared <= subject.memo.copy().keys())
+        if known and is_same and self._still_borrows(known, checked):
             self._warn_of_cost(name, spent_s)
             return known
         found = self._new(value, made, is_partial=subject.is_partial)
@@ -308,7 +312,7 @@ class ScriptGlobals:
         if self._is_left_to_import(subject):
             found.pickled = replace(_placeholder(f"the class {name} cannot be copied"), names=made.names)
             found.needs_import = True
-        elif watches.stamp(value) is None:
+        elif seals.stamp(value) is None:
             self._link(subject, found, checked)
         found.is_doubtful |= found.is_partial and bool(found.generation)  # A module may lack the object too.
         found.is_partial &= Unsendable.__name__.encode() in found.pickled.data
@@ -316,10 +320,8 @@ class ScriptGlobals:
         found.pickled = travelling(found.pickled, self._owner)
         return found
 
-    def _still_shares(self, subject: Subject, known: _Global, checked: Checked) -> bool:
-        """Return whether a global whose contents are unchanged still has the very objects that it shares."""
-        if known.shared and not known.shared <= subject.memo.copy().keys():
-            return False
+    def _still_borrows(self, known: _Global, checked: Checked) -> bool:
+        """Return whether the lenders of a global that is unchanged are unchanged too."""
         for name, lender in known.lenders.items():
             if name in self._in_progress or id(_value_of(name)) != lender.identity:
                 return False
@@ -384,7 +386,9 @@ class ScriptGlobals:
         return references
 
     def _warn_of_cost(self, name: str, spent_s: float) -> None:
-        self._wasted_s[name] += spent_s if spent_s >= SLOW_CHECK_S else 0
+        if spent_s < SLOW_CHECK_S:
+            return
+        self._wasted_s[name] += spent_s
         if self._wasted_s[name] > WASTED_S:
             self._warn(
                 f"cost of {name}",

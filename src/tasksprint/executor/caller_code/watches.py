@@ -3,55 +3,19 @@
 from __future__ import annotations
 
 import gc
-import sys
-from collections.abc import Callable
-from itertools import chain
 from operator import is_
-from types import FunctionType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code.module_objects import NumberedObject
-from tasksprint.executor.pickling import pickles
 from tasksprint.limits import KIB
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.pickling import blobs, layout
+from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # Besides the globals of modules, this many attributes and items of their objects are watched.
 WATCHED_ITEMS = 1_000
 ARRAY_BYTES = 4 * KIB  # A larger array is not watched.
 ARRAY_ITEMS = 10  # An array counts as this many items.
-SEALED_ITEMS = 1_000  # Pickling a shorter container is quick enough.
-
-
-def stamp(value: Any) -> tuple[Any, ...] | None:
-    """Return the objects from which the pickle of a global is made, or None if its value can change in place."""
-    if type(value) is FunctionType and value.__globals__ is vars(sys.modules["__main__"]):
-        return pickles.unchanging(value, shares_globals=True)
-    return (value,) if type(value) in blobs.SIMPLE or issubclass(type(value), ModuleType) else None
-
-
-def seal(value: Any, *, has_changed: bool) -> Callable[[], bool] | None:
-    """Return a quick test that a global is unchanged, if it has a stamp or is a long container of plain values.
-
-    A container that changes all the time is not worth it.
-    """
-    if parts := stamp(value):
-        return lambda: pickles.are_same(parts, stamp(value) or ())
-    kind = type(value)
-    if has_changed or kind not in (dict, list, tuple, frozenset) or len(value) < SEALED_ITEMS:
-        return None
-    import ctypes
-
-    # After its size, a dict has a version that each change increases (PEP 509). Python 3.14 has removed it.
-    tag = ctypes.c_uint64.from_address(id(value) + object.__basicsize__ + ctypes.sizeof(ctypes.c_ssize_t))
-    version, items = tag.value, [*value, *value.values()] if kind is dict else list(value)
-    inner = chain.from_iterable(each if type(each) is tuple else (each,) for each in items)
-    if not blobs.SIMPLE.issuperset(map(type, inner)) or (kind is dict and sys.version_info >= (3, 14)):
-        return None
-    if kind is list:
-        return lambda: len(value) == len(items) and all(map(is_, value, items))
-    return lambda held=value: kind is not dict or tag.value == version  # type: ignore[misc]
 
 
 class _Contents:
