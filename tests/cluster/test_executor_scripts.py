@@ -735,6 +735,24 @@ def test_a_modules_object_is_replaced_only_if_it_differs_in_more_than_addresses(
         assert "its pickle leaves out .callback" in done.stderr
 
 
+@pytest.mark.warns
+@pytest.mark.parametrize("save", ["figure.savefig", "plt.savefig"])
+def test_calls_draw_on_a_global_figure_as_the_script_does(tmp_path, save):
+    pytest.importorskip("matplotlib")
+    text = f"""
+        import io, matplotlib.pyplot as plt, tasksprint
+        figure, (left, right) = plt.subplots(1, 2, dpi=20)
+        (line,), image, title = left.plot([0, 1]), right.imshow([[0, 1]]), figure.suptitle("")
+        def frame(at):
+            line.set_ydata([0, at]), image.set_data([[at, 1]]), title.set_text(at), {save}(stream := io.BytesIO())
+            return stream.getvalue()
+        with tasksprint.Executor(1) as ex:
+            frames = list(ex.map(frame, [0.2, 0.7]))
+        print(frames == [frame(0.2), frame(0.7)], len(set(frames)), plt.get_fignums())
+    """
+    assert script(tmp_path, text, MPLBACKEND="Agg").stdout == "True 2 [1]\n"
+
+
 @pytest.mark.parametrize("call", ["read", "work.read"])
 def test_a_module_that_only_a_call_imports_sees_the_scripts_changes_to_its_imports(tmp_path, call):
     (tmp_path / "settings.py").write_text("RATE, TABLE = 1, {}")

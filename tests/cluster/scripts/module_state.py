@@ -51,6 +51,16 @@ class Forgetful:
         return self._cache[key]
 
 
+class Figure:
+    """Each pickle of it is different, as in matplotlib."""
+
+    def __init__(self):
+        self.axes = Element(self)
+
+    def __getstate__(self):
+        return {**vars(self), "serial": os.urandom(8)}
+
+
 class Table:
     rows = [Element("first")]
 
@@ -85,6 +95,8 @@ increase, current = counter()
 TOOLS = Element("tools")
 COSTLY, SEALED = {1: bytearray(2)}, list(range(1000))
 SIMULATORS = {"a": Forgetful()}
+FIGURE = Figure()
+AXES = FIGURE.axes
 
 
 def check_a_global_shares_parts_with_one_that_an_earlier_call_has_changed(ex):
@@ -99,6 +111,11 @@ def check_class_attributes_views_and_closures_share_their_parts(ex):
     assert ex.submit(lambda: FIRST_ROW is Table.rows[0]).result()
     assert ex.submit(lambda: GRID.fill(2) or EDGE.tolist()).result() == [2, 2, 2]
     assert ex.submit(lambda: increase() or current()).result() == 1
+
+
+def check_globals_share_their_parts_although_each_pickle_is_different(ex):
+    for _ in range(3):
+        assert ex.submit(lambda: FIGURE.axes is AXES and AXES.symbol is FIGURE).result()
 
 
 def check_a_closure_in_a_class_shares_with_a_global_that_is_sent_later(ex):

@@ -15,6 +15,7 @@ import time
 import weakref
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from types import FunctionType
 from typing import Any
@@ -106,6 +107,9 @@ class ScriptGlobals:
         self._class_versions: dict[str, tuple[weakref.ref[type], int]] = {}
         self._serials = itertools.count(1)
         self._in_progress: set[str] = set()  # The globals that are being defined. They cannot lend yet.
+        # The parts of the definitions that the table in progress has made. While they are held, their `id` is proof
+        # enough, whereas a second pickle may differ from the first, as that of a matplotlib figure does.
+        self._new_parts: dict[_Global, Parts] = {}
         self._warned: set[str] = set()
         self._wasted_s: dict[str, float] = defaultdict(float)
 
@@ -120,7 +124,8 @@ class ScriptGlobals:
         changes = self._snapshots.changes
         if not roots and not (has_modules and (changes.data or changes.names)):
             return _EMPTY
-        with self._lock:
+        with self._lock, ExitStack() as stack:
+            stack.callback(self._new_parts.clear)
             needed = self._reach(roots | changes.names if has_modules else roots, checked)
             if initializes:
                 for each in (*needs, *(found.pickled for found in needed.values())):
@@ -354,7 +359,7 @@ class ScriptGlobals:
         found.shared = (references.keys() & parts.keys()) - {id(value)} if id(value) not in references else set()
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
         if not (is_named and name_in(sys.modules["__main__"], value)):
-            found.parts = {key: place for key, (place, _) in own.items()}
+            found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
         self._check_copy(subject, own, found)
         kinds = {type(part) for _, part in own.values() if not callable(part)}
         if any(each.__dictoffset__ and not layout.is_open(each) for each in kinds):
@@ -374,7 +379,7 @@ class ScriptGlobals:
             if subject.name in _all_lenders(lender) or not (keys := wanted & lender.parts.keys()):
                 continue
             # An `id` may have been reused, so make sure that the lender has these very objects.
-            if keys != {id(_value_of(name))}:
+            if keys != {id(_value_of(name))} and lender not in self._new_parts:
                 again = self._subject(name, _value_of(name))
                 is_same = again.fingerprint().digest() in (lender.digest, lender.inspected)
                 now = again.shareable_parts() if is_same else {}

@@ -35,6 +35,10 @@ class _Pickler(by_value.Pickler):
         return None if type(value) in blobs.SIMPLE or value is self._root else self._number_of(value)
 
     def reducer_override(self, value: Any) -> Any:
+        if layout.global_at("matplotlib.figure", "Figure") in type(value).__mro__:
+            make, arguments, state, *others = value.__reduce_ex__(blobs.PROTOCOL)
+            state.pop("_restore_to_pylab", None)  # Loading the copy would make it pyplot's current figure.
+            return make, arguments, state, *others
         reduced = by_value.reduce_lock(value)
         return super().reducer_override(value) if reduced is NotImplemented else reduced
 
