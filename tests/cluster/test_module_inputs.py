@@ -8,7 +8,8 @@ from tests.cluster.running import script
 
 SETTINGS = """
 import configparser, glob, json, os, pathlib
-HOME, PLACES, HAS_CACHE, VALUE = os.path.expanduser("~"), {"cwd": os.getcwd()}, os.path.exists("cache"), 1
+HOME, PLACES, HAS_CACHE = os.path.expanduser("~"), {"cwd": os.getcwd()}, os.path.exists("cache")
+VALUE = 1
 def look(): return VALUE, HAS_CACHE, (HOME, PLACES["cwd"]) == (os.path.expanduser("~"), os.getcwd())
 """
 SCRIPT = """
@@ -25,6 +26,10 @@ OF_FILES = {
     "then a directory": "if glob.glob('*.json'): VALUE = 2\nos.makedirs(f'out{VALUE}', exist_ok=True)",
     "then a log": "VALUE = len(glob.glob('*.json'))\nimport logging\nlogging.basicConfig(filename='log', filemode='w')",
     "then a temporary file": "VALUE = len(glob.glob('*.json'))\nimport tempfile\nPLACES['tmp'] = tempfile.gettempdir()",
+    "compiled code": "import ctypes\nVALUE = ctypes.CDLL(None).access(b'rate.json', 0)",
+    "thread": "import concurrent.futures as it\nVALUE = it.ThreadPoolExecutor().submit(glob.glob, '*.json').result()",
+    "library's variable": "import string\nVALUE = len(string.Template('$RATE').safe_substitute(vars(os)['environ']))",
+    "seed": "import random\nVALUE = len(glob.glob('*.json')) or random.randrange(1000000000)",
     "listdir": "VALUE = {'rate.json'}.intersection(os.listdir())",
 }
 
@@ -55,6 +60,46 @@ def test_a_file_that_the_worker_has_does_not_hide_the_dependence_on_one_that_it_
     text = SCRIPT.replace("environment=", "files=['a.ini'], environment=")
     done = run(tmp_path, cluster, "pathlib.Path('a.ini').read_text()\n" + OF_FILES["optional file"], text=text)
     assert (done.stdout, done.stderr) == ("(2, False, True) 2\n", "")
+
+
+def test_a_value_from_a_file_is_the_scripts_although_the_package_has_a_default(tmp_path, cluster):
+    (package := tmp_path / "other").mkdir()
+    (package / "default").write_text("1")
+    path = "'rate.json' if os.path.exists('rate.json') else __path__[0] + '/default'"
+    (package / "__init__.py").write_text(f"import os\nRATE = open({path}).read()")
+    done = run(tmp_path, cluster, "import other\ndef look(): return [other.RATE]")
+    assert (done.stdout, done.stderr) == ("['2'] 2\n", "")
+
+
+QUERIES = {
+    "function": "import getpass, socket\ndef where(): return socket.gethostname(), os.getcwd()\nVALUE = where()[1]",
+    "renamed import": "from os.path import abspath as whole\nVALUE = whole('')",
+    "other module": "from other import *\nVALUE = FOLDER",
+    "constructor": "class Place:\n def __init__(self): self.at = os.getcwd()\nVALUE = Place().at",
+    "path": "VALUE = pathlib.Path().absolute()",
+}
+
+
+@pytest.mark.parametrize("kind", QUERIES)
+def test_a_value_for_which_a_module_asks_the_machine_is_the_workers(tmp_path, cluster, kind):
+    line = QUERIES[kind] + "\ndef look(): return [str(VALUE) == os.getcwd()]"
+    done = run(tmp_path, cluster, line, other="import os\nFOLDER = os.getcwd()")
+    assert (done.stdout, done.stderr) == ("[True] True\n", "")
+
+
+def test_the_script_does_not_import_modules_again_that_do_not_ask_the_machine(tmp_path, cluster):
+    (tmp_path / "plain.py").write_text("import ctypes\nRATE = 1\nctypes.CDLL(None).remove(b'rate.json')")
+    text = """
+        import os, sys, plain, tasksprint
+        open("rate.json", "w").close()
+        with tasksprint.Executor(sys.argv[1]) as ex:
+            print(ex.submit(lambda: plain.RATE).result(), os.path.exists("rate.json"))
+    """
+    assert script(tmp_path, text, cluster.address, **cluster.variables).stdout == "1 True\n"
+
+
+def test_a_value_from_a_variable_that_no_function_uses_causes_no_warning(tmp_path, cluster):
+    assert run(tmp_path, cluster, "LEVEL = os.getenv('RATE')").stderr == ""
 
 
 def test_a_value_that_another_module_assigns_is_the_scripts(tmp_path, cluster):
@@ -142,6 +187,7 @@ OF_VARIABLES = {
     "partial": "import functools\nlook = functools.partial(bool, os.getenv('LEVEL'))",
     "removed variable": "LEVEL = os.environ.pop('LEVEL', None)\ndef look(): return LEVEL == '8'",
     "empty dict": "SET = {name: 1 for name in os.environ if name == 'LEVEL'}\ndef look(): return bool(SET)",
+    "read by a library": "SET = vars(os)['getenv']('LEVEL')\ndef look(): return bool(SET)",
     "missing key": "SET = {} if os.getenv('LEVEL') else {'default': 1}\ndef look(): return not SET",
 }
 

@@ -164,11 +164,13 @@ class Worker:
         has_drawn = seed is not None and self._imported.imports.reports_draws and seeding.has_drawn()
         return notices.attach(value, seed if has_drawn else None)
 
-    def _scripts_environment(self) -> dict[str, str] | None:
-        """Return the variables with which the script started its local cluster, or None on another cluster."""
-        assigned = {"CUDA_VISIBLE_DEVICES": None} if inheritance.ASSIGNED_GPUS in self._base_environment else {}
-        hidden = json.loads(self._base_environment.get(inheritance.REPLACED, "{}")) | dict.fromkeys(_NOT_INHERITED)
-        return None if self.local is None else _changed(self._base_environment, assigned | hidden)
+    def _scripts_environment(self) -> tuple[dict[str, str], bool]:
+        """Return the variables without those that the Executor sets, and whether they are a local script's."""
+        base, hidden = self._base_environment, dict.fromkeys(_NOT_INHERITED)
+        if self.local is None:
+            return _changed(base, hidden), False
+        assigned = {"CUDA_VISIBLE_DEVICES": None} if inheritance.ASSIGNED_GPUS in base else {}
+        return _changed(base, assigned | json.loads(base.get(inheritance.REPLACED, "{}")) | hidden), True
 
     def _load_table(self, table: Blob, later: Blob = "") -> None:
         """Load the globals in a table. Those in the table `later` are loaded only if a module's state needs them."""

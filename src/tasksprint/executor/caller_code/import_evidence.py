@@ -1,7 +1,8 @@
 """Collects the evidence with which a remote worker tells the script's values from those of its own machine.
 
-The script imports its modules again. If they have read data files or variables, it does so once more without those, to
-learn which fields depend on them. `worker.caller_code.own_values` draws the conclusions.
+If its modules ask about the machine, the script imports them again. If they have read data files or variables, it does
+so once more without those, to learn which fields depend on them.
+ `worker.caller_code.own_values` draws the conclusions.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from tasksprint.programs.child import MACHINE_VARIABLES
 from tasksprint.worker.caller_code import fresh_import
 from tasksprint.worker.caller_code.fresh_import import Imported
 from tasksprint.worker.caller_code.import_inputs import ImportInputs
+from tasksprint.worker.caller_code.machine_queries import MachineQueries
 from tasksprint.worker.caller_code.object_graph import WITHOUT_FILES, WITHOUT_VARIABLES, Fingerprints
 from tasksprint.worker.caller_code.user_code import Module, UserCode
 from tasksprint.worker.pickling import blobs, layout
@@ -39,12 +41,16 @@ def pickled(routes: tuple[Route, ...], modules: Mapping[str, Module]) -> bytes:
 @lru_cache(16)
 def _pickled(routes: tuple[Route, ...], versions: tuple[Any, ...]) -> bytes:
     modules = {name: Module(file, folders, code, "", {}) for name, file, folders, code, _ in versions}
+    (code := UserCode("")).modules = modules
+    if not any(map(MachineQueries(code).globals_of, modules)):
+        return b""
     found, files, variables, _ = _read(routes, modules, os.environ)
     evidence = dict(found)
 
     def add(start: str, other: Fingerprints) -> None:
-        for route, step in fresh_import.differences(found, other):
-            evidence.setdefault((start, *route), {})[step] = other[route].get(step, 0)
+        for route in found.keys() & other.keys():
+            if changed := {step: other[route].get(step, 0) for step, _ in found[route].items() ^ other[route].items()}:
+                evidence.setdefault((start, *route), {}).update(changed)
 
     sent = tuple(f"{folder}/" for each in modules.values() for folder in each.folders or ())
     files = {path for path in files if is_user_path(f"{path}/", 0)}
@@ -52,9 +58,11 @@ def _pickled(routes: tuple[Route, ...], versions: tuple[Any, ...]) -> bytes:
     for _ in range(HIDING_TRIES):
         imported = _read_elsewhere(routes, modules, files - hidden, hidden) if hidden else Imported()
         add(WITHOUT_FILES, imported.fields)
-        if hidden.isdisjoint(imported.required):
+        if (files - hidden).issuperset(imported.required):
             break
-        hidden.difference_update(imported.required)  # A worker that can import the module has these files.
+        # A worker that can import the module has these files. One may be a default that the script has not needed.
+        files.update(imported.required)
+        hidden.difference_update(imported.required)
     if names := sorted({*variables} - {*MACHINE_VARIABLES}):
         others = {name: value for name, value in os.environ.items() if name not in names}
         add(WITHOUT_VARIABLES, _read_elsewhere(routes, modules, files, set(), others).fields)

@@ -6,8 +6,8 @@ import os
 import pickle
 import signal
 import sys
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from subprocess import DEVNULL, PIPE, Popen
@@ -16,14 +16,13 @@ from typing import Any, NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
-from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker import lifecycle
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.import_inputs import ImportInputs
 from tasksprint.worker.caller_code.object_graph import Fingerprints
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import given, layout, trial_copies
-from tasksprint.worker.pickling.layout import Route, Step
+from tasksprint.worker.pickling.layout import Route
 
 TIMEOUT_S = 60  # The import may wait for something that the first import holds, such as a lock on a file.
 _PROGRAM = f"import pickle, sys; sys.path[:] = pickle.load(sys.stdin.buffer); import {__name__} as it; it.answer()"
@@ -37,7 +36,7 @@ def fingerprint(value: Any) -> int:
     if value is layout.MISSING:
         return 0
     if kind is graph.Record:  # It stands for an object of the script that has not been built.
-        return xxh3_64_intdigest(value.signature.encode())
+        return xxh3_64_intdigest(value.content[0] if value.kind == graph.LEAF else value.signature.encode())
     if kind is partial:
         return fingerprint(tuple(map(fingerprint, [value.func, *value.args, *value.keywords.values()])))
     is_named = issubclass(kind, ModuleType) or callable(value)
@@ -62,10 +61,7 @@ def read(
     is_worker: bool = False,
     inputs: ImportInputs | None = None,
 ) -> Imported:
-    """Import the modules at which the routes start, and return the fields of the objects to which they lead.
-
-    Only the script passes `inputs`. A field that another module's import changes is then OF_SCRIPT.
-    """
+    """Import the modules at which the routes start, and return the fields of the objects to which they lead."""
     command, variables = [sys.executable, "-P", "-c", _PROGRAM], {**environment, "PYTHONHASHSEED": "0"}
     # With that seed, equal sets have equal pickles. The child keeps the time, since a simulator's clock is virtual.
     with (
@@ -80,42 +76,26 @@ def read(
     return Imported()
 
 
-def differences(one: Fingerprints, other: Fingerprints) -> Iterator[tuple[Route, Step]]:
-    """Yield the fields that differ, in the objects that both imports have."""
-    for route in one.keys() & other.keys():
-        yield from ((route, step) for step, _ in one[route].items() ^ other[route].items())
-
-
 def answer() -> None:
     """Do the work of `read` in the new process."""
     routes, code, sys.argv[:], is_worker, inputs = pickle.load(sys.stdin.buffer)
     signal.alarm(TIMEOUT_S)
-    output, modules, first, required = os.dup(1), {}, Fingerprints(), list[str]()
+    output, modules, required = os.dup(1), {}, list[str]()
     os.dup2(2, 1)  # A module may print.
     given.is_node = True  # A module must not start a cluster of its own.
     sys.meta_path.insert(0, code)
     if is_worker:
         lifecycle.become_child(0, is_local=True)
-
-    @contextmanager
-    def noting(name: str) -> Iterator[None]:
-        yield
-        first.update(_fields(routes, {name: sys.modules[name]}))
-
     if inputs:
         inputs.install()
-        ImportHook(noting, code.modules.__contains__).install()
     for name in (route[0] for route in routes if len(route) == 1):
         try:
             modules[name] = import_module(name)
         except (Exception, SystemExit):
             required += [inputs.last_read] if inputs else []
     read = ([*inputs.files], inputs.variables, required) if inputs else ()
-    found = _fields(routes, modules)
-    for route, step in list(differences(first, found)):
-        found[route][step] = graph.OF_SCRIPT
     with open(output, "wb") as stream:
-        pickle.dump((found, *read), stream)
+        pickle.dump((_fields(routes, modules), *read), stream)
     os._exit(0)  # The modules' threads and exit handlers must not act on behalf of another process.
 
 

@@ -227,6 +227,7 @@ def install(modules: Mapping[str, Module], archives: Sequence[Archive], imports:
     Do nothing in the caller's own process, which has all of the modules.
     """
     if code := user_code.install(modules, archives):
-        imported = ImportedModules(code, lambda: None)
+        variables = dict(os.environ)
+        imported = ImportedModules(code, lambda: (variables, False))
         imported.apply(imports, bytes)
         imported.catch_up()

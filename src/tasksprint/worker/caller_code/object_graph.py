@@ -39,7 +39,6 @@ SET_BY_PYTHON = frozenset([
 ])  # fmt: skip
 ANY = ""  # The signature for which any object can stand.
 Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after a fresh import of their modules.
-OF_SCRIPT = -1  # In place of a fingerprint, it says that the field has the script's value on every machine.
 # Prefixes of routes in the script's `Fingerprints`. Under each are the fields that differ when the modules are imported
 # without their data files, or without their variables. The route `(WITHOUT_VARIABLES,)` has the variables' names.
 WITHOUT_FILES, WITHOUT_VARIABLES = "$without files", "$without variables"

@@ -5,11 +5,13 @@ evidence is two fresh imports (`fresh_import`), one under the script's condition
 
 1. If they agree, the field does not depend on where the import runs. The script has changed it.
 2. If the second gives the worker's value again, the field depends on the machine or the environment. It is the worker's
-   own if the first gives the script's value, unless that comes from a data file or from another module's import.
+   own if the first gives the script's value. On another machine, the module must also have asked for it
+   (`machine_queries`) and not have read it from a data file, or it must follow from a variable that the Executor sets.
 3. Otherwise it differs in each process, as `time.time()` does. It is the worker's own unless some code may assign it.
 
 A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
-remote cluster, unless it is of release 0.4, or the import starts a program or opens a connection.
+remote cluster if a module asks about the machine, unless it is of release 0.4, or the import starts a program or opens
+a connection.
 """
 
 from __future__ import annotations
@@ -25,13 +27,15 @@ from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import effects, layout, trial_copies
 from tasksprint.worker.pickling.layout import Route, Step
 
-Environment = Callable[[], Mapping[str, str] | None]  # It returns the script's variables, or None on another machine.
+# It returns the variables of this process without those that the Executor sets, and whether the script is local.
+Environment = Callable[[], tuple[Mapping[str, str], bool]]
 
 
 class OwnValues:
     def __init__(self, records: Records, code: UserCode, environment: Environment) -> None:
         self.records, self.code, self._environment = records, code, environment
         self._imports: dict[tuple[int, bool], Fingerprints] = {}  # By the snapshot's size, and whether as a worker.
+        self._queries: Any = None
         self._first_folder: str | None = None
         self._first_variables: dict[str, str] = {}
 
@@ -55,24 +59,29 @@ class OwnValues:
         if is_assigned or module not in self.code.modules:
             return False
         # An import is not worth its time for what has plainly been filled in since.
+        variables, is_local = self._environment()
+        is_unaltered, is_asked = variables == self._first_variables, not is_local and self._is_asked(module, top)
         is_blank = own is layout.MISSING or (own is None and self._may_assign(top, name))
-        if is_blank and self._environment() == self._first_variables:
+        if is_blank and is_unaltered and not is_asked:
             return False
         route, present = (module, *steps), fingerprint(own)
-        there = self._imported(route, step, is_worker=False)
-        if there == present or (here := self._imported(route, step, is_worker=True)) in (None, there):
+        there = _field(self._imported(variables) if is_local else records.imported_by_script, route, step)
+        if there == present or (here := _field(self._imported(None), route, step)) in (None, there):
             return False
         is_constant = not steps and not layout.has_identity(type(own))
         may_be_changed = module in intent.passed or self._may_assign(top, name)
-        if here == present:
-            if there is None and is_constant and not may_be_changed and not self.code.has_literal(module, top):
-                records.report(holder, step, "it may depend on the machine, so each worker keeps its own value")
-                return True
+        is_unchanged = there is not None and there == fingerprint(other)
+        if here == present and (is_local or is_asked):
+            if there is not None:
+                return is_unchanged and self._is_of_machine(holder, route, step, own)
             # A script of release 0.4 does not say which globals it deletes.
             is_added = other is layout.MISSING and not steps and graph.LISTS_ALL in records[root].fields
-            if there is None or there != fingerprint(other):
-                return there is None and is_added and not may_be_changed
-            return self._is_of_machine(holder, route, step, present)
+            return not may_be_changed and (is_added or is_constant or intent.mentioned.isdisjoint([top, name]))
+        if here == present:  # A library may have read a variable that the Executor sets.
+            is_of_variable = not is_unaltered and _field(self._imported(variables), route, step) != present
+            return is_of_variable and (not may_be_changed if there is None else is_unchanged)
+        if is_unchanged and not is_local:  # It is a matter of chance only here, perhaps for lack of a file with a seed.
+            return False
         if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
             if may_be_changed or top in intent.mentioned - intent.in_functions:
                 records.report(holder, step, "it is created without a seed, so each worker keeps its own")
@@ -80,29 +89,38 @@ class OwnValues:
         is_alike = type(own) is type(other) and not layout.has_identity(type(own))
         return is_alike and not may_be_changed and (is_constant or intent.mentioned.isdisjoint([top, name]))
 
-    def _is_of_machine(self, holder: int, route: Route, step: Step, present: int) -> bool:
+    def _is_asked(self, module: str, top: Step) -> bool:
+        from tasksprint.worker.caller_code.machine_queries import MachineQueries
+
+        self._queries = self._queries or MachineQueries(self.code)
+        return top in self._queries.globals_of(module)
+
+    def _is_of_machine(self, holder: int, route: Route, step: Step, own: Any) -> bool:
         """Return False if the worker's value is due to a missing data file. Warn if it is due to a missing variable."""
-        evidence = self.records.imported_by_script
-        if evidence.get((graph.WITHOUT_FILES, *route), {}).get(step) == present:
+        from tasksprint.worker.caller_code.fresh_import import fingerprint
+
+        evidence, intent, present = self.records.imported_by_script, self.records.snapshot.intent, fingerprint(own)
+        if _field(evidence, (graph.WITHOUT_FILES, *route), step, None) == present:
             return False
-        if evidence.get((graph.WITHOUT_VARIABLES, *route), {}).get(step) == present:
+        is_constant = len(route) == 1 and layout.is_atom(own) and route[0] not in intent.passed
+        is_unused = is_constant and step not in intent.in_functions and not self.code.is_used_by_a_function(str(step))
+        if _field(evidence, (graph.WITHOUT_VARIABLES, *route), step, None) == present and not is_unused:
             names = ", ".join(map(str, [*evidence[(graph.WITHOUT_VARIABLES,)]][:5]))
             reason = f"they lack a variable that your modules read ({names})"
             self.records.report(holder, step, reason, "Pass it with Executor(environment=...)")
         return True
 
-    def _imported(self, route: Route, step: Step, *, is_worker: bool) -> int | None:
-        """Return the fingerprint of a field after a fresh import, or None if it is unknown."""
+    def _imported(self, variables: Mapping[str, str] | None) -> Fingerprints:
+        """Return the fields after a fresh import with these variables, or with None as in this process."""
         from tasksprint.worker.caller_code import fresh_import
 
-        key, folder = (len(self.records.snapshot.records), is_worker), self._first_folder
-        if (environment := {**self._first_variables, **os.environ} if is_worker else self._environment()) is None:
-            self._imports[key] = self.records.imported_by_script
-        elif key not in self._imports:
-            routes = graph.routes(self.records.snapshot.records)
-            imported = fresh_import.read(routes, self.code, environment, folder=folder, is_worker=is_worker)
-            self._imports[key] = imported.fields
-        return self._imports[key][route].get(step, 0) if route in self._imports[key] else None
+        records, is_worker = self.records.snapshot.records, variables is None
+        if (key := (len(records), is_worker)) not in self._imports:
+            variables = {**self._first_variables, **os.environ} if variables is None else variables
+            self._imports[key] = fresh_import.read(
+                graph.routes(records), self.code, variables, folder=self._first_folder, is_worker=is_worker
+            ).fields
+        return self._imports[key]
 
     def _may_assign(self, top: Step, name: object) -> bool:
         """Return whether a function that is in use, other than a special method, may assign a field in a global."""
@@ -116,6 +134,11 @@ class OwnValues:
             if each.co_name in mentioned or code.is_used_by_a_function(each.co_name)
             for effect in effects.of(each)
         )
+
+
+def _field(fields: Fingerprints, route: Route, step: Step, absent: int | None = 0) -> int | None:
+    """Return the fingerprint of a field, or None if the import has not reached its object."""
+    return fields[route].get(step, absent) if route in fields else None
 
 
 def _assigns(effect: effects.Effect, top: Step, name: object) -> bool:

@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 
 from tasksprint.limits import FILE_FRESH_MS, MIB, REHASHED_BYTES_PER_MS
 from tasksprint.sdk.machine_faults import is_disk_error
-from tasksprint.worker.pickling import bytecode, effects
+from tasksprint.worker.pickling import bytecode
 
 UNPACKED = ".tasksprint-code"  # The directory for unpacked archives, relative to the job's working directory.
 
@@ -95,11 +95,6 @@ class UserCode:
     def functions(self, module: str) -> list[CodeType]:
         """Return the functions and methods of a module."""
         return _functions_in(self.modules[module].code)
-
-    def has_literal(self, module: str, name: object) -> bool:
-        """Return whether the top level of a module assigns a global only once, and from no variable."""
-        found = effects.of(marshal.loads(self.modules[module].code))
-        return [each.inputs for each in found if each[:2] == (effects.ASSIGNS, (name,))] == [set()]
 
     def is_used_by_a_function(self, name: str) -> bool:
         """Return whether a function in one of the modules has this name in it."""
