@@ -7,8 +7,10 @@ import os
 import pickle
 import sqlite3
 import textwrap
+import time
 import types
 import warnings
+import weakref
 from contextlib import contextmanager
 from pathlib import Path
 from unittest import mock
@@ -55,10 +57,28 @@ class Figure:
     """Each pickle of it is different, as in matplotlib."""
 
     def __init__(self):
-        self.axes = Element(self)
+        self.axes, self.lines = Element(self), []
 
     def __getstate__(self):
-        return {**vars(self), "serial": os.urandom(8)}
+        return {**vars(self), "serial": time.monotonic_ns(), "address": id(self)}
+
+
+class Numbered:
+    count = 0
+
+    def __new__(cls):
+        cls.count += 1
+        return super().__new__(cls)
+
+
+class Variable:
+    """It defines its own pickle, but its hash shows that it is not a mere value."""
+
+    def __hash__(self):
+        return id(self)
+
+    def __reduce__(self):
+        return Variable, ()
 
 
 class Table:
@@ -97,6 +117,13 @@ COSTLY, SEALED = {1: bytearray(2)}, list(range(1000))
 SIMULATORS = {"a": Forgetful()}
 FIGURE = Figure()
 AXES = FIGURE.axes
+NUMBERED, VARIABLE = Numbered(), Variable()
+TERMS = {VARIABLE: 2}
+MATRIX = numpy.arange(4).reshape(2, 2)
+COLUMN, TRANSPOSED = MATRIX[:, 1], MATRIX.T
+PARENT = Element("parent")
+LINKS = weakref.ref(PARENT), weakref.proxy(PARENT), weakref.WeakValueDictionary(top=PARENT)
+NOTES = weakref.WeakKeyDictionary({PARENT: "note"})
 
 
 def check_a_global_shares_parts_with_one_that_an_earlier_call_has_changed(ex):
@@ -114,8 +141,52 @@ def check_class_attributes_views_and_closures_share_their_parts(ex):
 
 
 def check_globals_share_their_parts_although_each_pickle_is_different(ex):
-    for _ in range(3):
+    for count in (1, 2, 3):
+        assert ex.submit(lambda: FIGURE.lines.append(0) or len(FIGURE.lines)).result() == count
         assert ex.submit(lambda: FIGURE.axes is AXES and AXES.symbol is FIGURE).result()
+    FIGURE.lines.append("new")
+    assert ex.submit(lambda: AXES.symbol.lines).result() == ["new"]
+
+
+def check_views_share_the_memory_of_a_reshaped_array(ex):
+    assert ex.submit(lambda: COLUMN.fill(7) or TRANSPOSED.tolist()).result() == [[0, 2], [7, 7]]
+    assert ex.submit(lambda: MATRIX.tolist()).result() == [[0, 7], [2, 7]]
+
+
+def check_weak_references_lead_to_the_other_global(ex):
+    def look():
+        PARENT.symbol = "new"
+        return LINKS[0]() is PARENT, LINKS[1].symbol, LINKS[2]["top"] is PARENT, NOTES[PARENT]
+
+    assert ex.submit(look).result() == (True, "new", True, "note")
+
+
+def check_an_object_that_is_hashed_by_its_id_is_shared(ex):
+    assert ex.submit(lambda: TERMS.get(VARIABLE)).result() == 2
+
+
+def check_sending_a_global_creates_no_instance_in_the_script(ex):
+    assert ex.submit(lambda: type(NUMBERED).__name__).result() == "Numbered"
+    assert Numbered.count == 1
+
+
+def check_a_global_is_the_modules_object_although_it_has_its_own_hash_and_pickle(ex):
+    global DOCUMENT
+    text = """
+        class Document:
+            def __hash__(self): return 0
+            def __reduce__(self): return Document, ()
+        page = Document()
+        def is_page(value): return value is page
+    """
+    DOCUMENT = (markup := module("markup", text)).page
+    assert ex.submit(lambda is_page: is_page(DOCUMENT), markup.is_page).result()
+
+
+def check_an_error_of_compiled_code_names_the_global_that_cannot_be_sent(ex):
+    global HELD
+    HELD = (each for each in "")
+    assert "the global 'HELD'" in str(ex.submit(lambda: memoryview(HELD)).exception().__notes__)
 
 
 def check_a_closure_in_a_class_shares_with_a_global_that_is_sent_later(ex):

@@ -22,7 +22,7 @@ from tasksprint.worker.actors import array_views
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import blobs, by_value, shared_memory
-from tasksprint.worker.pickling.layout import SEARCHED_OBJECTS, has_identity, is_array, path_to, walk
+from tasksprint.worker.pickling.layout import SEARCHED_OBJECTS, has_identity, is_array, library_name, path_to, walk
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 PATHS_MAX = 10  # Finding the path to a part is slow, so it is done only for this many parts of a global.
@@ -47,6 +47,7 @@ class Subject:
     regions: dict[int, shared_memory.Region] = field(default_factory=dict)  # The shared memory of those that are.
     unsendable: set[int] = field(default_factory=set)  # The `id` of each part that cannot be pickled.
     lazy: set[int] = field(default_factory=set)  # Those that are sent as None, because a worker creates them again.
+    whole_views: dict[int, Any] | None = None  # The first global that covers each root, by the root's `id`.
     described: int = 0  # The number of parts that `describe` has been asked about.
     memo: Any = None  # The memo of the latest pickler.
 
@@ -72,6 +73,15 @@ class Subject:
         if items is not None and blobs.SIMPLE.issuperset(map(type, items)):
             return {id(value): (0, value)}
         return {key: entry for key, entry in self.memo.copy().items() if is_shareable(entry[1])}
+
+    def bases_of(self, part: Any) -> list[Any]:
+        """Return the arrays of which a part can be sent as a view: its root, and a global that covers all of that."""
+        if (root := root_of_view(part)) is None:
+            return []
+        if self.whole_views is None:  # For example, the script has kept only the result of `reshape`.
+            views = ((root_of_view(each), each) for each in reversed(vars(sys.modules["__main__"]).copy().values()))
+            self.whole_views = {id(it): view for it, view in views if _is_covered(it, view)}
+        return [each for each in (root, self.whole_views.get(id(root), part)) if each is not part]
 
     def find_shared_memory(self) -> bool:
         """Set `regions` for the latest pickle, and return whether it has any. A `numpy.memmap` does not count."""
@@ -120,6 +130,26 @@ def root_of_view(value: Any) -> Any:
     return root if root is not value and type(root) is type(value) and root.flags.forc else None
 
 
+def _is_covered(root: Any, view: Any) -> bool:
+    return root is not None and view.flags.forc and view.nbytes == root.nbytes
+
+
+def _reduce_weak(value: Any) -> Any:
+    """Reduce a weak reference or dictionary if it refers to the user's objects, which other globals may hold."""
+    kind, items = type(value), None
+    if kind is weakref.ref or kind in weakref.ProxyTypes:
+        referents = [value() if kind is weakref.ref else value.__reduce_ex__.__self__]
+    elif kind in (weakref.WeakKeyDictionary, weakref.WeakValueDictionary):
+        items = list(value.items())
+        referents = [pair[kind is weakref.WeakValueDictionary] for pair in items]
+    else:
+        return NotImplemented
+    if not all(has_identity(each) and not library_name(each) for each in map(type, referents)):
+        return NotImplemented
+    make = weakref.proxy if kind in weakref.ProxyTypes else kind
+    return (make, tuple(referents)) if items is None else (make, (), None, None, iter(items))
+
+
 class _DefinitionPickler(pickles.Pickler):
     """Pickles one global by value. The script's other functions and classes are pickled as references."""
 
@@ -151,6 +181,7 @@ class _DefinitionPickler(pickles.Pickler):
             # Only `_LinkedPickler` lends a ctypes object. The fingerprint needs its contents, for cache keys.
             if not shared_memory.is_of_ctypes(type(value)):
                 reduced = self._lent(value)
+        reduced = _reduce_weak(value) if reduced is NotImplemented else reduced
         return super().reducer_override(value) if reduced is NotImplemented else reduced
 
     def _reduce(self, value: Any) -> Any:
@@ -211,12 +242,13 @@ class _LinkedPickler(_DefinitionPickler):
         if type(value) is CellType:  # cloudpickle gives each function its own cells.
             with suppress(ValueError):
                 return internals._make_empty_cell, (), [value.cell_contents], None, None, script.fill_cell
-        subject, root = self._subject, root_of_view(value)
+        subject = self._subject
         # Stored calls and cached results must not depend on a file that may change or disappear.
         region = subject.regions.get(id(value)) if is_array(value) and subject.owner.is_temporary else None
         is_in_file = region is not None and bool(region.file)
-        if root is not None and (is_in_file or id(root) in subject.parts or id(root) in subject.references):
-            return array_views.reduce_view(value, root)
+        for base in subject.bases_of(value):
+            if is_in_file or id(base) in subject.parts or id(base) in subject.references:
+                return array_views.reduce_view(value, base)
         if (shared := memmaps.reduce_shared(value, region) if region else self._lent(value)) is not NotImplemented:
             return shared
         return super().reducer_override(value)

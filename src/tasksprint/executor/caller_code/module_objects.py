@@ -113,6 +113,10 @@ class ModuleObjects:
         self.numbers.pop(node.key, None)
         self._counts[node.root] -= 1
 
+    def number_of_value(self, value: Any) -> int | None:
+        """Return the number of a module's object that has no identity, or None."""
+        return next(filter(None, (self.numbers.get((id(value), root)) for root in self._roots.values())), None)
+
     def number_in_leaf(self, value: Any) -> int | None:
         """Return the number of an item of a long container, or None."""
         leaf = self._in_leaves.get(id(value), -1)

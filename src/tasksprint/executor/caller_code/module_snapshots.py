@@ -19,7 +19,7 @@ from tasksprint.limits import KIB, MIB
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Intent, Record, Snapshot
 from tasksprint.worker.caller_code.user_code import Module
-from tasksprint.worker.pickling import blobs
+from tasksprint.worker.pickling import blobs, layout
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # Most leaves are the same in the worker, so it does not need their pickles. Beyond this total, only their digests are
@@ -57,8 +57,12 @@ class ModuleSnapshots:
 
     def link(self, name: str, parts: dict[int, Any], whole: Any) -> dict[int, int]:
         """Return the numbers of those parts of a new version of a global that modules own, and update their records."""
-        self._cover(has_modules=bool(parts))
+        # An instance with a hash and a pickle of its own is not among the parts, but its copy would stand alone.
+        is_instance = bool(type(whole).__dictoffset__) and layout.is_open(type(whole))
+        self._cover(has_modules=bool(parts) or is_instance)
         objects, found = self._objects, {}
+        if is_instance and (number := objects.number_of_value(whole)) is not None:
+            found[id(whole)] = number
         for key, part in parts.items():
             if part is os.environ and not (self._owner and self._owner.is_local):  # A worker has other variables.
                 continue

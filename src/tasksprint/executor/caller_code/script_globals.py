@@ -42,6 +42,7 @@ from tasksprint.worker.pickling.unsendable import Unsendable
 # dynamically, for example with `globals()` or `eval`.
 OPTIONAL_BYTES = 16 << 20
 TABLES_KEPT = 64
+STEADY_BYTES = 4 << 20  # A larger pickle is not made again just to see whether it stays the same.
 # A global causes a warning once checks that each took SLOW_CHECK_S or more have spent WASTED_S and found no change.
 SLOW_CHECK_S, WASTED_S = 0.005, 2.0
 _SET_BY_NODE = frozenset(["__builtins__", "__file__", "__loader__", "__name__", "__package__", "__spec__"])
@@ -58,6 +59,8 @@ class _Global:
     pickled: Pickled
     # The digest after the value was inspected. That creates a compiled object's `__dict__`, which is in its pickle.
     inspected: bytes = b""
+    # If each pickling changes the pickle, as with a matplotlib figure: a digest that it does not change, and the parts.
+    steady: tuple[bytes, Parts] | None = None
     identity: int = 0  # The `id()` of the global's value.
     # It returns whether the value is unchanged. Without it, only pickling the value again reveals a change.
     seal: seals.Seal | None = None
@@ -306,6 +309,8 @@ class ScriptGlobals:
             known.digest = digest
             self._tables.clear()
         is_same = known and (known.identity == id(value) or type(value) in SIMPLE) and known.digest == digest
+        if known and known.steady and known.identity == id(value):
+            is_same = known.steady[0] == _steady_digest(value)
         spent_s = time.thread_time() - began_s
         is_same = known and is_same and (not known.shared or known.shared <= subject.memo.copy().keys())
         if known and is_same and self._still_borrows(known, checked):
@@ -340,8 +345,8 @@ class ScriptGlobals:
         """Replace the pickle of a new definition by one that refers to what modules and other globals have."""
         value, whole = subject.value, found.pickled
         parts = subject.shareable_parts()
-        roots = (definitions.root_of_view(part) for _, part in parts.values())
-        wanted = {key: part for key, (_, part) in parts.items()} | {id(it): it for it in roots if it is not None}
+        bases = {id(base): base for _, part in parts.values() for base in subject.bases_of(part)}
+        wanted = {key: part for key, (_, part) in parts.items()} | bases
         references: dict[int, Any] = self._snapshots.link(subject.name, wanted, value)
         found.generation = self._snapshots.generation if references else 0
         for key in subject.find_lazy(self._snapshots.script) - references.keys():  # They are neither lent nor borrowed.
@@ -361,9 +366,18 @@ class ScriptGlobals:
         if not (is_named and name_in(sys.modules["__main__"], value)):
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
         self._check_copy(subject, own, found)
-        kinds = {type(part) for _, part in own.values() if not callable(part)}
+        self._check_stability(self._subject(subject.name, value), own, found, len(whole.data))
+
+    def _check_stability(self, subject: Subject, parts: Parts, found: _Global, size: int) -> None:
+        """Note the digests that the global may have from now on, although the script has not changed it."""
+        kinds = {type(part) for _, part in parts.values() if not callable(part)}
         if any(each.__dictoffset__ and not layout.is_open(each) for each in kinds):
-            found.inspected = self._subject(subject.name, value).fingerprint().digest()
+            found.inspected = subject.fingerprint().digest()
+        if size > STEADY_BYTES or not any(layout.is_open(each) and layout.has_own_pickling(each) for each in kinds):
+            return
+        again = found.inspected or subject.fingerprint().digest()
+        if again != found.digest and again != subject.fingerprint().digest():
+            found.steady = (digest, parts) if (digest := _steady_digest(subject.value)) else None
 
     def _borrow(self, subject: Subject, wanted: set[int], found: _Global, checked: Checked) -> dict[int, Any]:
         """Return references to those of the wanted objects that other globals have."""
@@ -379,7 +393,7 @@ class ScriptGlobals:
             if subject.name in _all_lenders(lender) or not (keys := wanted & lender.parts.keys()):
                 continue
             # An `id` may have been reused, so make sure that the lender has these very objects.
-            if keys != {id(_value_of(name))} and lender not in self._new_parts:
+            if keys != {id(_value_of(name))} and lender not in self._new_parts and not lender.steady:
                 again = self._subject(name, _value_of(name))
                 is_same = again.fingerprint().digest() in (lender.digest, lender.inspected)
                 now = again.shareable_parts() if is_same else {}
@@ -438,6 +452,13 @@ class ScriptGlobals:
 
 class _TooLarge(Exception):
     """An optional global is too large, or refers to a future or to uploaded data."""
+
+
+def _steady_digest(value: Any) -> bytes:
+    def number_of(part: Any) -> int | None:
+        return id(part) if issubclass(type(part), by_value.NAMED) and name_in(sys.modules["__main__"], part) else None
+
+    return trial_copies.digest(value, number_of)
 
 
 def _placeholder(message: str) -> Pickled:

@@ -343,4 +343,8 @@ def dumps_error(error: BaseException, *, outlives_caller: bool = False) -> bytes
             ResultPickler(stream, outlives_caller=outlives_caller, survives=survives).dump(value)
             return stream.getvalue()
 
+    # Compiled code that checks the type of its argument gives a placeholder no chance to explain itself.
+    if _current is not None and type(error) is TypeError and Unsendable.__name__ in repr(error):
+        for each in [each for each in vars(_current.module).values() if type(each) is Unsendable]:
+            error.add_note(f"{unsendable.message_of(each)}. {unsendable.REMEDY}")
     return exceptions.dumps(error, dump)

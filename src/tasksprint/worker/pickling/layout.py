@@ -27,7 +27,7 @@ from types import (
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
-from tasksprint.worker.pickling import blobs, by_value
+from tasksprint.worker.pickling import blobs, by_value, bytecode
 from tasksprint.worker.pickling.module_locations import is_library
 
 ITEMS_MAX, ATOM_CHARS = 500, 16 << 10  # A longer tuple or string is not an atom.
@@ -79,6 +79,8 @@ def has_identity(kind: type) -> bool:
     if str(kind.__module__).partition(".")[0] in ("tasksprint", "typing") or library_name(kind) in _NEVER_SHARED:
         return False
     if kind.__hash__ is None or kind.__hash__ is object.__hash__:
+        return True
+    if type(kind.__hash__) is FunctionType and "id" in bytecode.globals_used(kind.__hash__):
         return True
     # An instance with a hash of its own is usually a value, such as a path. The user's classes make no such promise.
     return bool(kind.__dictoffset__) and is_open(kind) and not has_own_pickling(kind)

@@ -15,7 +15,7 @@ from itertools import zip_longest
 from types import FunctionType
 from typing import Any
 
-from tasksprint.worker.pickling import blobs, by_value, layout, shared_memory
+from tasksprint.worker.pickling import blobs, by_value, effects, layout, shared_memory
 
 COMPARED_OBJECTS = 1_000_000
 CHECKED_OBJECTS, CHECKED_BYTES = 100, 4 << 20  # The limits of one search for lost state.
@@ -116,6 +116,8 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
         # Dropping the copy must not release a resource of the original, such as a temporary directory.
         if hasattr(kind, "__del__") and kind.__module__.partition(".")[0] not in sys.stdlib_module_names:
             raise pickle.PicklingError("the object has a finalizer")
+        if _records_instances(kind):
+            raise pickle.PicklingError("loading a copy would leave a trace")
         if not issubclass(kind, by_value.NAMED) and not layout.is_of_executor(kind):
             return None
         kept.append(value)
@@ -154,6 +156,20 @@ def _may_lose(kind: type) -> bool:
         return layout.library_name(kind) not in _FAITHFUL
     hooks = (getattr(kind, name, None) for name in ("__new__", "__getattr__"))  # Unpickling calls these too.
     return layout.has_own_pickling(kind) or any(type(each) is FunctionType for each in hooks)
+
+
+@layout.once_per_class
+def _records_instances(kind: type) -> bool:
+    """Return whether the user's code that unpickling runs changes something else, such as a counter or a registry."""
+    hooks = ("__new__", "__setstate__", *(["__init__"] if layout.has_own_pickling(kind) else ()))
+    for name in () if layout.library_name(kind) else hooks:
+        if code := getattr(getattr(kind, name, None), "__code__", None):
+            own = effects.local_variables(code) - set(code.co_varnames[: name == "__new__"])  # The class is shared.
+            for action, path, *_ in effects.of(code):
+                is_added = action == effects.DROPS and path[-1] in ("add", "append", "setdefault")
+                if path == ("next",) or (path[0] not in own and (is_added or action == effects.ASSIGNS)):
+                    return True
+    return False
 
 
 def is_generator(value: Any) -> bool:
