@@ -47,6 +47,12 @@ def test_an_input_may_name_the_output(data, path):
     assert names(path, "data/clean") == ["part-00000.txt"]
 
 
+@pytest.mark.parametrize("path", ["only", "only/*/*.txt", "file://{}/only"])
+def test_an_input_that_has_nothing_but_the_output_is_read(tmp_path, path):
+    saved(tmp_path / "only/clean/part-00000.txt", "a\n")
+    assert names(path.format(tmp_path), "only/clean") == ["part-00000.txt"]
+
+
 def test_an_output_in_a_store_is_left_out_even_if_it_is_unfinished():
     store = pytest.importorskip("fsspec").filesystem("memory")
     own = ("clean/part-00000.txt", "clean/_temporary/tasksprint-unfinished")

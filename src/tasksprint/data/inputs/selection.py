@@ -27,7 +27,8 @@ NEVER_EMPTY = (".parquet", *COMPRESSIONS, *OTHER_COMPRESSIONS)  # Even without a
 class Selection:
     """Lists the inputs of one job, and accounts for every entry that it finds but leaves out.
 
-    The job's own `output`, a directory or a URL, is left out without a warning, unless an input names it.
+    The job's own `output`, a directory or a URL, is left out without a warning, unless an input names it or has no
+    other file.
     """
 
     def __init__(self, include_hidden: bool = False, output: str = "") -> None:
@@ -51,7 +52,10 @@ class Selection:
         """
         self._named.add(os.path.abspath(path))
         hidden_before = len(self._hidden)
-        found = {_path_of(entry): entry for entry in (self._remote(path) if "://" in path else self._local(path))}
+        entries = list(self._remote(path) if "://" in path else self._local(path, self._output))
+        if not entries and self._output and "://" not in path:  # Leaving the output out would replace it by nothing.
+            entries = list(self._local(path, ""))
+        found = {_path_of(entry): entry for entry in entries}
         self._check_tables(path, list(found), list(islice(reversed(self._hidden), len(self._hidden) - hidden_before)))
         if not found:
             self._notes.append(f"{path} adds nothing to the input, because it has no files to read")
@@ -130,11 +134,11 @@ class Selection:
         else:
             self._notes.append(f"skipped {path}, which is a symbolic link whose target cannot be found")
 
-    def _local(self, path: str) -> Iterator[Entry]:
+    def _local(self, path: str, output: str) -> Iterator[Entry]:
         is_pattern = glob.has_magic(path) and not os.path.exists(path)
         matches = sorted(glob.glob(path, recursive=True, include_hidden=True)) if is_pattern else []
         root = _fixed_part(path) if matches else path
-        is_output = own_output_test(self._output, root)
+        is_output = own_output_test(output, root)
         for match in matches or [path]:
             if matches and (is_output(match) or self._is_hidden_match(path, root, match)):
                 continue

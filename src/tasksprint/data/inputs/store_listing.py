@@ -23,11 +23,12 @@ Files = dict[str, dict[str, Any]]  # What fsspec knows about each file, by its p
 def remote_entries(url: str, skip: Callable[[str], bool]) -> list[Entry]:
     """Return the files that a URL matches, with their versions in place of times, or raise `InputError`.
 
-    The files of a store for whose URLs `skip` is true are omitted.
+    The files of a store for whose URLs `skip` is true are omitted, unless there are no others.
     """
     try:
         if not is_http(url):
             found = stores.reading(url, lambda system, path: _in_store(url, system, path, skip))
+            found = found or stores.reading(url, lambda system, path: _in_store(url, system, path, lambda _: False))
         elif "*" in without_query(url) or web.is_index(url):
             found = [(name, *web.describe(name)) for name in stores.reading(url, _linked)]
         else:
