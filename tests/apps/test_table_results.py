@@ -104,6 +104,19 @@ def map_table(table):
 
 @in_cluster
 @pytest.mark.usefixtures("compiled")
+def test_parquet_output_holds_large_unsigned_integers_beside_negative_ones_and_decodes_runs(run, tmp_path):
+    job = """
+import pyarrow, pyarrow.compute
+def map_table(table):
+    yield pyarrow.table({"n": [-1], "run": pyarrow.compute.run_end_encode([7])})
+    yield pyarrow.table({"n": pyarrow.array([2**63 + 5], "uint64")})
+"""
+    found = table_in(run(job, saved(tmp_path / "t.csv", SALES), output_format="parquet")[1])
+    assert found.to_pydict() == {"n": [-1, 2**63 + 5], "run": [7, None]} and not found.field("n").metadata
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
 def test_results_without_rows_have_columns(run, read, tmp_path):
     sales, empty = saved(tmp_path / "s.csv", SALES), saved(tmp_path / "e.csv", "city,people\n")
     assert table_in(run(SAME, empty, output_format="parquet")[1]).column_names == ["city", "people"]
@@ -225,6 +238,36 @@ def test_reduce_by_key_warns_if_the_batches_matter(read, tmp_path, keys, functio
 
 @in_cluster
 @pytest.mark.usefixtures("compiled")
+def test_reduce_by_key_makes_no_call_that_a_function_could_notice(read, tmp_path):
+    seen, log = set(), str(tmp_path / "log")
+
+    def new_cities(table):
+        new = set(table["city"].to_pylist()) - seen
+        seen.update(new)
+        return [("cities", len(new))]
+
+    def logged(table):
+        with open(log, "a") as file:
+            file.write("x" * len(table))
+        return table.group_by("city").aggregate([("cents", "sum"), ("cents", "count")])
+
+    sales = read(saved(tmp_path / "s.csv", SALES), parts=1)
+    assert dict(sales.map_tables(new_cities).reduce_by_key(operator.add)) == {"cities": 2}
+    list(sales.map_tables(logged).reduce_by_key(operator.add))
+    assert (tmp_path / "log").read_text() == "xxxx" and "depends on how the input is cut" in read.warnings[0]
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
+def test_reduce_by_key_does_not_warn_about_the_order_of_collected_values(read, tmp_path):
+    sales = read(saved(tmp_path / "s.csv", SALES), parts=1)
+    shops = sales.map_tables(lambda table: table.group_by("city").aggregate([("shop", "distinct")]))
+    assert sorted(dict(shops.reduce_by_key(lambda a, b: sorted({*a, *b}, reverse=True)))["Oslo"]) == ["a", "b"]
+    assert not read.warnings
+
+
+@in_cluster
+@pytest.mark.usefixtures("compiled")
 def test_reduce_by_key_warns_after_a_join_and_ignores_a_group_of_nulls(read, tmp_path):
     paths = saved(tmp_path / "s.csv", SALES), saved(tmp_path / "t.csv", "city,shop,cents\nOslo,a,\n")
     sales = read(*paths, parts=1).map_tables(unchanged, ["city", "cents"])
@@ -268,5 +311,5 @@ def test_aggregate_refuses_bad_arguments_at_once(read, keys, results):
 def test_escaping_formulas_leaves_numbers_in_text_alone():
     from tasksprint.apps.mapreduce.csv_table import _escaped
 
-    numbers, formulas = ["-5", "-1.50", "-1,5", "-1e-3", "+5"], ["-5+A1", "-", "-5\n", "=5", "-inf"]
+    numbers, formulas = ["-5", "-1.50", "-1,5", "-1e-3", "+5.5"], ["+4930123", "-5+A1", "-", "-5\n", "=5", "-inf"]
     assert _escaped([*numbers, *formulas]) == [*numbers, *(f"'{each}" for each in formulas)]

@@ -172,7 +172,7 @@ def linked(verbs: Sequence[Verb], following: Gathering | None, stage: int, is_pa
         return verbs
     from tasksprint.apps.mapreduce.returned_tables import as_pairs, as_rows, joinable, without_outlines
     from tasksprint.executor.collection_aggregate import Aggregate
-    from tasksprint.executor.collection_batches import tried
+    from tasksprint.executor.collection_batches import inspected, tried
     from tasksprint.executor.table_join import TableJoin
 
     start = () if is_parquet else (without_outlines,)
@@ -180,7 +180,8 @@ def linked(verbs: Sequence[Verb], following: Gathering | None, stage: int, is_pa
         if isinstance(following, Aggregate) or (following is None and is_parquet):
             return (*start, *verbs)
         if isinstance(following, ReduceByKey):
-            return (*start, partial(tried, verbs, following.merged, stage > 0), *verbs, as_pairs)
+            merge = following.merged
+            return (*start, partial(tried, verbs, merge, stage > 0), *verbs, partial(inspected, merge), as_pairs)
         if isinstance(following, TableJoin | Join):
             return (*start, *verbs, joinable, *([as_pairs] if isinstance(following, Join) else []))
     return (*start, *verbs[:count], as_rows, *verbs[count:])

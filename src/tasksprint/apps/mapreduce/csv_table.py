@@ -21,7 +21,8 @@ from tasksprint.native.records import pack
 
 # A spreadsheet may evaluate a cell that starts with one of these characters.
 FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
-_is_number = re.compile(r"[-+](\d+([.,]\d+)*\.?|\.\d+)([eE][-+]?\d+)?", re.ASCII).fullmatch
+# A plus sign with nothing but digits is a code, such as a phone number.
+_is_number = re.compile(r"(?!\+\d+$)[-+](\d+([.,]\d+)*\.?|\.\d+)([eE][-+]?\d+)?", re.ASCII).fullmatch
 
 # The types that the csv module writes correctly without conversion.
 _PLAIN = frozenset({str, int, float, bool, type(None)})

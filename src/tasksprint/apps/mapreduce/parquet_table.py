@@ -23,6 +23,7 @@ from tasksprint.sdk import TaskFailed
 
 STREAM_BYTES = 32 << 20  # A larger table is spooled in slices, each of which becomes a row group.
 _NO_VALUES = {b"tasksprint": b"no values"}  # Marks a field whose type gives way to that of a column with values.
+_UNSIGNED = {b"tasksprint": b"unsigned"}  # Marks a field with integers that no signed column can hold.
 
 # The base classes of the exceptions that pyarrow raises when it cannot convert a value.
 _CONVERSION_ERRORS = (TypeError, ValueError, OverflowError, NotImplementedError)
@@ -67,10 +68,17 @@ def _schema_of_pairs(batch: list[list[Any]]) -> Any:
 
 
 def _schema_of_table(table: Any) -> Any:
-    fields = [
-        each.with_metadata(_NO_VALUES) if table[each.name].null_count == len(table) else each for each in table.schema
-    ]
-    return arrow().schema(fields, table.schema.metadata)
+    return arrow().schema(map(_marked, table.schema, table.columns), table.schema.metadata)
+
+
+def _marked(field: Any, column: Any) -> Any:
+    if column.null_count == len(column):
+        return field.with_metadata(_NO_VALUES)
+    if field.type != arrow().uint64():
+        return field
+    from pyarrow import compute
+
+    return field.with_metadata(_UNSIGNED) if compute.max(column).as_py() >> 63 else field
 
 
 def _merged(schemas: Iterable[Any]) -> bytes:
@@ -84,9 +92,10 @@ def _merged(schemas: Iterable[Any]) -> bytes:
         typed = [each for each in every if each.type != pyarrow.null()] or every
         deciding = [each for each in typed if each.metadata != _NO_VALUES] or typed
         is_nullable = len(every) < len(found) or any(each.nullable for each in every)
-        fields.append(
-            deciding[0].with_type(reduce(_widened, (each.type for each in deciding))).with_nullable(is_nullable)
-        )
+        unsigned = [each for each in deciding if each.metadata == _UNSIGNED]
+        kind = reduce(_widened, (each.type for each in deciding))
+        kind = pyarrow.decimal128(38, 0) if unsigned and pyarrow.types.is_signed_integer(kind) else kind
+        fields.append([*unsigned, *deciding][0].with_type(kind).with_nullable(is_nullable))
     is_agreed = found and all(schema.metadata == found[0].metadata for schema in found)
     return bytes(pyarrow.schema(fields, found[0].metadata if is_agreed else None).serialize())
 
@@ -94,7 +103,7 @@ def _merged(schemas: Iterable[Any]) -> bytes:
 def write(batches: Batches, columns: bytes, file: IO[bytes], options: WriteOptions) -> None:
     """Write the pairs and tables as a Parquet file with the given serialised schema."""
     pyarrow, merged = arrow(), _schema(columns)
-    fields = [each.remove_metadata() if each.metadata == _NO_VALUES else each for each in merged]
+    fields = [each.remove_metadata() if each.metadata in (_NO_VALUES, _UNSIGNED) else each for each in merged]
     # Parquet has no empty struct. Use the null type, so that only a part that contains such a value fails.
     fields = [each.with_type(pyarrow.null()) if "struct<>" in str(each) else each for each in fields]
     schema = pyarrow.schema(fields, merged.metadata)

@@ -65,6 +65,8 @@ def _as_table(value: Any) -> Any:
         return pyarrow.Table.from_pandas(frame.reset_index(named) if named else frame, preserve_index=False)
     value = value.to_frame() if hasattr(type(value), "to_frame") else value
     table = value if type(value) is pyarrow.Table else pyarrow.table(value)
+    for at in (at for at, each in enumerate(table.schema) if pyarrow.types.is_run_end_encoded(each.type)):
+        table = table.set_column(at, table.column_names[at], compute.run_end_decode(table.column(at)))
     plain = pyarrow.schema([each.with_type(without_views(each.type)) for each in table.schema], table.schema.metadata)
     return table if plain == table.schema else table.cast(plain)
 

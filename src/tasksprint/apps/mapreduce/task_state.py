@@ -13,7 +13,7 @@ from tasksprint.apps.mapreduce.join_keys import KeyTypes
 class TaskState:
     input_bytes: int | None = None  # The estimated size of the job's tables. Jobs before release 0.5 lack it.
     key_types: KeyTypes = field(default_factory=KeyTypes)
-    has_tried_batches: bool = False  # Whether the task has tested that the size of a batch does not matter.
+    inspected: set[str] = field(default_factory=set)  # The kinds of table that `collection_batches` has looked at.
     stored: Any = None  # The `Block.stored` of the block that is being mapped.
 
 
