@@ -6,7 +6,7 @@ module that is first imported in the middle of a task.
 
 A generator that an actor has seeded belongs to the user, and continues its sequence from task to task. An initializer's
 seed is mixed into the seeds of ordinary calls instead, whose numbers must not depend on their worker.
-torch tells its seed. The other two do not, so their functions that set the state are wrapped.
+torch tells its seed. The other two do not, so their functions that read and set the state are wrapped.
 """
 
 from __future__ import annotations
@@ -24,6 +24,8 @@ from tasksprint.sdk.import_hook import ImportHook, being_imported
 _SEED_SALT = 0x9E3779B97F4A7C15  # Mixed into the seed, so that `random` and `self.random` give different numbers.
 _WATCHED = ("random", "numpy.random", "torch")
 _SETTERS = {"random": "setstate", "numpy.random": "set_state"}
+_GETTERS = {"random": "getstate", "numpy.random": "get_state"}
+_LENT_STATES = 8
 _BLOCK_WORDS = 624  # The number of words that a Mersenne Twister generates at a time.
 
 
@@ -85,12 +87,24 @@ class UsersSeeds:
         self.modules: set[str] = set()
         self.is_watching = False
         self.salts: dict[str, int] = {}  # What to mix into each task's seed, by module.
+        # The latest states that the block has read from our generators. Putting one back is not seeding.
+        self.lent: list[Any] = []
 
     def __enter__(self) -> None:
         self.is_watching = True
 
     def __exit__(self, *error: object) -> None:
-        self.is_watching = False
+        self.is_watching, self.lent = False, []
+
+    def note_call(self, module: str, function: str, given: tuple[Any, ...], result: Any) -> None:
+        """Note a call of a function that seeds a module's generator, or reads or sets its state."""
+        if function == _GETTERS[module]:
+            self.lent = self.lent if module in self.modules else [*self.lent[1 - _LENT_STATES :], result]
+        elif any(each is state for each in given for state in self.lent):
+            self.modules.discard(module)
+        # A seed that an import sets does not count, because another worker may have imported the module earlier.
+        elif any(each is not None for each in given) and not being_imported():
+            self.modules.add(module)
 
     def mix_into_tasks(self) -> None:
         """Seed these generators for each task again, with seeds that depend on their present states."""
@@ -175,7 +189,7 @@ def _seeder(name: str, module: ModuleType) -> Callable[[int], None]:
         torch_seeds.on_import(module)
         return torch_seeds.on_task
     seed: Callable[[Any], None] = module.seed
-    for function in ("seed", _SETTERS[name]):
+    for function in ("seed", _GETTERS[name], _SETTERS[name]):
         _notice_calls(module, function)
     if name == "random":
         return lambda number: (
@@ -193,19 +207,17 @@ def _seeder(name: str, module: ModuleType) -> Callable[[int], None]:
 
 
 def _notice_calls(module: ModuleType, function: str) -> None:
-    """Wrap a function that sets the state of the module's generator. Seeding without a seed asks for no sequence."""
+    """Wrap a function that reads or sets the state of the module's generator, so that `users_seeds` learns of it."""
     name, original = module.__name__, getattr(module, function)
     generator = original.__self__ if isinstance(original, MethodType) and name == "random" else None
     called = original if generator is None else original.__func__
 
     @wraps(called)
-    def noticing(*args: Any, **kwargs: Any) -> None:
-        called(*args, **kwargs)
+    def noticing(*args: Any, **kwargs: Any) -> Any:
+        result = called(*args, **kwargs)
         if users_seeds.is_watching and (generator is None or args[0] is generator):
-            given = (*args[generator is not None :], *kwargs.values())
-            # A seed that an import sets does not count, because another worker may have imported the module earlier.
-            if any(each is not None for each in given) and not being_imported():
-                users_seeds.modules.add(name)
+            users_seeds.note_call(name, function, (*args[generator is not None :], *kwargs.values()), result)
+        return result
 
     if generator is None:
         noticing.__module__, noticing.__qualname__ = name, function

@@ -6,6 +6,7 @@ The pages are those under https://docs.ray.io/en/latest/ray-core/: `actors`, `ac
 import gc
 import linecache
 import os
+import random
 import threading
 from concurrent.futures import wait
 from importlib.util import find_spec
@@ -14,6 +15,7 @@ from pickle import PicklingError
 import pytest
 from tests.cluster.actors.classes import Counter, Primitives, add_all, notes
 from tests.cluster.actors.dice import Dice, TorchDice, seed_all
+from tests.cluster.running import script
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import ActorFailed, CallFailed, CallKilled, Executor
@@ -238,6 +240,43 @@ def test_an_actor_that_seeds_draws_the_numbers_of_a_plain_object(ex, kind, has_l
     assert "read-only" not in caplog.text
     actor.peek().result()
     assert "a read-only method draws from a random generator that the actor has seeded" in caplog.text
+
+
+@pytest.mark.warns
+def test_a_changed_global_is_not_loaded_on_trial_with_the_users_code(tmp_path):
+    text = """
+        import tasksprint
+        class Log:
+            def __init__(self): self.file = open("log", "w", buffering=1)
+            def __reduce__(self): return Log, ()
+        LOG = None
+        class Writer:
+            def write(self, text):
+                global LOG
+                LOG = LOG or Log()
+                print(text, file=LOG.file)
+        with tasksprint.Executor(1) as ex:
+            writer = ex.actor(Writer)
+            [writer.write(text).result() for text in "abc"]
+    """
+    assert "it has changed the global LOG" in script(tmp_path, text).stderr
+    assert (tmp_path / "log").read_text() == "a\nb\nc\n"
+
+
+def test_an_actor_that_puts_a_generators_state_back_has_not_seeded_it(ex, counter):
+    def draw_aside():
+        state = random.getstate()
+        random.seed(1), random.setstate(state)
+
+    def is_seeded():
+        from tasksprint.sdk.seeding import users_seeds
+
+        return bool(users_seeds.modules)
+
+    counter.run(draw_aside).result()
+    assert not counter.run(is_seeded).result()
+    counter.run(random.seed, 1).result(), counter.run(draw_aside).result()
+    assert counter.run(is_seeded).result()
 
 
 @pytest.mark.slow

@@ -569,7 +569,7 @@ class ActorChain(Resident):
         elif schedule.mode == "auto" and not schedule.holds_answers:
             self.warn("replays", REPLAYS.format("saving it after each call costs too much", SAVES_ADVICE))
         elif schedule.mode == "auto" and not (self._states.is_safe or self.residents.job.backend.is_temporary):
-            self.warn("replays", REPLAYS.format("copying its state to a second client takes too long", SAVES_ADVICE))
+            self.warn("replays", REPLAYS.format("no second client has received its state in time", SAVES_ADVICE))
 
     def _saved(self, step: SentStep, end: End, times: dict[str, float] | None = None) -> None:
         """Record the outcome of a save, and release the held answers unless they wait for a second copy."""

@@ -23,6 +23,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
+from types import FunctionType
 from typing import Any, NamedTuple
 
 from tasksprint.sdk.seeding import users_seeds
@@ -32,6 +33,7 @@ from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.actors.outline import CheckSchedule
 from tasksprint.worker.actors.outside_state import Content, OutsideState, Place, content_of, follow, is_users_class
 from tasksprint.worker.pickling import blobs, by_value, unpickling
+from tasksprint.worker.pickling.module_locations import is_library
 
 # A state is checked by loading it, which takes as much memory again. The first limit applies if the object has only
 # parts that are known to be pickled whole.
@@ -111,6 +113,8 @@ class Saver:
         with suppress(Exception):
             if (state := actor_state.dumps(value, {}, sys.maxsize)).is_plain:
                 return True
+            if any(map(_loads_with_users_code, state.kinds)):
+                return False  # Loading may have effects, such as truncating a file, which its author has not expected.
             verdict = self._of_globals.setdefault(place, Saver(self._outside))._check(value, state, {})
             return not (state.loss or verdict.refusal or verdict.loss or verdict.doubt or verdict.thread_count)
         return False
@@ -175,6 +179,11 @@ class Saver:
             for place, content in assigned.items():
                 place.set(content.value)
         return verdict._replace(assigned=again, thread_count=len(set(outside.threads()) - threads), differing=differing)
+
+
+def _loads_with_users_code(kind: type) -> bool:
+    hooks = (getattr(kind, name, None) for name in ("__reduce__", "__reduce_ex__", "__setstate__"))
+    return any(type(each) is FunctionType and not is_library(each.__globals__.get("__name__", "")) for each in hooks)
 
 
 def _compare(value: Any, copy: Any, state: State) -> _Verdict:
