@@ -20,6 +20,7 @@ with tasksprint.Executor(sys.argv[1], environment=dict.fromkeys(sys.argv[2:], "2
 OF_FILES = {
     "optional file": "if os.path.exists('rate.json'): VALUE = json.loads(pathlib.Path('rate.json').read_text())",
     "absolute path": "try: VALUE = int(pathlib.Path(__file__).with_name('rate.json').read_text())\nexcept OSError: ...",
+    "closed file": "try:\n with open('rate.json') as file: VALUE = json.load(file)\nexcept OSError: ...",
     "configparser": "(ini := configparser.ConfigParser()).read('a.ini')\nVALUE = ini.getint('a', 'b', fallback=1)",
     "glob": "VALUE = glob.glob('*.json')",
     "pathlib": "VALUE = {each.name: [1] for each in pathlib.Path().glob('*.json')}",
@@ -76,6 +77,11 @@ QUERIES = {
     "renamed import": "from os.path import abspath as whole\nVALUE = whole('')",
     "other module": "from other import *\nVALUE = FOLDER",
     "constructor": "class Place:\n def __init__(self): self.at = os.getcwd()\nVALUE = Place().at",
+    "library through another module": "from other import where\nVALUE = where()",
+    "alias": "where = os.getcwd\nVALUE = where()",
+    "factory": "import collections\nVALUE = collections.defaultdict(os.getcwd)[0]",
+    "import by name": "VALUE = __import__('os').getcwd()",
+    "temporary file": "import tempfile\nVALUE = os.path.dirname(tempfile.NamedTemporaryFile(dir='.').name)",
     "path": "VALUE = pathlib.Path().absolute()",
 }
 
@@ -83,7 +89,7 @@ QUERIES = {
 @pytest.mark.parametrize("kind", QUERIES)
 def test_a_value_for_which_a_module_asks_the_machine_is_the_workers(tmp_path, cluster, kind):
     line = QUERIES[kind] + "\ndef look(): return [str(VALUE) == os.getcwd()]"
-    done = run(tmp_path, cluster, line, other="import os\nFOLDER = os.getcwd()")
+    done = run(tmp_path, cluster, line, other="from os import getcwd as where\nFOLDER = where()")
     assert (done.stdout, done.stderr) == ("[True] True\n", "")
 
 
@@ -96,6 +102,14 @@ def test_the_script_does_not_import_modules_again_that_do_not_ask_the_machine(tm
             print(ex.submit(lambda: plain.RATE).result(), os.path.exists("rate.json"))
     """
     assert script(tmp_path, text, cluster.address, **cluster.variables).stdout == "1 True\n"
+
+
+@pytest.mark.warns
+def test_an_object_that_mixes_a_file_with_a_value_of_the_machine_causes_a_warning(tmp_path, cluster):
+    line = "VALUE = {os.getcwd(), *configparser.ConfigParser().read('a.ini')}"
+    done = run(tmp_path, cluster, line)
+    assert "settings.VALUE is not the same" in done.stderr and "a.ini" in done.stderr
+    assert not run(tmp_path, cluster, line, text=SCRIPT.replace("environment=", "files=['a.ini'], environment=")).stderr
 
 
 def test_a_value_from_a_variable_that_no_function_uses_causes_no_warning(tmp_path, cluster):

@@ -63,6 +63,7 @@ def _pickled(routes: tuple[Route, ...], versions: tuple[Any, ...]) -> bytes:
         # A worker that can import the module has these files. One may be a default that the script has not needed.
         files.update(imported.required)
         hidden.difference_update(imported.required)
+    evidence[(WITHOUT_FILES,)] = {path: 0 for path in sorted(hidden) if os.path.isfile(path)}
     if names := sorted({*variables} - {*MACHINE_VARIABLES}):
         others = {name: value for name, value in os.environ.items() if name not in names}
         add(WITHOUT_VARIABLES, _read_elsewhere(routes, modules, files, set(), others).fields)

@@ -76,7 +76,6 @@ class _Global:
     needs_import: bool = False  # Whether it is a class that a worker should not even try to copy.
     loss: str | None = None  # The path to some state that its pickle leaves out.
     state: str = ""  # For a placeholder, what `script_import.state_of` returned when it was made.
-    source: bytes = b""  # The pickle of an entry that is not a global.
     class_ref: weakref.ref[type] | None = None  # The value, if it is a class.
 
 
@@ -164,10 +163,10 @@ class ScriptGlobals:
 
     def _entry(self, name: str, made: Pickled) -> _Global:
         """Return the definition of an entry of the table that is not a global."""
-        known = self._globals.get(name)
-        if known is None or known.source != made.data:
+        known, digest = self._globals.get(name), made.digest()
+        if known is None or known.digest != digest:
             sent = travelling(replace(made, names=set()), self._owner)
-            known = self._replace(name, _Global(made.digest(), made.digest(), sent, source=made.data))
+            known = self._replace(name, _Global(digest, digest, sent))
         return known
 
     def _table(self, needed: Checked, optional: Checked) -> GlobalsTable:

@@ -21,8 +21,6 @@ from operator import is_
 from types import FunctionType, ModuleType
 from typing import Any
 
-from cloudpickle import cloudpickle as internals
-
 from tasksprint.executor.pickling import pickles
 from tasksprint.worker.caller_code.script_classes import name_in
 from tasksprint.worker.pickling import blobs, by_value, bytecode, layout
@@ -128,7 +126,7 @@ class _Structure:
         if name := name_in(sys.modules["__main__"], part):
             top, _, inner = name.partition(".")
             return top != self._name and (not inner or isinstance(part, type))
-        return (type(part) is type and part.__module__ == "builtins") or internals._should_pickle_by_reference(part)
+        return (type(part) is type and part.__module__ == "builtins") or by_value.is_sent_by_name(part)
 
 
 @layout.once_per_class

@@ -4,30 +4,41 @@ On a remote worker, only these may keep another value than the script's, as rele
 difference is due to something that the worker lacks, such as a configuration file, and a process pool would give the
 script's value. Finding too many is of little harm, since `own_values` needs further evidence to keep one.
 
-Names are resolved through the module's imports, so the spelling of the user's own names does not matter.
+Names are resolved to their objects, so the spelling of the user's own names does not matter.
 """
 
 from __future__ import annotations
 
 import ast
+import builtins
+import inspect
+import os
+import shutil
+import socket
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from importlib.util import resolve_name
+from importlib import import_module
+from importlib.util import find_spec, resolve_name
 from pathlib import Path
+from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
+from typing import Any
 
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import layout
+from tasksprint.worker.pickling.layout import MISSING
+from tasksprint.worker.pickling.module_locations import is_library
 
-# A library's function that is given only numbers and flags can have its answer from nowhere else, and so is a query.
-# These are the other ways in which Python tells about the machine.
-_QUERIES = frozenset([
-    "os.environ", "os.environb", "os.getenv", "shutil.which", "socket.gethostbyname", "importlib.util.find_spec",
-    "sys.executable", "sys.platform", "sys.prefix", "builtins.ImportError", "builtins.ModuleNotFoundError",
-    *(f"os.path.{name}" for name in ("abspath", "exists", "expanduser", "expandvars", "isdir", "isfile", "realpath")),
-])  # fmt: skip
+# A library's function that gets at most numbers and flags can have its answer from nowhere else, and so is a query.
+# These are the other ways in which Python tells about the machine, along with the module `tempfile`.
+_QUERIES = (
+    *(os.environ, os.environb, os.getenv, shutil.which, socket.gethostbyname, sys.executable, sys.platform, sys.prefix),
+    *(os.path.abspath, os.path.exists, os.path.expanduser, os.path.expandvars, os.path.isdir, os.path.isfile),
+    *(os.path.realpath, find_spec, import_module, __import__, ImportError, ModuleNotFoundError),
+)
 _OF_PATHS = ("absolute", "exists", "expanduser", "is_dir", "is_file")  # The methods of `pathlib.Path` that do.
 _DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
+Origins = dict[str, tuple[str, str]]  # For each variable that an import sets, the module and its attribute or "".
 
 
 class MachineQueries:
@@ -39,60 +50,90 @@ class MachineQueries:
 
     def globals_of(self, module: str) -> set[str]:
         """Return the globals whose statements contain a query, or use another such global. Functions count too."""
-        if module not in self._found:
-            found = self._found[module] = set()
-            namespace = layout.own_dict(sys.modules.get(module))
-            try:
-                tree = ast.parse(Path(file).read_bytes() if (file := namespace.get("__file__")) else "")
-            except (OSError, SyntaxError, ValueError):
-                found.update(namespace)
-                return found
-            origins = list(_origins(tree, namespace.get("__package__")))
-            for variable, origin in origins:
-                inherited = self._exported(origin.removesuffix(".*")) if variable == "*" else ()
-                found.update([variable] if self._is_query(origin) else inherited)
-            for statement in tree.body * 2:  # A function may use one that is defined after it.
-                if any(self._asks(node, module, dict(origins)) for node in _executed(statement)):
-                    found.update(_bound(statement))
-        return self._found[module]
+        if module in self._found or module not in sys.modules:
+            return self._found.get(module, set())
+        found = self._found[module] = set()
+        namespace = layout.own_dict(sys.modules[module])
+        try:
+            tree = ast.parse(Path(file).read_bytes() if (file := namespace.get("__file__")) else "")
+        except (OSError, SyntaxError, ValueError):
+            found.update(namespace)
+            return found
+        origins = dict(_origins(tree, namespace.get("__package__")))
+        for variable, (origin, name) in origins.items():
+            exported = self.globals_of(origin) if origin in self._code.modules else set()
+            found.update(exported if name == "*" else [variable] if name in exported else ())
+        for statement in tree.body * 2:  # A function may use one that is defined after it.
+            nodes = list(_executed(statement))
+            called = {node.func for node in nodes if isinstance(node, ast.Call)}
+            if any(self._asks(node, module, origins, is_called=node in called) for node in nodes):
+                found.update(_bound(statement))
+        return found
 
-    def _exported(self, module: str) -> set[str]:
-        of_library = {name.removeprefix(f"{module}.") for name in _QUERIES}
-        return self.globals_of(module) if module in self._code.modules else of_library
+    def _asks(self, node: ast.AST, module: str, origins: Origins, *, is_called: bool) -> bool:
+        if isinstance(node, ast.Call):
+            arguments = [*node.args, *(each.value for each in node.keywords)]
+            if not all(isinstance(each, ast.Constant) and isinstance(each.value, int) for each in arguments):
+                return False
+            if (function := _resolved(node.func, module, origins)) is MISSING:
+                return isinstance(node.func, ast.Attribute) and node.func.attr in _OF_PATHS
+            return _is_library_function(function)
+        if isinstance(node, ast.Attribute) and type(holder := _resolved(node.value, module, origins)) is ModuleType:
+            if holder.__name__ in self._code.modules and node.attr in self.globals_of(holder.__name__):
+                return True
+        elif isinstance(node, ast.Name) and node.id in self._found[module]:
+            return True
+        is_callable = issubclass(type(value := _resolved(node, module, origins)), type | FunctionType)
+        if any(value is each for each in _QUERIES) or (is_callable and _home(value) == "tempfile"):
+            return True
+        # A function that is handed on, as in `default_factory=socket.gethostname`, may be called without arguments.
+        return not is_called and _is_library_function(value) and _needs_no_argument(value)
 
-    def _is_query(self, name: str) -> bool:
-        module, _, last = name.rpartition(".")
-        return name in _QUERIES or (module in self._code.modules and last in self.globals_of(module))
 
-    def _asks(self, node: ast.AST, module: str, origins: dict[str, str]) -> bool:
-        if not isinstance(node, ast.Call):
-            is_global = isinstance(node, ast.Name) and node.id in self._found[module]
-            return is_global or self._is_query(_full_name(node, origins))
-        arguments = [*node.args, *(each.value for each in node.keywords)]
-        if not all(isinstance(each, ast.Constant) and isinstance(each.value, int) for each in arguments):
-            return False
-        top, *steps = _full_name(node.func, origins).split(".")
-        if top in ("", "builtins") or top in self._code.modules:
-            return isinstance(node.func, ast.Attribute) and node.func.attr in _OF_PATHS
-        return not issubclass(type(layout.follow(sys.modules.get(top), steps)), type)
+def _home(function: Any) -> str:
+    return str(getattr(function, "__module__", None) or type(getattr(function, "__self__", None)).__module__)
 
 
-def _origins(tree: ast.Module, package: str | None) -> Iterator[tuple[str, str]]:
-    """Yield each variable that an import sets, and the full name of its value."""
+def _is_library_function(value: Any) -> bool:
+    is_function = type(value) in (BuiltinFunctionType, MethodType) or (
+        callable(value) and hasattr(type(value), "__get__")
+    )
+    return is_function and _home(value) != "builtins" and is_library(_home(value))
+
+
+def _needs_no_argument(function: Any) -> bool:
+    try:
+        inspect.signature(function).bind()
+    except (TypeError, ValueError) as error:
+        return isinstance(error, ValueError)  # A compiled function need not have a signature.
+    return True
+
+
+def _origins(tree: ast.Module, package: str | None) -> Iterator[tuple[str, tuple[str, str]]]:
     for node in ast.walk(tree):
         for each in node.names if isinstance(node, ast.Import) else ():
-            yield each.asname or (top := each.name.partition(".")[0]), each.name if each.asname else top
+            name = each.name if each.asname else each.name.partition(".")[0]
+            yield each.asname or name, (name, "")
         if isinstance(node, ast.ImportFrom):
             with suppress(ImportError):
                 module = resolve_name("." * node.level + (node.module or ""), package)
-                yield from ((each.asname or each.name, f"{module}.{each.name}") for each in node.names)
+                for each in node.names:
+                    yield each.asname or (module + "*" if each.name == "*" else each.name), (module, each.name)
 
 
-def _full_name(node: ast.AST, origins: dict[str, str]) -> str:
-    """Return a name such as "os.path.exists". It starts with a dot if the expression does not start with a variable."""
+def _resolved(node: ast.AST, module: str, origins: Origins) -> Any:
+    """Return the object for a global, an imported name, or an attribute of a module or class, or else MISSING."""
     if isinstance(node, ast.Attribute):
-        return f"{_full_name(node.value, origins)}.{node.attr}"
-    return origins.get(node.id, f"builtins.{node.id}") if isinstance(node, ast.Name) else ""
+        holder = _resolved(node.value, module, origins)
+        namespace = layout.own_dict(holder) if issubclass(type(holder), type | ModuleType) else {}
+        found = namespace.get(node.attr, MISSING)
+        return found.__func__ if type(found) in (classmethod, staticmethod) else found
+    if not isinstance(node, ast.Name):
+        return MISSING
+    if (found := layout.global_at(module, node.id)) is not MISSING or node.id not in origins:
+        return vars(builtins).get(node.id, MISSING) if found is MISSING else found
+    origin, name = origins[node.id]
+    return layout.global_at(origin, name) if name else sys.modules.get(origin, MISSING)
 
 
 def _executed(statement: ast.stmt) -> Iterator[ast.AST]:

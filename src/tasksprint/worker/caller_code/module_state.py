@@ -379,9 +379,9 @@ class ModuleState:
             return own
         if own is MISSING:
             return self._bind(number, copy)
-        if is_first and (
-            trial_copies.are_equal(own, copy) or self._keeps_own(record.parent, record.step, own, copy, is_first=True)
-        ):
+        # A copy need not have the digest of its original, which the record has.
+        keeps_own = partial(self._keeps_own, record.parent, record.step, own, is_first=True)
+        if is_first and (trial_copies.are_equal(own, copy) or keeps_own(copy) or keeps_own(record)):
             return own
         if lost := _lost_by_pickle(own):
             # If its own copy equals the script's, the only difference is what every copy loses.

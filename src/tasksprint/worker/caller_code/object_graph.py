@@ -40,7 +40,7 @@ SET_BY_PYTHON = frozenset([
 ANY = ""  # The signature for which any object can stand.
 Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after a fresh import of their modules.
 # Prefixes of routes in the script's `Fingerprints`. Under each are the fields that differ when the modules are imported
-# without their data files, or without their variables. The route `(WITHOUT_VARIABLES,)` has the variables' names.
+# without their data files, or without their variables. The prefix alone has the names of those.
 WITHOUT_FILES, WITHOUT_VARIABLES = "$without files", "$without variables"
 
 

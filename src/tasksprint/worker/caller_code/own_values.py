@@ -100,8 +100,13 @@ class OwnValues:
         from tasksprint.worker.caller_code.fresh_import import fingerprint
 
         evidence, intent, present = self.records.imported_by_script, self.records.snapshot.intent, fingerprint(own)
-        if _field(evidence, (graph.WITHOUT_FILES, *route), step, None) == present:
+        if (without_files := _field(evidence, (graph.WITHOUT_FILES, *route), step, None)) == present:
             return False
+        files = map(str, evidence.get((graph.WITHOUT_FILES,), ()))
+        lacking = [path for path in files if not (os.path.exists(path) or os.path.exists(os.path.basename(path)))]
+        if without_files is not None and layout.has_identity(type(own)) and lacking:
+            reason = f"it depends on their machine, and may depend on {lacking[0]}"
+            self.records.report(holder, step, reason, "Pass the file with Executor(files=...), or use an initializer")
         is_constant = len(route) == 1 and layout.is_atom(own) and route[0] not in intent.passed
         is_unused = is_constant and step not in intent.in_functions and not self.code.is_used_by_a_function(str(step))
         if _field(evidence, (graph.WITHOUT_VARIABLES, *route), step, None) == present and not is_unused:

@@ -138,6 +138,11 @@ def is_importable(value: Any) -> bool:
     return internals._lookup_module_and_qualname(value) is not None
 
 
+def is_sent_by_name(value: Any) -> bool:
+    """Return whether a class, function or module is importable, and not registered to be pickled by value."""
+    return bool(internals._should_pickle_by_reference(value))
+
+
 class UnpicklableType(pickle.PicklingError, TypeError):
     """An object of this type cannot be pickled. It is a TypeError too, since that is what `pickle` raises."""
 
@@ -168,7 +173,7 @@ def reduce_method(value: types.MethodType) -> Any:
         return NotImplemented
     classes = (*(holder.__mro__ if isinstance(holder, type) else ()), *type(holder).__mro__)
     owner = next((each for each in classes if name in vars(each)), None)
-    is_named = owner is not None and internals._should_pickle_by_reference(owner) and getattr(holder, name) == value
+    is_named = owner is not None and is_sent_by_name(owner) and getattr(holder, name) == value
     return (getattr, (holder, name)) if is_named else NotImplemented
 
 
