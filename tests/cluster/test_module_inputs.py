@@ -21,6 +21,7 @@ OF_FILES = {
     "optional file": "if os.path.exists('rate.json'): VALUE = json.loads(pathlib.Path('rate.json').read_text())",
     "absolute path": "try: VALUE = int(pathlib.Path(__file__).with_name('rate.json').read_text())\nexcept OSError: ...",
     "closed file": "try:\n with open('rate.json') as file: VALUE = json.load(file)\nexcept OSError: ...",
+    "detached file": "import io\n(TEXT := io.TextIOWrapper(io.BytesIO())).detach()",
     "configparser": "(ini := configparser.ConfigParser()).read('a.ini')\nVALUE = ini.getint('a', 'b', fallback=1)",
     "glob": "VALUE = glob.glob('*.json')",
     "pathlib": "VALUE = {each.name: [1] for each in pathlib.Path().glob('*.json')}",

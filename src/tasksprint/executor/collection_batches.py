@@ -23,9 +23,7 @@ from tasksprint.worker.pickling import blobs, bytecode, effects
 
 TRIAL_ROWS = 200
 TOLERANCE = 1e-4  # Sums of 32-bit floats differ this much with the order of their terms.
-_FUNCTIONS = {
-    name: each for name, each in vars(compute).items() if name in compute.list_functions() and name != "random"
-}
+_FUNCTIONS = {name: vars(compute)[name] for name in (vars(compute).keys() & compute.list_functions()) - {"random"}}
 _PURE = (*_FUNCTIONS.values(), pyarrow, compute, dict, float, int, len, list, max, min, str, sum, tuple, zip)
 # The attributes of tables, columns and pyarrow that only compute, and those with which pandas aggregates.
 _OPERATIONS = {

@@ -376,8 +376,9 @@ def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) 
         return True
     if made_by == "Pool" or (kind.__name__ == "Pool" and layout.is_of_executor(kind)) or issubclass(kind, Executor):
         return True  # No call uses the pool that runs it.
-    if kind in (io.TextIOWrapper, io.BufferedReader, io.BufferedWriter) and value.closed:
-        return True  # A `with` statement has left it behind.
+    with suppress(ValueError):  # A file may have been detached.
+        if kind in (io.TextIOWrapper, io.BufferedReader, io.BufferedWriter) and value.closed:
+            return True  # A `with` statement has left it behind.
     if is_module:
         is_submodule = issubclass(kind, ModuleType) and layout.signature(value) == f"module {home[0]}.{name}"
         return is_submodule or not name.isidentifier()
