@@ -275,7 +275,7 @@ def test_a_restarted_client_deletes_the_results_of_a_job_that_ended_while_it_was
         return [path.stem for path in (folder / "results").glob("*.log") if result_log.read(path).results]
 
     assert list((folder / "jobs" / job_id / "tasks").rglob("*")), "the client has no result files"
-    assert job_id in held()
+    wait_until(lambda: job_id in held(), "the client did not log its results")
     process.kill()
     process.wait()
     cluster.run("cancel", job_id)
