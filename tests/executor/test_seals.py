@@ -113,12 +113,13 @@ def test_a_seal_holds_until_the_pickle_changes(script, name, change):
     [
         "value = [numpy.zeros(2)]",
         "value = {1: bytearray(2)}",
+        "value = [[at] for at in range(1000)]",
         "value = [iter([1, 2])]",
         "value = [Point(1)]; watcher = weakref.ref(value[0])",
         "class Closing:\n def __del__(self): pass\nvalue = [Closing()]",
         "class Own:\n def __getstate__(self): return other['RATE']\nvalue = [Own()]",
     ],
 )
-def test_a_global_with_hidden_state_or_an_observed_lifetime_has_no_seal(script, text):
+def test_a_global_has_no_seal_if_that_would_be_wrong_or_slow(script, text):
     exec(text, script)
     assert seals.seal("value", script["value"], 2) is None

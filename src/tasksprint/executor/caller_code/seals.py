@@ -101,6 +101,8 @@ class _Structure:
             new = {id(each): each for each in [*found, *gc.get_referents(*entered)] if type(each) not in _ATOMS}
             level = [each for key, each in new.items() if key not in seen]
             seen.update(new)
+        if len(self._holders) > LONG_ITEMS and _CONTAINERS.issuperset(map(type, self._holders)):
+            return None  # Pickling many plain containers runs no Python code, and is faster than this test.
         items, token = self._items(), abc.get_cache_token()  # `ABC.register` changes the token.
         return lambda held=seen: (  # type: ignore[misc]
             len(now := self._items()) == len(items)
