@@ -25,7 +25,7 @@ _SEED_SALT = 0x9E3779B97F4A7C15  # Mixed into the seed, so that `random` and `se
 _WATCHED = ("random", "numpy.random", "torch")
 _SETTERS = {"random": "setstate", "numpy.random": "set_state"}
 _GETTERS = {"random": "getstate", "numpy.random": "get_state"}
-_LENT_STATES = 8
+_READ_STATES_MAX = 8
 _BLOCK_WORDS = 624  # The number of words that a Mersenne Twister generates at a time.
 
 
@@ -88,21 +88,23 @@ class UsersSeeds:
         self.is_watching = False
         self.salts: dict[str, int] = {}  # What to mix into each task's seed, by module.
         # The latest states that the block has read from our generators. Putting one back is not seeding.
-        self.lent: list[Any] = []
+        self.read_states: list[Any] = []
 
     def __enter__(self) -> None:
         self.is_watching = True
 
     def __exit__(self, *error: object) -> None:
-        self.is_watching, self.lent = False, []
+        self.is_watching, self.read_states = False, []
 
     def note_call(self, module: str, function: str, given: tuple[Any, ...], result: Any) -> None:
         """Note a call of a function that seeds a module's generator, or reads or sets its state."""
         if function == _GETTERS[module]:
-            self.lent = self.lent if module in self.modules else [*self.lent[1 - _LENT_STATES :], result]
-        elif any(each is state for each in given for state in self.lent):
+            if module not in self.modules:
+                self.read_states = [*self.read_states, result][-_READ_STATES_MAX:]
+        elif any(each is state for each in given for state in self.read_states):
             self.modules.discard(module)
-        # A seed that an import sets does not count, because another worker may have imported the module earlier.
+        # `seed()` without a seed asks for no sequence. A seed that an import sets does not count either, because
+        # another worker may have imported the module earlier.
         elif any(each is not None for each in given) and not being_imported():
             self.modules.add(module)
 

@@ -1,8 +1,7 @@
 """Collects the evidence with which a remote worker tells the script's values from those of its own machine.
 
 If its modules ask about the machine, the script imports them again. If they have read data files or variables, it does
-so once more without those, to learn which fields depend on them.
- `worker.caller_code.own_values` draws the conclusions.
+so once more without those, to learn which fields depend on them. `worker.caller_code.own_values` uses the result.
 """
 
 from __future__ import annotations
@@ -41,8 +40,7 @@ def pickled(routes: tuple[Route, ...], modules: Mapping[str, Module]) -> bytes:
 @lru_cache(16)
 def _pickled(routes: tuple[Route, ...], versions: tuple[Any, ...]) -> bytes:
     modules = {name: Module(file, folders, code, "", {}) for name, file, folders, code, _ in versions}
-    (code := UserCode("")).modules = modules
-    if not any(map(MachineQueries(code).globals_of, modules)):
+    if not any(map(MachineQueries(_code_of(modules)).globals_of, modules)):
         return b""
     found, files, variables, _ = _read(routes, modules, os.environ)
     evidence = dict(found)
@@ -106,7 +104,11 @@ def _read(
     root: str = "",
     hidden: Collection[str] = (),
 ) -> Imported:
+    inputs, folder = ImportInputs(set(modules), root, hidden), root + os.getcwd() if root else None
+    return fresh_import.read(routes, _code_of(modules), environment, folder=folder, inputs=inputs)
+
+
+def _code_of(modules: Mapping[str, Module]) -> UserCode:
     code = UserCode("")
     code.modules = modules
-    inputs = ImportInputs(set(modules), root, hidden)
-    return fresh_import.read(routes, code, environment, folder=root + os.getcwd() if root else None, inputs=inputs)
+    return code

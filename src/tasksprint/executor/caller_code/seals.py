@@ -46,8 +46,11 @@ def seal(name: str, value: Any, checks: int) -> Seal | None:
     """Return a test that a global is unchanged, or None. It has been pickled `checks` times since its last change."""
     if parts := stamp(value):
         return lambda: pickles.are_same(parts, stamp(value) or ())
-    # An attempt can take longer than a pickle. It is made after 2, 4, 8 and so on checks, because it may well fail.
-    if checks == 1 or checks.bit_count() > 1 or not ((is_plain := _is_long_and_plain(value)) or checks):
+    # An attempt can fail, and can take longer than a pickle. So it is made only after 0, 2, 4, 8 and so on checks.
+    if checks == 1 or checks.bit_count() > 1:
+        return None
+    is_plain = _is_long_and_plain(value)
+    if checks == 0 and not is_plain:  # Many globals are sent only once, for a `map`.
         return None
     if not is_plain or type(value) is not dict or sys.version_info >= (3, 14):
         return _Structure(name).seal(value)

@@ -4,7 +4,7 @@ On a remote worker, only these may keep another value than the script's, as rele
 difference is due to something that the worker lacks, such as a configuration file, and a process pool would give the
 script's value. Finding too many is of little harm, since `own_values` needs further evidence to keep one.
 
-Names are resolved to their objects, so the spelling of the user's own names does not matter.
+Names are resolved to their objects. Only the methods of paths are recognized by name, since their object is unknown.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.layout import MISSING
 from tasksprint.worker.pickling.module_locations import is_library
 
-# A library's function that gets at most numbers and flags can have its answer from nowhere else, and so is a query.
-# These are the other ways in which Python tells about the machine, along with the module `tempfile`.
+# A call of a library's function counts as a query if it has no arguments, or only integers and booleans. So does any
+# use of the module `tempfile`, or of one of these objects.
 _QUERIES = (
     *(os.environ, os.environb, os.getenv, shutil.which, socket.gethostbyname, sys.executable, sys.platform, sys.prefix),
     *(os.path.abspath, os.path.exists, os.path.expanduser, os.path.expandvars, os.path.isdir, os.path.isfile),
     *(os.path.realpath, find_spec, import_module, __import__, ImportError, ModuleNotFoundError),
 )
-_OF_PATHS = ("absolute", "exists", "expanduser", "is_dir", "is_file")  # The methods of `pathlib.Path` that do.
+_OF_PATHS = ("absolute", "exists", "expanduser", "is_dir", "is_file")  # The queries of a `pathlib.Path`.
 _DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 Origins = dict[str, tuple[str, str]]  # For each variable that an import sets, the module and its attribute or "".
 
@@ -49,7 +49,7 @@ class MachineQueries:
         self._found: dict[str, set[str]] = {}
 
     def globals_of(self, module: str) -> set[str]:
-        """Return the globals whose statements contain a query, or use another such global. Functions count too."""
+        """Return the globals, including functions, whose statements contain a query or use another such global."""
         if module in self._found or module not in sys.modules:
             return self._found.get(module, set())
         found = self._found[module] = set()
