@@ -3,6 +3,7 @@
 import os
 import sys
 import threading
+import warnings
 
 import pytest
 
@@ -24,3 +25,11 @@ def test_a_function_that_fails_or_stalls_has_no_result(function, monkeypatch):
     monkeypatch.setattr(forked, "LOCKED_MS", 50)
     monkeypatch.setattr(forked, "IDLE_MS", 200)
     assert forked.run(function) is None
+
+
+def test_a_warning_that_was_shown_is_not_shown_again():
+    with warnings.catch_warnings(record=True, action="default") as shown:
+        for _ in range(2):
+            warnings.warn("once for this line", stacklevel=1)
+            forked.run(int)
+    assert len(shown) == 1

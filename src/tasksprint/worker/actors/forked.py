@@ -24,18 +24,24 @@ LOCKED_MS, IDLE_MS = 2_000, 60_000
 HEARTBEAT_CPU_S = 0.01
 ORPHAN_S = 3_600  # A child ends itself after this time, in case its parent has been killed.
 _HEARTBEAT = bytes([signal.SIGPROF])  # This is a control character, which JSON escapes.
+_IGNORE = ("ignore", None, Warning, None, 0)
 
 
 def run(function: Callable[[], Any]) -> Any:
     """Return the function's result, which must be JSON. Return None if it raises, crashes or stalls in the child."""
     reader, writer = os.pipe()
     with open(reader, "rb", buffering=0) as pipe:
+        # Python and JAX warn about forking a process with threads. `catch_warnings` would also make Python forget which
+        # of the user's warnings it has shown.
+        filters: Any = warnings.filters
+        filters.insert(0, _IGNORE)
         try:
-            with warnings.catch_warnings(action="ignore"):  # Python and JAX warn about forking a process with threads.
-                child = os.fork()
+            child = os.fork()
         except OSError:
             os.close(writer)
             return None
+        finally:
+            filters.remove(_IGNORE)
         if not child:
             try:
                 _serve(function, writer)
