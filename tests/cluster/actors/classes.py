@@ -1,8 +1,10 @@
 """Classes and generators for the tests of actors and streams. Workers import it, so it does not use pytest."""
 
 import asyncio
+import ctypes
 import os
 import random
+import signal
 import threading
 import time
 
@@ -196,6 +198,33 @@ class Primitives:
     @tasksprint.read_only
     def pid(self):
         return os.getpid()
+
+
+class CalledBack:
+    """Two calls that overlap return the same number."""
+
+    count = 0
+
+    def _callback(self, event):
+        loop = asyncio.get_running_loop()
+        return lambda *_: (time.sleep(0.05), loop.call_soon_threadsafe(event.set))[0]
+
+    async def by_native_thread(self):
+        count, event, thread, library = self.count, asyncio.Event(), ctypes.c_void_p(), ctypes.CDLL(None)
+        callback = ctypes.CFUNCTYPE(None, ctypes.c_void_p)(self._callback(event))
+        library.pthread_create(ctypes.byref(thread), None, callback, None)
+        await event.wait()
+        library.pthread_join(thread, None)
+        self.count = count + 1
+        return self.count
+
+    async def by_signal(self):
+        count, event = self.count, asyncio.Event()
+        signal.signal(signal.SIGALRM, self._callback(event))
+        signal.setitimer(signal.ITIMER_REAL, 0.05)
+        await event.wait()
+        self.count = count + 1
+        return self.count
 
 
 def add_all(counter, amounts):

@@ -13,7 +13,7 @@ from importlib.util import find_spec
 from pickle import PicklingError
 
 import pytest
-from tests.cluster.actors.classes import Counter, Primitives, add_all, notes
+from tests.cluster.actors.classes import CalledBack, Counter, Primitives, add_all, notes
 from tests.cluster.actors.dice import Dice, TorchDice, seed_all
 from tests.cluster.running import script
 from tests.waiting import TIMEOUT_S, wait_until
@@ -180,6 +180,13 @@ def test_a_call_that_waits_for_a_thread_keeps_its_turn(primitives):
     assert second.result() is None and first.result(0) is False
 
 
+@pytest.mark.parametrize("method", ["by_native_thread", "by_signal"])
+def test_a_call_that_a_callback_wakes_keeps_its_turn(ex, method):
+    actor = ex.actor(CalledBack)
+    assert results([getattr(actor, method)() for _ in range(3)]) == [1, 2, 3]
+    ex.kill(actor)
+
+
 @pytest.mark.warns
 def test_waiting_calls_survive_the_loss_of_their_process(primitives):
     waiting = [primitives.get() for _ in range(3)]
@@ -240,6 +247,49 @@ def test_an_actor_that_seeds_draws_the_numbers_of_a_plain_object(ex, kind, has_l
     assert "read-only" not in caplog.text
     actor.peek().result()
     assert "a read-only method draws from a random generator that the actor has seeded" in caplog.text
+
+
+OPENS_ON_FIRST_USE = """
+    import os, sqlite3, tasksprint
+    link, links = None, {{}}
+    def plain():
+        global link
+        if link is None:
+            link = sqlite3.connect({path!r}, isolation_level=None)
+        return link
+    def keyed():
+        if "a" not in links:
+            links["a"] = sqlite3.connect({path!r}, isolation_level=None)
+        return links["a"]
+    class Writer:
+        def __init__(self): self.count = 0
+        def write(self):
+            self.count += 1
+            for each in (plain(), keyed()):
+                each.execute("create table if not exists rows(n)")
+                each.execute("insert into rows values (?)", [self.count])
+            return plain().execute("select count(*) from rows").fetchone()[0]
+        @tasksprint.read_only
+        def pid(self): return os.getpid()
+        {other}
+    with tasksprint.Executor(1) as ex:
+        writer = ex.actor(Writer)
+        writer.write().result()
+        os.kill(writer.pid().result(), 9)
+        print(writer.write().result())
+"""
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("path", "other", "is_saved", "rows"),
+    [("db", "", True, 4), (":memory:", "", False, 2), ("db", "def commit(self): link.commit()", False, None)],
+)
+def test_a_connection_that_is_opened_on_first_use_does_not_prevent_a_save(tmp_path, path, other, is_saved, rows):
+    text = OPENS_ON_FIRST_USE.format(path=path, other=other)
+    ended = script(tmp_path, text if rows else text.replace("os.kill", "max"))
+    assert ("cannot be saved" not in ended.stderr) == is_saved
+    assert not rows or int(ended.stdout) == rows
 
 
 @pytest.mark.warns

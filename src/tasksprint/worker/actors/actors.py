@@ -357,7 +357,7 @@ class ActorNode:
 
     def _await(self, coroutine: Any, seed: int, *, may_suspend: bool) -> Any:
         self._is_async, event_loop = True, _event_loop()
-        if not may_suspend:
+        if not may_suspend or event_loop.expects_callbacks(type(self._object)):
             return event_loop.the_loop().run_until_complete(coroutine)
         event_loop.run_while_able([task := event_loop.start(coroutine)])
         if task.done():

@@ -13,15 +13,18 @@ import threading
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
+from types import FunctionType
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from tasksprint.sdk import inbox
 from tasksprint.worker.actors.outside_state import is_service
+from tasksprint.worker.pickling import bytecode
 
 PAUSE_MIN_S, PAUSE_MAX_S = 0.001, 0.05  # The time between two checks whether the loop is stuck doubles from the first.
 # Only code that runs in the loop resolves the futures of these modules. Any thread may resolve another one.
 _SYNCHRONIZING = ("asyncio.locks", "asyncio.queues", "asyncio.tasks", "asyncio.taskgroups")
+_FROM_OUTSIDE = frozenset(["call_soon_threadsafe", "run_coroutine_threadsafe"])
 _is_inner: WeakKeyDictionary[asyncio.Future[Any], bool] = WeakKeyDictionary()  # Whether one of those has made a future.
 
 
@@ -89,6 +92,13 @@ def background_work() -> str:
     for task in asyncio.all_tasks(loop):
         return f"the task {getattr(task.get_coro(), '__qualname__', task.get_name())}"
     return "a timer of its event loop" if any(not each.cancelled() for each in loop._scheduled) else ""
+
+
+@cache
+def expects_callbacks(kind: type) -> bool:
+    """Return whether a class has code with which a signal handler or an extension's thread could wake a call."""
+    methods = (each for base in kind.__mro__ for each in vars(base).values() if type(each) is FunctionType)
+    return any(_FROM_OUTSIDE & bytecode.names_in(each.__code__) for each in methods)
 
 
 def is_stuck() -> bool:

@@ -86,7 +86,7 @@ class Saver:
         verdict, outline = self._check(value, state, changed), state.outline
         if verdict.refusal:
             raise NotSaveable(verdict.refusal)
-        places = [place for place in changed if str(place) not in verdict.assigned]
+        places = [place for place in changed if str(place) not in verdict.assigned and not outside.is_reopened(place)]
         threads = outside.threads()[verdict.thread_count :]
         loss = verdict.loss or state.loss or (running and f"it has started {running}")
         changes = {place: changed_globals.repeating(place, outside, self._is_faithful) for place in places}
