@@ -94,6 +94,18 @@ def test_a_value_for_which_a_module_asks_the_machine_is_the_workers(tmp_path, cl
     assert (done.stdout, done.stderr) == ("[True] True\n", "")
 
 
+@pytest.mark.parametrize("name", ["count", "exists"])
+def test_the_name_of_the_users_method_does_not_decide_whose_value_it_is(tmp_path, cluster, name):
+    line = f"""
+class Probe:
+    def {name}(self): return len(os.environ.get("RATE", ""))
+VALUE, FOLDER = Probe().{name}(), pathlib.Path()
+HAS_CACHE = (FOLDER / "cache").exists()
+"""
+    done = run(tmp_path, cluster, line)
+    assert (done.stdout, done.stderr) == ("(1, False, True) 1\n", "")
+
+
 def test_the_script_does_not_import_modules_again_that_do_not_ask_the_machine(tmp_path, cluster):
     (tmp_path / "plain.py").write_text("import ctypes\nRATE = 1\nctypes.CDLL(None).remove(b'rate.json')")
     text = """

@@ -4,7 +4,8 @@ On a remote worker, only these may keep another value than the script's, as rele
 difference is due to something that the worker lacks, such as a configuration file, and a process pool would give the
 script's value. Finding too many is of little harm, since `own_values` needs further evidence to keep one.
 
-Names are resolved to their objects. Only the methods of paths are recognized by name, since their object is unknown.
+Names are resolved to their objects. The object of a method is often unknown, so the name of a path's method counts,
+unless one of the user's modules has such a method too.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ class MachineQueries:
             if not all(isinstance(each, ast.Constant) and isinstance(each.value, int) for each in arguments):
                 return False
             if (function := _resolved(node.func, module, origins)) is MISSING:
-                return isinstance(node.func, ast.Attribute) and node.func.attr in _OF_PATHS
+                return isinstance(node.func, ast.Attribute) and self._asks_path(node.func, module, origins)
             return _is_library_function(function)
         if isinstance(node, ast.Attribute) and type(holder := _resolved(node.value, module, origins)) is ModuleType:
             if holder.__name__ in self._code.modules and node.attr in self.globals_of(holder.__name__):
@@ -88,6 +89,16 @@ class MachineQueries:
             return True
         # A function that is handed on, as in `default_factory=socket.gethostname`, may be called without arguments.
         return not is_called and _is_library_function(value) and _needs_no_argument(value)
+
+    def _asks_path(self, method: ast.Attribute, module: str, origins: Origins) -> bool:
+        if method.attr not in _OF_PATHS:
+            return False
+        if all(each.co_name != method.attr for name in self._code.modules for each in self._code.functions(name)):
+            return True
+        start: Any = method.value  # In `(ROOT / name).parent` it becomes `ROOT`.
+        while (value := _resolved(start, module, origins)) is MISSING and start is not None:
+            start = next(ast.iter_child_nodes(start), None)
+        return issubclass(value if type(value) is type else type(value), Path) or _home(value) == Path.__module__
 
 
 def _home(function: Any) -> str:
