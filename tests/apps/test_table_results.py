@@ -109,10 +109,11 @@ def test_parquet_output_holds_large_unsigned_integers_beside_negative_ones_and_d
 import pyarrow, pyarrow.compute
 def map_table(table):
     yield pyarrow.table({"n": [-1], "run": pyarrow.compute.run_end_encode([7])})
-    yield pyarrow.table({"n": pyarrow.array([2**63 + 5], "uint64")})
+    yield pyarrow.table([[2**63 + 5]], schema=pyarrow.schema([pyarrow.field("n", "uint64", metadata={"unit": "m"})]))
 """
     found = table_in(run(job, saved(tmp_path / "t.csv", SALES), output_format="parquet")[1])
-    assert found.to_pydict() == {"n": [-1, 2**63 + 5], "run": [7, None]} and not found.field("n").metadata
+    assert found.to_pydict() == {"n": [-1, 2**63 + 5], "run": [7, None]}
+    assert found.field("n").metadata == {b"unit": b"m"}
 
 
 @in_cluster

@@ -22,8 +22,9 @@ from tasksprint.data.inputs.parquet import arrow
 from tasksprint.sdk import TaskFailed
 
 STREAM_BYTES = 32 << 20  # A larger table is spooled in slices, each of which becomes a row group.
-_NO_VALUES = {b"tasksprint": b"no values"}  # Marks a field whose type gives way to that of a column with values.
-_UNSIGNED = {b"tasksprint": b"unsigned"}  # Marks a field with integers that no signed column can hold.
+_MARK = b"tasksprint"  # A key in the metadata of a field. It is removed before the field is written.
+_NO_VALUES = b"no values"  # Marks a field whose type gives way to that of a column with values.
+_UNSIGNED = b"unsigned"  # Marks a field with integers that no signed column can hold.
 
 # The base classes of the exceptions that pyarrow raises when it cannot convert a value.
 _CONVERSION_ERRORS = (TypeError, ValueError, OverflowError, NotImplementedError)
@@ -73,12 +74,21 @@ def _schema_of_table(table: Any) -> Any:
 
 def _marked(field: Any, column: Any) -> Any:
     if column.null_count == len(column):
-        return field.with_metadata(_NO_VALUES)
+        return _with_mark(field, _NO_VALUES)
     if field.type != arrow().uint64():
         return field
     from pyarrow import compute
 
-    return field.with_metadata(_UNSIGNED) if compute.max(column).as_py() >> 63 else field
+    return _with_mark(field, _UNSIGNED) if compute.max(column).as_py() >> 63 else field
+
+
+def _mark_of(field: Any) -> bytes | None:
+    return (field.metadata or {}).get(_MARK)
+
+
+def _with_mark(field: Any, mark: bytes | None) -> Any:
+    metadata = {key: value for key, value in {**(field.metadata or {}), _MARK: mark}.items() if value is not None}
+    return field.with_metadata(metadata) if metadata else field.remove_metadata()
 
 
 def _merged(schemas: Iterable[Any]) -> bytes:
@@ -90,9 +100,9 @@ def _merged(schemas: Iterable[Any]) -> bytes:
     fields = []
     for every in columns.values():
         typed = [each for each in every if each.type != pyarrow.null()] or every
-        deciding = [each for each in typed if each.metadata != _NO_VALUES] or typed
+        deciding = [each for each in typed if _mark_of(each) != _NO_VALUES] or typed
         is_nullable = len(every) < len(found) or any(each.nullable for each in every)
-        unsigned = [each for each in deciding if each.metadata == _UNSIGNED]
+        unsigned = [each for each in deciding if _mark_of(each) == _UNSIGNED]
         kind = reduce(_widened, (each.type for each in deciding))
         kind = pyarrow.decimal128(38, 0) if unsigned and pyarrow.types.is_signed_integer(kind) else kind
         fields.append([*unsigned, *deciding][0].with_type(kind).with_nullable(is_nullable))
@@ -103,7 +113,7 @@ def _merged(schemas: Iterable[Any]) -> bytes:
 def write(batches: Batches, columns: bytes, file: IO[bytes], options: WriteOptions) -> None:
     """Write the pairs and tables as a Parquet file with the given serialised schema."""
     pyarrow, merged = arrow(), _schema(columns)
-    fields = [each.remove_metadata() if each.metadata in (_NO_VALUES, _UNSIGNED) else each for each in merged]
+    fields = [_with_mark(each, None) for each in merged]
     # Parquet has no empty struct. Use the null type, so that only a part that contains such a value fails.
     fields = [each.with_type(pyarrow.null()) if "struct<>" in str(each) else each for each in fields]
     schema = pyarrow.schema(fields, merged.metadata)
