@@ -71,6 +71,14 @@ class Numbered:
         return super().__new__(cls)
 
 
+class Listed:
+    roster = []
+
+    def __new__(cls):
+        cls.roster.insert(0, "new")
+        return super().__new__(cls)
+
+
 class Variable:
     """It defines its own pickle, but its hash shows that it is not a mere value."""
 
@@ -117,7 +125,7 @@ COSTLY, SEALED = {1: bytearray(2)}, list(range(1000))
 SIMULATORS = {"a": Forgetful()}
 FIGURE = Figure()
 AXES = FIGURE.axes
-NUMBERED, VARIABLE = Numbered(), Variable()
+NUMBERED, LISTED, VARIABLE = Numbered(), Listed(), Variable()
 TERMS = {VARIABLE: 2}
 MATRIX = numpy.arange(4).reshape(2, 2)
 COLUMN, TRANSPOSED = MATRIX[:, 1], MATRIX.T
@@ -166,8 +174,8 @@ def check_an_object_that_is_hashed_by_its_id_is_shared(ex):
 
 
 def check_sending_a_global_creates_no_instance_in_the_script(ex):
-    assert ex.submit(lambda: type(NUMBERED).__name__).result() == "Numbered"
-    assert Numbered.count == 1
+    assert ex.submit(lambda: (type(NUMBERED), type(LISTED))).result() == (Numbered, Listed)
+    assert (Numbered.count, Listed.roster) == (1, ["new"])
 
 
 def check_a_global_is_the_modules_object_although_it_has_its_own_hash_and_pickle(ex):

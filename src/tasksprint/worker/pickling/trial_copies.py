@@ -166,8 +166,8 @@ def _records_instances(kind: type) -> bool:
         if code := getattr(getattr(kind, name, None), "__code__", None):
             own = effects.local_variables(code) - set(code.co_varnames[: name == "__new__"])  # The class is shared.
             for action, path, *_ in effects.of(code):
-                is_added = action == effects.DROPS and path[-1] in ("add", "append", "setdefault")
-                if path == ("next",) or (path[0] not in own and (is_added or action == effects.ASSIGNS)):
+                is_method = action == effects.DROPS and len(path) > 1 and not str(path[-1]).endswith("__")
+                if path == ("next",) or (path[0] not in own and (is_method or action == effects.ASSIGNS)):
                     return True
     return False
 
