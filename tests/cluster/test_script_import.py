@@ -661,3 +661,22 @@ def test_an_imported_object_that_hides_what_it_holds_stays_connected_to_it(tmp_p
             return IMAGE.core[0]
     """
     assert compare_with_fork(tmp_path, text, "connect connect", PYTHONPATH=str(library)) == ""
+
+
+@pytest.mark.parametrize("is_used", [True, False])
+def test_a_global_that_is_handed_to_compiled_code_is_imported_when_a_call_gets_there(tmp_path, is_used):
+    text = f"""
+        import pyarrow, tasksprint
+        print("top", flush=True)
+        POOL = pyarrow.system_memory_pool()
+        def make(is_used):
+            try:
+                return pyarrow.array([1], memory_pool=POOL).to_pylist() if is_used else [1]
+            except TypeError:
+                return []
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                print([ex.submit(make, {is_used}).result() for _ in range(2)])
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("top\n" * (1 + is_used) + "[[1], [1]]\n", "")

@@ -158,7 +158,7 @@ class ScriptGlobals:
         data = sorted({name for kind in sent for name in self._snapshots.script.data_of(kind)})
         states = {name: each.state for name, each in needed.items() if each.state}
         changes, setups = source.changes(doubtful), source.setups(doubtful)
-        made = plain((source.code, changes, classes, source.rebound, setups, data, states))
+        made = plain((source.code, changes, classes, source.rebound, setups, data, states, source.handed(doubtful)))
         return self._entry(SOURCE, replace(made, modules=source.modules))
 
     def _entry(self, name: str, made: Pickled) -> _Global:

@@ -31,10 +31,21 @@ class GuardedScript(NamedTuple):
     rebound: list[str]  # The globals to which they may assign another object.
     # The functions that change a flag which they or their callers test, each with its flags and its other changes.
     flagged: list[tuple[CodeType, set[effects.Path], set[effects.Path]]]
+    arguments: set[tuple[Any, Any]]  # For each variable that a function passes to a call, the start of what it calls.
 
     def changes(self, names: Collection[str]) -> dict[str, Any]:
         """Return the later changes to these globals. Any other that may have been changed gets None."""
         return {name: _changes(name, found) if name in names else None for name, found in self.later.items()}
+
+    def handed(self, names: Collection[str]) -> list[str]:
+        """Return those of the globals that are a library's compiled objects, and that a function passes to it."""
+        namespace, found = vars(sys.modules["__main__"]), set()
+        for name, called in self.arguments:
+            bases = filter(layout.is_native, type(namespace.get(name)).__mro__) if name in names else ()
+            libraries = set(map(_library_of, bases)) - sys.stdlib_module_names
+            if libraries and _library_of(namespace.get(called)) in libraries:
+                found.add(name)
+        return sorted(found)
 
     def setups(self, names: Collection[str]) -> list[tuple[str, Route]]:
         """Return the functions that act on these globals and have set a flag, each with the route to the flag."""
@@ -89,6 +100,11 @@ def needs_its_body(kind: type) -> bool:
     return False
 
 
+def _library_of(value: Any) -> str:
+    named = value if issubclass(type(value), by_value.NAMED) or hasattr(type(value), "__get__") else type(value)
+    return str(value.__name__ if type(value) is ModuleType else getattr(named, "__module__", "")).partition(".")[0]
+
+
 def _top_level(main: ModuleType) -> FrameType | None:
     frames = [each for each in running_frames() if each.f_globals is vars(main) and each.f_code.co_name == "<module>"]
     return frames[-1] if frames else None
@@ -100,18 +116,22 @@ def _read(main: ModuleType) -> GuardedScript | None:
         return None
     code = frame.f_code if (frame := _top_level(main)) else imported_code(main, file, read_source(file), None)
     guarded, later, modules = effects.guarded_lines(code), defaultdict(list), set()
+    arguments = set[tuple[Any, Any]]()
     for inner in bytecode.nested(code) if guarded else ():
         local = effects.local_variables(inner)
         for each in effects.of(inner, vars(main).get("__package__") or ""):
             name, is_guarded = each.path[0], each.lines.start in guarded
             is_later = name not in local if inner.co_flags & CO_OPTIMIZED else is_guarded and inner is code
+            arguments.update((it[0], name) for it in each.arguments if len(it) == 1 and inner is not code)
             if is_later and (each.action == effects.ASSIGNS or (each.action == effects.DROPS and each.path[1:])):
                 later[name].append(each)
             elif each.action == effects.IMPORTS and not is_guarded and module_of(name) in sys.modules:
                 modules.add(module_of(name))
     needed = set(filter(may_be_user_module, modules))
     rebound = [name for name, found in later.items() if any(len(each.path) == 1 for each in found)]
-    return GuardedScript(marshal.dumps(code), needed, guarded, later, rebound, _flagged(code)) if guarded else None
+    if not guarded:
+        return None
+    return GuardedScript(marshal.dumps(code), needed, guarded, later, rebound, _flagged(code), arguments)
 
 
 def _flagged(script: CodeType) -> list[tuple[CodeType, set[effects.Path], set[effects.Path]]]:

@@ -98,6 +98,9 @@ class Script:
                 vars(self.module).pop(name, None)
                 continue
             self._load_whole(name)
+        for name in source.handed if (source := self._source()) else ():
+            if type(vars(self.module).get(name)) is Unsendable:
+                vars(self.module)[unsendable.ResolvingName(name)] = vars(self.module).pop(name)
         for name, definition in self._table.items() if self._imported.has_run else ():
             self._imported.update(name, definition.digest)
         self._share_held()

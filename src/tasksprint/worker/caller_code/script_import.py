@@ -40,6 +40,7 @@ class Source(NamedTuple):
     setups: Sequence[tuple[str, Route]]  # See `report_setups`.
     class_data: Sequence[str]  # The attributes of the script's classes that are not a library's own.
     states: Mapping[str, str]  # See `state_of`.
+    handed: Sequence[str]  # The globals that need an `unsendable.ResolvingName`.
 
 
 class _Namespace(dict[str, Any]):

@@ -39,6 +39,24 @@ class Unsendable:
         setattr(_original(self, name), name, value)
 
 
+class ResolvingName(str):
+    """The key of a global that is handed to compiled code, which rejects a placeholder without using it.
+
+    A dict compares this key with the name that is looked up, and only then reads the value. So the real object can take
+    the placeholder's place when the script's code first loads the global, and no earlier.
+    """
+
+    __slots__ = ()
+    __hash__ = str.__hash__
+
+    def __eq__(self, other: object) -> bool:
+        is_equal, namespace = super().__eq__(other), sys._getframe(1).f_globals
+        is_loaded = is_equal is True and namespace is vars(sys.modules["__main__"])
+        if is_loaded and find_original is not None and type(value := namespace.get(self)) is Unsendable:
+            find_original(value)
+        return is_equal
+
+
 def message_of(placeholder: Unsendable) -> str:
     message: str = object.__getattribute__(placeholder, "_message")
     return message
