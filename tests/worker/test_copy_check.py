@@ -24,7 +24,7 @@ import packaging.version
 import pytest
 
 from tasksprint.worker.pickling import by_value
-from tasksprint.worker.pickling.copy_check import compare, lost_state
+from tasksprint.worker.pickling.copy_check import compare, is_interchangeable, lost_state
 
 
 def copy_of(value):
@@ -289,3 +289,23 @@ def test_gymnasium():
         env.step(env.action_space.sample())
     assert_faithful(pole=pole)
     assert any(path.startswith(".data.") for path in lost(swimmer.unwrapped))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "pathlib.Path(f'{n}')",
+        "{pathlib.Path('a', f'{n}'), pathlib.Path('b')}",
+        "decimal.Decimal('1.' + '0' * n)",
+        "datetime.datetime(2000, 1, 1, n, tzinfo=datetime.timezone(datetime.timedelta(hours=n)))",
+        "collections.deque([], n)",
+        "logging.Formatter(f'%(message)s {n}')",
+        "need('numpy').ma.array([1, 2], mask=[n == 1, False])",
+        "need('numpy').ma.array([n])",
+        pytest.param("need('pandas').MultiIndex.from_product([[n], [1]])", marks=pytest.mark.integration),
+    ],
+)
+def test_a_copy_is_faithful_and_another_value_is_not_interchangeable(text):
+    one, other = (eval(text, {**globals(), "n": n, "need": pytest.importorskip}) for n in (1, 2))
+    assert lost(one) == []
+    assert not is_interchangeable(one, copy_of(other), budget=10**6)

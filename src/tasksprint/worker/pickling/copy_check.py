@@ -17,6 +17,7 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import lru_cache
 from itertools import islice
+from pathlib import PurePath
 from types import (
     BuiltinFunctionType,
     CellType,
@@ -173,10 +174,19 @@ def _is_from(kind: type, module: str, name: str) -> bool:
     return issubclass(kind, getattr(sys.modules.get(module), name, ()))
 
 
+def _normal_form(value: Any) -> Any:
+    """Return the state that an object has only in `transient.derived` attributes, whose form varies, or None."""
+    if _is_from(type(value), "pandas", "MultiIndex"):
+        return [level.array for level in value._levels]
+    if _is_from(type(value), "numpy.ma", "MaskedArray"):
+        return sys.modules["numpy.ma"].getmaskarray(value)
+    return PurePath.__str__(value) if issubclass(type(value), PurePath) else None
+
+
 def _summary(value: Any, depth: int = 3) -> str:
     """Return a text by which a member of a set can be matched with its copy."""
     kind: type = type(value)
-    if kind in blobs.SIMPLE:
+    if kind in blobs.SIMPLE or issubclass(kind, PurePath):
         return repr(value)
     if not depth:
         return kind.__name__
@@ -237,7 +247,7 @@ class _Walk:
 
     def _compare(self, old: Any, new: Any) -> None:
         kind: Any = type(old)
-        if transient.is_handle(kind):
+        if transient.is_handle(kind) and (is_native(kind) or not self._is_exact):
             if transient.state_of_handle(old) != transient.state_of_handle(new):
                 self._differs()
             return
@@ -249,6 +259,8 @@ class _Walk:
             return
         if self._visit is not None:
             self._visit(old, new, self._path)
+        if transient.derived(kind):
+            self._part(_normal_form(old), _normal_form(new), _SAME, None)
         layout = _layout(kind)
         if layout.native is not None:
             self._contents(old, new, layout.native)
@@ -296,6 +308,8 @@ class _Walk:
         elif issubclass(kind, _CONTAINERS):
             base = next(each for each in _CONTAINERS if issubclass(kind, each))
             self._sequence(base.__iter__(old), base.__iter__(new), base.__len__(old), base.__len__(new))
+            if base is deque:
+                self._part(old.maxlen, new.maxlen, _ATTRIBUTE, "maxlen")
         elif issubclass(kind, _VIEWS):
             self._sequence(old, new, len(old), len(new))
         elif kind is MappingProxyType:
@@ -431,8 +445,10 @@ class _Walk:
 
     def _extension(self, old: Any, new: Any, native: Any) -> None:
         """Compare the objects of an extension type about which nothing is known."""
-        with suppress(Exception):
-            if native.__eq__(old, new) is True:
+        with suppress(Exception):  # Equal values can still be told apart, as two times in different zones can.
+            if native.__eq__(old, new) is True and not (
+                self._is_exact and native.__repr__(old) != native.__repr__(new)
+            ):
                 return
         if self._computed >= COMPUTED_DEPTH:
             return

@@ -50,14 +50,17 @@ _USES = (
 is_address = re.compile(r"^__|(^|_)(address|addr|ptr|pointer|handle|cdata|ctypes|cffi|capsule)$").search
 # The extension types of these modules put addresses or caches into their pickles, but their descriptors show all.
 UNSTABLE_REDUCTIONS = ("pandas.", "scipy.spatial._ckdtree")
-# For a class, the attributes that it derives from the others when it needs them.
+# For a class, the attributes that it derives when it needs them. Any state in them needs `copy_check._normal_form`.
 _DERIVED = {
-    "pathlib.PurePath": "_str _pparts _drv _root _tail_cached _str_normcase_cached _raw_paths _parts _info",
+    **dict.fromkeys(
+        ["pathlib.PurePath", "pathlib._local.PurePath"],  # Python 3.13 uses the second name.
+        "_str _pparts _drv _root _tail_cached _str_normcase_cached _raw_paths _parts _info",
+    ),
     "builtins.BaseException": "__traceback__",
     "pandas.Index": "_id _references _no_setting_name",
     "pandas.MultiIndex": "_levels",
     "pandas.core.indexes.multi.MultiIndex": "_levels",
-    "numpy.ma.MaskedArray": "_sharedmask",
+    "numpy.ma.MaskedArray": "_sharedmask _mask",
     "pandas.core.indexes.base.Index": "_id _references _no_setting_name",
     "pandas._libs.internals.Block": "refs",
     "pandas._libs.internals.BlockManager": "_blknos _blklocs _known_consolidated _is_consolidated _interleaved_dtype",
