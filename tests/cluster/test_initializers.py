@@ -180,3 +180,26 @@ def test_a_cache_that_the_initializer_has_filled_does_not_outlive_the_scripts_ch
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("(1, 1, 'open')\n(9, 3, 'open')\n", "")
+
+
+def test_a_cache_that_a_helper_fills_does_not_outlive_the_scripts_change(tmp_path):
+    text = """
+        import tasksprint
+        STATE = {"rate": 1, "table": None, "memo": {}}
+        def load(): STATE["table"] = [STATE["rate"]]
+        def prepare(): load(), look()
+        def look():
+            if STATE["table"] is None:
+                load()
+            if "rate" not in STATE["memo"]:
+                STATE["memo"]["rate"] = STATE["table"]
+            return STATE["memo"]["rate"]
+        for initializer in (load, prepare):
+            STATE["rate"] = 1
+            with tasksprint.Executor(1, initializer=initializer) as ex:
+                ex.submit(look).result()
+                STATE["rate"] = 2
+                print(ex.submit(look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("[2]\n[2]\n", "")

@@ -7,6 +7,7 @@ allow, so the user gets a warning.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import islice
@@ -35,11 +36,12 @@ class InitializerStores:
         self._namespace, self._is_from_script = namespace, is_from_script
         # For each global, the routes at which the initializer has stored something, and what was there before.
         self._stores: dict[str, dict[Route, Any]] = {}
+        self._initializer: Any = None
 
     @contextmanager
     def recording(self, initializer: Any) -> Iterator[None]:
         """Note what the block, which runs the initializer, stores in the globals."""
-        before = dict(self._namespace)
+        before, self._initializer = dict(self._namespace), initializer
         parts = {name: list(_parts(value)) for name, value in before.items()}
         digests = {name: _digests(each) for name, each in parts.items()}
         yield
@@ -50,15 +52,15 @@ class InitializerStores:
                 self._stores[name] = {(): before.get(name, MISSING)}
             elif name in parts:
                 changed = {at: it for at, it in digests[name].items() if not are_alike(it, layout.follow(value, at))}
-                changed.update(each for part in parts[name] for each in _changes(*part))
-                # A cache may depend on what the script changes, and the calls can fill it again.
-                holders = [*before.values(), *{type(part) for _, part, _ in parts[name]}] if changed else []
-                caches = _caches(each for each in holders if each is not initializer)
-                self._stores[name] = {at: it for at, it in changed.items() if not _is_in(caches, (name, *at))}
+                self._stores[name] = changed | dict(each for part in parts[name] for each in _changes(*part))
 
     def merged(self, name: str, new: Any, *, is_rebound: bool) -> Any:
         """Return the value that a global should have, given the script's new version, which this may change."""
         own, stores = self._namespace.get(name, MISSING), self._stores.get(name, {})
+        if any(stores):  # A cache may depend on what the script changes, and the calls can fill it again.
+            holders = [*self._namespace.values(), *{type(part) for _, part, _ in _parts(own)}]
+            caches = _caches(holders, self._initializer)
+            stores = self._stores[name] = {at: it for at, it in stores.items() if not _is_in(caches, (name, *at))}
         for route, old in list(stores.items()):
             ours, theirs, holder = layout.follow(own, route), layout.follow(new, route), layout.follow(new, route[:-1])
             if holder is MISSING or (route and is_rebound) or not are_alike(old, theirs):
@@ -113,20 +115,29 @@ def _is_data(value: Any) -> bool:
     return layout.has_identity(type(value)) and type(value) is not FunctionType and not shared_memory.is_mapped(value)
 
 
-def _caches(values: Iterable[Any]) -> set[effects.Path]:
+def _caches(values: Iterable[Any], initializer: Any) -> set[effects.Path]:
     """Return the ends of the paths that the user's functions and classes among the values fill on first use."""
-    found: set[effects.Path] = set()
+    functions: list[FunctionType] = []
     for value in values:
         is_class = issubclass(type(value), type) and not is_library(value.__module__)
         members = [it for base in value.__mro__ for it in vars(base).values()] if is_class else [value]
-        for each in (it.fget if type(it) is property else it for it in members):
-            if type(each) is FunctionType and not is_library(each.__module__):
-                steps = effects.of(each.__code__)
-                used = {it.path for it in steps if it.action == effects.TESTS}
-                used |= {it.path for it in steps if (it.action, it.path[-1]) == (effects.RETURNS, effects.COMPUTED_KEY)}
-                filled = (it.path for it in steps if it.action == effects.ASSIGNS and it.path in used)
-                found.update(path[-2:] if path[-1] == effects.COMPUTED_KEY else path[-1:] for path in filled)
+        unwrapped = (it.fget if type(it) is property else it for it in members)
+        functions += (it for it in unwrapped if type(it) is FunctionType and not is_library(it.__module__))
+    assigned = defaultdict[str, set[effects.Path]](set)  # By the name of the function.
+    for code in (each.__code__ for each in functions):
+        assigned[code.co_name].update(_end(it.path) for it in effects.of(code) if it.action == effects.ASSIGNS)
+    found: set[effects.Path] = set()
+    for code in (each.__code__ for each in functions if each is not initializer):
+        used = {_end(it.path) for it in effects.of(code) if it.action == effects.TESTS}
+        used |= {
+            _end(it.path) for it in effects.of(code) if it.action == effects.RETURNS and type(it.path[-1]) is tuple
+        }
+        found.update(*(used & assigned[name] for name in (code.co_name, *code.co_names)))
     return found
+
+
+def _end(path: effects.Path) -> effects.Path:
+    return path[-2:] if path[-1] == effects.COMPUTED_KEY else path[-1:]
 
 
 def _is_in(caches: set[effects.Path], path: effects.Path) -> bool:
