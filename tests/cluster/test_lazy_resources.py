@@ -50,6 +50,17 @@ LAZY = {
 }
 NOT_LAZY = {
     "used without the function": "link()\ndef ask(): return LINK and LINK.execute('select 1').fetchone()",
+    "filled by the script": "link().execute('create table rows(n)')\ndef ask(): return link().execute('select 1')",
+    "assigned by the script": "LINK = sqlite3.connect('other')\ndef ask(): return link().execute('select 1')",
+    "opened with an argument": """
+def link(path='default'):
+    global LINK
+    if LINK is None:
+        LINK = sqlite3.connect(path)
+    return LINK
+link('other')
+def ask(): return link().execute('select 1')
+""",
     "under another name": "OTHER = link()\ndef ask(): return link() and OTHER and OTHER.execute('select 1').fetchone()",
 }
 

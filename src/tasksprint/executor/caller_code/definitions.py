@@ -21,7 +21,7 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
 from tasksprint.worker.actors import array_views
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.script_classes import name_in
-from tasksprint.worker.pickling import blobs, by_value, shared_memory
+from tasksprint.worker.pickling import blobs, by_value, shared_memory, transient
 from tasksprint.worker.pickling.layout import SEARCHED_OBJECTS, has_identity, is_array, library_name, path_to, walk
 from tasksprint.worker.pickling.unsendable import Unsendable
 
@@ -92,7 +92,8 @@ class Subject:
     def find_lazy(self, code: ScriptCode) -> set[int]:
         """Set and return `lazy`, for the latest pickle."""
         for route, _, part in islice(walk(self.value), SEARCHED_OBJECTS) if self.unsendable and code.lazy else ():
-            if id(part) in self.unsendable and (self.name.rpartition(".")[2], *route)[-1] in code.lazy:
+            is_lazy = id(part) in self.unsendable and (self.name.rpartition(".")[2], *route)[-1] in code.lazy
+            if is_lazy and not transient.state_of_handle(part):
                 self.lazy.add(id(part))
         return self.lazy
 

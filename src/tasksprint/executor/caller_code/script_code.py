@@ -74,22 +74,27 @@ class ScriptCode:
 
     @cached_property
     def lazy(self) -> set[Any]:
-        """The globals and attributes that are None until a function fills them, and that no function uses otherwise."""
-        blank, fillers = set(), defaultdict[Any, set[str]](set)
+        """The globals and attributes that are None until a function fills them, and that no function uses otherwise.
+
+        A worker must get the same object, so the script must not choose one by an assignment or by an argument.
+        """
+        blank, chosen, fillers = set(), set(), defaultdict[Any, set[str]](set)
         functions = [code for code, (_, has_run) in self._own_codes.items() if not has_run]
         for code in self._own_codes:
             tested = {each.path for each in effects.of(code) if each.action == effects.TESTS}
             for each in (each for each in effects.of(code) if each.action == ASSIGNS):
                 if each.arguments == (((None,),),):
                     blank.add(each.path[-1])
-                elif each.path in tested and code in functions:
+                elif code not in functions or _uses_arguments(code, each):
+                    chosen.add(each.path[-1])
+                elif each.path in tested:
                     fillers[each.path[-1]].add(code.co_name)
 
         def is_safe(code: CodeType, name: Any) -> bool:
             assigns = any(each.action == ASSIGNS and each.path[-1] == name for each in effects.of(code))
             return assigns or name not in code.co_names or not fillers[name].isdisjoint(code.co_names)
 
-        return {name for name in blank & fillers.keys() if all(is_safe(code, name) for code in functions)}
+        return {name for name in (blank & fillers.keys()) - chosen if all(is_safe(code, name) for code in functions)}
 
     @cached_property
     def strings(self) -> set[str]:
@@ -166,6 +171,14 @@ class ScriptCode:
             elif not is_compiled:  # The private state of the standard library belongs to the process.
                 places = _changed_by(value, is_for_effect=effect.is_for_effect)
                 self.places.update((it, None) for it in places if not (is_standard and it.name.startswith("_")))
+
+
+def _uses_arguments(code: CodeType, assignment: Effect) -> bool:
+    """Return whether an assigned value may follow from a function's arguments, other than the object that gets it."""
+    parameters = set(code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]) - {assignment.path[0]}
+    for each in effects.of(code):
+        parameters.update(each.path[:1] if each.action == ASSIGNS and each.inputs & parameters else ())
+    return not parameters.isdisjoint(assignment.inputs - {assignment.path[0]})
 
 
 def current_version() -> tuple[int, int]:
