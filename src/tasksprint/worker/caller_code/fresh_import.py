@@ -71,7 +71,7 @@ def read(
         assert child.stdin is not None and child.stdout is not None
         with child.stdin:
             child.stdin.write(pickle.dumps(list(map(os.path.abspath, sys.path))))
-            child.stdin.write(pickle.dumps((routes, code, sys.argv, is_worker, inputs)))
+            child.stdin.write(pickle.dumps((routes, code, sys.argv, is_worker, inputs or ImportInputs(()))))
         return Imported(*pickle.load(child.stdout))
     return Imported()
 
@@ -86,14 +86,13 @@ def answer() -> None:
     sys.meta_path.insert(0, code)
     if is_worker:
         lifecycle.become_child(0, is_local=True)
-    if inputs:
-        inputs.install()
+    inputs.install()
     for name in (route[0] for route in routes if len(route) == 1):
         try:
             modules[name] = import_module(name)
         except (Exception, SystemExit):
-            required += [inputs.last_read] if inputs else []
-    read = ([*inputs.files], inputs.variables, required) if inputs else ()
+            required.append(inputs.last_read)
+    read = [*inputs.files], inputs.variables, required
     with open(output, "wb") as stream:
         pickle.dump((_fields(routes, modules), *read), stream)
     os._exit(0)  # The modules' threads and exit handlers must not act on behalf of another process.

@@ -1,4 +1,4 @@
-"""Watches a fresh import on the script's machine, where no worker would run it, and keeps it from changing anything."""
+"""Watches a fresh import and keeps it from changing anything, such as the results that earlier calls have written."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ _CHANGING = (
     *("os.chmod", "os.exec", "os.fork", "os.kill", "os.link", "os.mkdir", "os.posix_spawn", "os.remove", "os.rename"),
     *("os.rmdir", "os.symlink", "os.system", "os.truncate", "os.utime", "socket.connect", "socket.send", "subprocess."),
 )
+_DISCARDED = ("mkdir", "remove", "rmdir", "unlink")
 _READING = ("open", "os.listdir", "os.scandir")
 _OF_MACHINE = ("/dev/", "/proc/", "/sys/")
 
@@ -85,7 +86,7 @@ def _discard_writes() -> None:
         return open_descriptor(path, flags, *arguments, **options)
 
     builtins.open = io.open = discarding
-    vars(os).update(dict.fromkeys(["mkdir", "remove", "unlink"], lambda *_, **__: None), open=discarding_descriptor)
+    vars(os).update(dict.fromkeys(_DISCARDED, lambda *_, **__: None), open=discarding_descriptor)
 
 
 def _absolute(path: Any) -> str:

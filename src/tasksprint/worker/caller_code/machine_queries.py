@@ -78,7 +78,8 @@ class MachineQueries:
                 return False
             if (function := _resolved(node.func, module, origins)) is MISSING:
                 return isinstance(node.func, ast.Attribute) and self._asks_path(node.func, module, origins)
-            return _is_library_function(function)
+            is_generator = type(function) is type and layout.library_name(function) in layout.GENERATORS
+            return _is_library_function(function) or (is_generator and not arguments)
         if isinstance(node, ast.Attribute) and type(holder := _resolved(node.value, module, origins)) is ModuleType:
             if holder.__name__ in self._code.modules and node.attr in self.globals_of(holder.__name__):
                 return True

@@ -10,8 +10,9 @@ evidence is two fresh imports (`fresh_import`), one under the script's condition
 3. Otherwise it differs in each process, as `time.time()` does. It is the worker's own unless some code may assign it.
 
 A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
-remote cluster if a module asks about the machine, unless it is of release 0.4, or the import starts a program or opens
-a connection.
+remote cluster if a module asks about the machine, unless it is of release 0.4. Neither import may start a program or
+open a connection (`import_inputs`). If one fails for that reason, a field for which the module asks the machine is the
+worker's own unless some code may assign it.
 """
 
 from __future__ import annotations
@@ -66,7 +67,14 @@ class OwnValues:
             return False
         route, present = (module, *steps), fingerprint(own)
         there = _field(self._imported(variables) if is_local else records.imported_by_script, route, step)
-        if there == present or (here := _field(self._imported(None), route, step)) in (None, there):
+        if there == present:
+            return False
+        if (here := _field(self._imported(None), route, step)) is None or (here == there and not is_local):
+            # The import may have needed a program or a connection, which it is refused. Only the source is left.
+            if not self._is_asked(module, top):
+                return False
+            here, there = None if trial_copies.is_generator(own) else present, None if is_local else there
+        elif here == there:
             return False
         is_constant = not steps and not layout.has_identity(type(own))
         may_be_changed = module in intent.passed or self._may_assign(top, name)
