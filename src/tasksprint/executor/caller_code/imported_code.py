@@ -54,8 +54,8 @@ def imported_code(module: ModuleType, file: str, source: SourceFile | None, earl
 
     `source` is the oldest known text of the file. `earlier` is the module's code from before its last reload.
     """
-    # A custom loader may transform the code, so the live functions cannot be compared with the source.
-    if type(getattr(module, "__loader__", None)) is not SourceFileLoader:
+    # A custom loader may transform the code, and autoreload makes it follow the file. Comparing would be in vain.
+    if type(getattr(module, "__loader__", None)) is not SourceFileLoader or added_functions(module):
         return compiled(source, file) or code_on_disk(module.__name__) or _raising_import_error(file)
     cached, is_current = _cached(file, source)
     # Importing a module rewrites its outdated bytecode cache if the cache is writable. So if a writable cache is
@@ -151,6 +151,16 @@ def _has_defaults(module: ModuleType, source: SourceFile) -> bool:
 
 def functions_of(module: ModuleType) -> Iterator[FunctionType]:
     """Yield the functions and methods that a module defines, including those wrapped by common decorators."""
+    return (each for each in _functions_in(module) if each.__globals__ is vars(module))
+
+
+def added_functions(module: ModuleType) -> set[FunctionType]:
+    """Return the functions that IPython's autoreload has added. It defines each in a copy of the module's globals."""
+    others = (each for each in _functions_in(module) if each.__globals__ is not vars(module))
+    return {each for each in others if each.__globals__.get("__spec__") is (vars(module).get("__spec__") or module)}
+
+
+def _functions_in(module: ModuleType) -> Iterator[FunctionType]:
     seen: set[int] = set()
     waiting = list(vars(module).values())
     while waiting:
@@ -159,7 +169,7 @@ def functions_of(module: ModuleType) -> Iterator[FunctionType]:
         if id(value) in seen:
             continue
         seen.add(id(value))
-        if kind is FunctionType and value.__globals__ is vars(module):
+        if kind is FunctionType:
             yield value
         if kind is FunctionType or kind is CachedFunction:
             waiting.append(vars(value).get("__wrapped__"))

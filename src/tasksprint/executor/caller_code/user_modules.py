@@ -5,14 +5,21 @@ from __future__ import annotations
 import marshal
 import sys
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass
 from importlib.machinery import SourceFileLoader
 from operator import attrgetter, is_
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-from tasksprint.executor.caller_code.imported_code import SourceFile, compiled, functions_of, imported_code, read_source
+from tasksprint.executor.caller_code.imported_code import (
+    SourceFile,
+    added_functions,
+    compiled,
+    functions_of,
+    imported_code,
+    read_source,
+)
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import bytecode
 from tasksprint.worker.pickling.module_locations import (
@@ -38,11 +45,17 @@ class _Imported:
     pinned: Module | None
     functions: Sequence[FunctionType] = ()
     codes: Sequence[CodeType] = ()  # The code objects of `functions`, which IPython's autoreload replaces in place.
+    added: Set[FunctionType] = frozenset()
+    size: int = 0  # The number of the module's globals when `added` was last found to be complete.
 
     def is_reloaded(self, name: str) -> bool:
         return sys.modules.get(name) is not self.module or vars(self.module).get("__spec__") is not self.spec
 
     def is_patched(self) -> bool:
+        if self.code and self.size != len(vars(self.module)):
+            if not added_functions(self.module) <= self.added:
+                return True
+            self.size = len(vars(self.module))
         return not all(map(is_, map(_code_of, self.functions), self.codes))
 
 
@@ -142,4 +155,4 @@ class UserModules:
         self.reloads += known is not None
         version = str(self._changes) if is_changed else ""
         pinned, functions = Module(file, folders, marshal.dumps(code), version, {}), list(functions_of(module))
-        return _Imported(module, spec, code, pinned, functions, list(map(_code_of, functions)))
+        return _Imported(module, spec, code, pinned, functions, list(map(_code_of, functions)), added_functions(module))

@@ -21,15 +21,19 @@ ARRAY_ITEMS = 10  # An array counts as this many items.
 class _Contents:
     """What some objects contain. The garbage collector lists that in one pass, without running any Python code."""
 
-    def __init__(self, holders: list[Any], arrays: list[Any]) -> None:
-        self.holders, self.arrays, self.cost = holders, arrays, 0
-        self.items, self.data = gc.get_referents(*holders), [array.tobytes() for array in arrays]
+    def __init__(self, holders: list[Any], others: list[Any]) -> None:
+        """The collector does not list all that the `others` contain: the data of arrays, and the keys of dicts."""
+        self.holders, self.others, self.cost = holders, others, 0
+        self.items, self.data = gc.get_referents(*holders), self._data()
+
+    def _data(self) -> list[Any]:
+        return [[*dict.keys(each)] if isinstance(each, dict) else each.tobytes() for each in self.others]
 
     def has_changed(self) -> bool:
         now = gc.get_referents(*self.holders)
         if len(now) != len(self.items) or not all(map(is_, now, self.items)):
             return True
-        return bool(self.arrays) and [array.tobytes() for array in self.arrays] != self.data
+        return bool(self.others) and self._data() != self.data
 
 
 class Watches:
@@ -48,13 +52,14 @@ class Watches:
         if node.kind == graph.ROOT or (issubclass(kind, type) and may_be_user_module(value.__module__)):
             contents = _Contents([vars(value)] if type(vars(value)) is dict else gc.get_referents(vars(value)), [])
         elif node.kind == graph.OBJECT or (kind is set and len(value) <= layout.ITEMS_MAX):
-            contents = _Contents([value, vars(value)] if kind.__dictoffset__ else [value], [])
+            holders = [value, vars(value)] if kind.__dictoffset__ else [value]
+            contents = _Contents(holders, [value] if issubclass(kind, dict) else [])
         elif layout.is_array(value) and value.nbytes <= ARRAY_BYTES:
             contents = _Contents([], [value])
         else:
             return
         self.drop(number)
-        contents.cost = 0 if node.kind == graph.ROOT else len(contents.items) + ARRAY_ITEMS * len(contents.arrays)
+        contents.cost = 0 if node.kind == graph.ROOT else len(contents.items) + ARRAY_ITEMS * layout.is_array(value)
         if self._total + contents.cost <= WATCHED_ITEMS:
             self._each[number], self._total = contents, self._total + contents.cost
 
@@ -67,5 +72,5 @@ class Watches:
         if not self._each or (self._all is not None and not self._all.has_changed()):
             return []
         each = self._each.values()
-        self._all = _Contents([it for one in each for it in one.holders], [it for one in each for it in one.arrays])
+        self._all = _Contents([it for one in each for it in one.holders], [it for one in each for it in one.others])
         return [number for number, contents in self._each.items() if contents.has_changed()]

@@ -515,8 +515,8 @@ class ModuleState:
         if type(item) is not list:
             is_kept = layout.is_same_atom(item, own) or self._keeps_own(holder, step, own, item, is_first=is_first)
             return own if is_kept else item
-        if item == KEEP:
-            return own
+        if item == KEEP:  # After a change, this means that the script has put the definition back.
+            return own if is_first else self._originals.get(holder, {}).get(step, own)
         number = item[0]
         record = self._records[number]
         if record.kind in (graph.MODULE, graph.NAMED) and own is not MISSING and number not in self._objects:

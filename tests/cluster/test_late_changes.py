@@ -1,0 +1,79 @@
+"""A long-lived Executor, as in a notebook or a test suite, follows what happens to the user's modules."""
+
+import textwrap
+
+import pytest
+from tests.cluster.running import script
+
+
+def run(folder, module, text):
+    (folder / "lab.py").write_text(textwrap.dedent(module))
+    done = script(folder, "import lab, tasksprint\nex = tasksprint.Executor(1)\n" + textwrap.dedent(text))
+    assert done.stderr == ""
+    return done.stdout
+
+
+@pytest.mark.parametrize(
+    "reset",
+    [
+        "shutil.rmtree('out', ignore_errors=True), os.mkdir('out')",
+        "os.system('rm -rf out; mkdir out')",
+        "os.makedirs('out', exist_ok=True), sqlite3.connect('out/a').executescript('vacuum')",
+        "os.makedirs('out', exist_ok=True), open('out/a', 'w').close()",
+    ],
+)
+def test_a_later_module_does_not_repeat_the_effects_of_an_earlier_import(tmp_path, reset):
+    (tmp_path / "later.py").write_text(
+        "import lab, os, random\nPID, DICE = os.getpid(), random.Random()\ndef draw(): return DICE.random()"
+    )
+    text = """
+        import os, pathlib
+        ex.submit(lab.f).result()
+        pathlib.Path("out/a").write_text("result")
+        import later
+        print(ex.submit(lambda: (later.PID == os.getpid(), os.listdir("out"), os.path.getsize("out/a"))).result())
+        print(ex.submit(later.draw).result() != later.draw())
+    """
+    module = f"import os, shutil, sqlite3\n{reset}\ndef f(): ..."
+    assert run(tmp_path, module, text) == "(True, ['a'], 6)\nTrue\n"
+
+
+def test_a_patch_ends_in_the_workers_too(tmp_path):
+    module = """
+        class Box:
+            @staticmethod
+            def plain(): return 1
+            @classmethod
+            def bound(cls): return 1
+            @property
+            def size(self): return 1
+        OPTIONS = {"a": 1}
+        def look(): return Box.plain(), Box.bound(), Box().size, *OPTIONS
+    """
+    text = """
+        from unittest import mock
+        print(*ex.submit(lab.look).result())
+        fakes = dict(plain=staticmethod(lambda: 2), bound=classmethod(lambda _: 2), size=property(lambda _: 2))
+        with mock.patch.multiple(lab.Box, **fakes), mock.patch.dict(lab.OPTIONS, b=1, clear=True):
+            print(*ex.submit(lab.look).result())
+        print(*ex.submit(lab.look).result())
+    """
+    assert run(tmp_path, module, text) == "1 1 1 a\n2 2 2 b\n1 1 1 a\n"
+
+
+def test_a_function_that_autoreload_adds_can_be_called(tmp_path):
+    text = """
+        ex.submit(lab.old).result()
+        with open("lab.py", "a") as file:
+            file.write(added := "def new(): return old() + 1")
+        exec(added, dict(vars(lab)), made := {})  # This is what IPython 9 does.
+        lab.new = made["new"]
+        print(ex.submit(lab.new).result(), tasksprint.Executor(1).submit(lab.new).result())
+    """
+    assert run(tmp_path, "def old(): return 1\n", text) == "2 2\n"
+
+
+def test_a_path_that_the_script_assigns_before_the_first_call_arrives(tmp_path):
+    module = "from pathlib import Path\nDATA, PLACES = Path('a'), {1: Path('a')}\ndef look(): return DATA, PLACES[1]"
+    text = "lab.DATA, lab.PLACES[1] = lab.Path('b'), lab.Path('c')\nprint(*ex.submit(lab.look).result())"
+    assert run(tmp_path, module, text) == "b c\n"
