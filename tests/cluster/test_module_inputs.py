@@ -32,6 +32,8 @@ OF_FILES = {
     "thread": "import concurrent.futures as it\nVALUE = it.ThreadPoolExecutor().submit(glob.glob, '*.json').result()",
     "library's variable": "import string\nVALUE = len(string.Template('$RATE').safe_substitute(vars(os)['environ']))",
     "seed": "import random\nVALUE = len(glob.glob('*.json')) or random.randrange(1000000000)",
+    "path in a file": "VALUE = pathlib.Path(open('rate.json').read() if os.path.exists('rate.json') else '1')\n"
+    "def look(at=look): return int(str(VALUE)), *at()[1:]",
     "listdir": "VALUE = {'rate.json'}.intersection(os.listdir())",
 }
 
@@ -84,6 +86,9 @@ QUERIES = {
     "import by name": "VALUE = __import__('os').getcwd()",
     "temporary file": "import tempfile\nVALUE = os.path.dirname(tempfile.NamedTemporaryFile(dir='.').name)",
     "path": "VALUE = pathlib.Path().absolute()",
+    "resolved path": "VALUE = pathlib.Path('a').resolve().parent",
+    "path from a factory": "import collections\nVALUE = collections.defaultdict(pathlib.Path.cwd)[0]",
+    "after a program": "os.system('true')\nVALUE = os.getcwd()",
 }
 
 
@@ -115,6 +120,17 @@ def test_the_script_does_not_import_modules_again_that_do_not_ask_the_machine(tm
             print(ex.submit(lambda: plain.RATE).result(), os.path.exists("rate.json"))
     """
     assert script(tmp_path, text, cluster.address, **cluster.variables).stdout == "1 True\n"
+
+
+def test_a_value_from_a_program_is_the_scripts(tmp_path, cluster):
+    line = "import subprocess\ntry: RATE = subprocess.call(['test', '-e', 'plain.py'])\nexcept OSError: RATE = 2"
+    (tmp_path / "plain.py").write_text(line)
+    text = """
+        import sys, plain, tasksprint
+        with tasksprint.Executor(sys.argv[1]) as ex:
+            print(ex.submit(lambda: plain.RATE).result())
+    """
+    assert script(tmp_path, text, cluster.address, **cluster.variables).stdout == "0\n"
 
 
 @pytest.mark.warns

@@ -71,7 +71,9 @@ def read(
         assert child.stdin is not None and child.stdout is not None
         with child.stdin:
             child.stdin.write(pickle.dumps(list(map(os.path.abspath, sys.path))))
-            child.stdin.write(pickle.dumps((routes, code, sys.argv, is_worker, inputs or ImportInputs(()))))
+            child.stdin.write(
+                pickle.dumps((routes, code, sys.argv, is_worker, inputs or ImportInputs(set(code.modules))))
+            )
         return Imported(*pickle.load(child.stdout))
     return Imported()
 
@@ -93,8 +95,9 @@ def answer() -> None:
         except (Exception, SystemExit):
             required.append(inputs.last_read)
     read = [*inputs.files], inputs.variables, required
+    refused: Fingerprints = {graph.REFUSED: {}} if inputs.has_refused else {}
     with open(output, "wb") as stream:
-        pickle.dump((_fields(routes, modules), *read), stream)
+        pickle.dump((_fields(routes, modules) | refused, *read), stream)
     os._exit(0)  # The modules' threads and exit handlers must not act on behalf of another process.
 
 

@@ -31,6 +31,7 @@ class ImportInputs:
         self.files: set[str] = set()  # Those that exist and have been opened or listed.
         self.variables: set[str] = set()  # Those that exist and have been looked up.
         self.last_read = ""  # The real path of the last file that the import has tried to read.
+        self.has_refused = False  # Whether the import may have taken another course than a real one.
         self._modules, self._root, self._hidden = modules, root, hidden
 
     def install(self) -> None:
@@ -47,6 +48,7 @@ class ImportInputs:
         is_database = event == "sqlite3.connect" and arguments[0] != ":memory:"
         is_written = event == "open" and arguments[2] & _WRITING and _absolute(arguments[0]) not in ("", os.devnull)
         if event.startswith(_CHANGING) or is_database or is_written:
+            self.has_refused |= self._is_for_user(sys._getframe(1))
             raise PermissionError(f"{event} is not allowed while TaskSprint looks at a fresh import")
         if event in _READING and self._is_for_user(sys._getframe(1)):
             path = self.last_read = _absolute("." if arguments[0] is None else arguments[0]).removeprefix(self._root)

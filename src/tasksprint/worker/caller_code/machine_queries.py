@@ -137,9 +137,9 @@ def _resolved(node: ast.AST, module: str, origins: Origins) -> Any:
     """Return the object for a global, an imported name, or an attribute of a module or class, or else MISSING."""
     if isinstance(node, ast.Attribute):
         holder = _resolved(node.value, module, origins)
-        namespace = layout.own_dict(holder) if issubclass(type(holder), type | ModuleType) else {}
-        found = namespace.get(node.attr, MISSING)
-        return found.__func__ if type(found) in (classmethod, staticmethod) else found
+        is_namespace = issubclass(type(holder), type | ModuleType)
+        found = inspect.getattr_static(holder, node.attr, MISSING) if is_namespace else MISSING
+        return found.__get__(None, holder) if type(found) in (classmethod, staticmethod) else found
     if not isinstance(node, ast.Name):
         return MISSING
     if (found := layout.global_at(module, node.id)) is not MISSING or node.id not in origins:

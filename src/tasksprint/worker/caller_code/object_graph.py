@@ -42,6 +42,7 @@ Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after 
 # Prefixes of routes in the script's `Fingerprints`. Under each are the fields that differ when the modules are imported
 # without their data files, or without their variables. The prefix alone has the names of those.
 WITHOUT_FILES, WITHOUT_VARIABLES = "$without files", "$without variables"
+REFUSED: Route = ("$refused",)  # `Fingerprints` have this route if the import has tried to act outside its process.
 
 
 class Record(NamedTuple):

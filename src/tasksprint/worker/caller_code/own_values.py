@@ -20,6 +20,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Mapping
+from pathlib import PurePath
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
@@ -61,7 +62,9 @@ class OwnValues:
             return False
         # An import is not worth its time for what has plainly been filled in since.
         variables, is_local = self._environment()
-        is_unaltered, is_asked = variables == self._first_variables, not is_local and self._is_asked(module, top)
+        is_unaltered = variables == self._first_variables
+        # Release 0.4 has kept every path of the worker, and one that libraries compute is rarely valid elsewhere.
+        is_asked = not is_local and (issubclass(type(own), PurePath) or self._is_asked(module, top))
         is_blank = own is layout.MISSING or (own is None and self._may_assign(top, name))
         if is_blank and is_unaltered and not is_asked:
             return False
@@ -69,9 +72,9 @@ class OwnValues:
         there = _field(self._imported(variables) if is_local else records.imported_by_script, route, step)
         if there == present:
             return False
-        if (here := _field(self._imported(None), route, step)) is None or (here == there and not is_local):
-            # The import may have needed a program or a connection, which it is refused. Only the source is left.
-            if not self._is_asked(module, top):
+        here = _field(imported := self._imported(None), route, step)
+        if here is None or (here != present and graph.REFUSED in imported):  # Only the module's source is left.
+            if not (is_asked or self._is_asked(module, top)):
                 return False
             here, there = None if trial_copies.is_generator(own) else present, None if is_local else there
         elif here == there:

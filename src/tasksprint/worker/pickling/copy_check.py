@@ -186,7 +186,7 @@ def _normal_form(value: Any) -> Any:
 def _summary(value: Any, depth: int = 3) -> str:
     """Return a text by which a member of a set can be matched with its copy."""
     kind: type = type(value)
-    if kind in blobs.SIMPLE or issubclass(kind, PurePath):
+    if kind in blobs.SIMPLE or issubclass(type(value), PurePath):
         return repr(value)
     if not depth:
         return kind.__name__
