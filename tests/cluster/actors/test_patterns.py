@@ -249,47 +249,30 @@ def test_an_actor_that_seeds_draws_the_numbers_of_a_plain_object(ex, kind, has_l
     assert "a read-only method draws from a random generator that the actor has seeded" in caplog.text
 
 
-OPENS_ON_FIRST_USE = """
-    import os, sqlite3, tasksprint
-    link, links = None, {{}}
-    def plain():
-        global link
-        if link is None:
-            link = sqlite3.connect({path!r}, isolation_level=None)
-        return link
-    def keyed():
-        if "a" not in links:
-            links["a"] = sqlite3.connect({path!r}, isolation_level=None)
-        return links["a"]
-    class Writer:
-        def __init__(self): self.count = 0
-        def write(self):
-            self.count += 1
-            for each in (plain(), keyed()):
-                each.execute("create table if not exists rows(n)")
-                each.execute("insert into rows values (?)", [self.count])
-            return plain().execute("select count(*) from rows").fetchone()[0]
-        @tasksprint.read_only
-        def pid(self): return os.getpid()
-        {other}
-    with tasksprint.Executor(1) as ex:
-        writer = ex.actor(Writer)
-        writer.write().result()
-        os.kill(writer.pid().result(), 9)
-        print(writer.write().result())
-"""
-
-
 @pytest.mark.warns
-@pytest.mark.parametrize(
-    ("path", "other", "is_saved", "rows"),
-    [("db", "", True, 4), (":memory:", "", False, 2), ("db", "def commit(self): link.commit()", False, None)],
-)
-def test_a_connection_that_is_opened_on_first_use_does_not_prevent_a_save(tmp_path, path, other, is_saved, rows):
-    text = OPENS_ON_FIRST_USE.format(path=path, other=other)
-    ended = script(tmp_path, text if rows else text.replace("os.kill", "max"))
-    assert ("cannot be saved" not in ended.stderr) == is_saved
-    assert not rows or int(ended.stdout) == rows
+@pytest.mark.parametrize("can_fork", [True, False])
+def test_a_connection_in_a_global_keeps_its_setup_through_a_check_and_a_failure(tmp_path, can_fork):
+    text = f"""
+        import os, sqlite3, tasksprint
+        link = None
+        class Rate(float): pass
+        class Reader:
+            def __init__(self):
+                global link
+                if link is None:
+                    link, self.rate = sqlite3.connect("db"), Rate(1)
+                link.execute("pragma foreign_keys=on")
+                {"" if can_fork else "os.register_at_fork(after_in_child=lambda: os._exit(1))"}
+            def ask(self): return link.execute("pragma foreign_keys").fetchone()[0]
+            @tasksprint.read_only
+            def pid(self): return os.getpid()
+        with tasksprint.Executor(1) as ex:
+            reader = ex.actor(Reader)
+            answers = [reader.ask().result() for _ in range(2)]
+            os.kill(reader.pid().result(), 9)
+            print(*answers, reader.ask().result())
+    """
+    assert script(tmp_path, text).stdout == "1 1 1\n"
 
 
 @pytest.mark.warns

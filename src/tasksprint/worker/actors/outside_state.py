@@ -14,14 +14,14 @@ from contextlib import contextmanager
 from enum import Enum
 from importlib import import_module
 from itertools import islice
-from types import CodeType, FunctionType, ModuleType
+from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.sdk.import_hook import ImportHook
 from tasksprint.worker.actors.changed_settings import ChangedSettings
 from tasksprint.worker.actors.fingerprints import ExactTraversal
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
-from tasksprint.worker.pickling import blobs, bytecode, effects, transient
+from tasksprint.worker.pickling import blobs, effects, transient
 from tasksprint.worker.pickling.layout import MISSING, has_identity
 from tasksprint.worker.pickling.module_locations import is_user_spec, may_be_user_module
 
@@ -141,22 +141,11 @@ class OutsideState:
         return self._known.get(place, _NOTHING).value
 
     def is_set_on_first_use(self, place: Place) -> bool:
-        """Return whether a function other than a constructor assigns a global after it has looked at it."""
-        return any(_fills(code, place.name) for code in self._users_of(place) if code.co_name != "__init__")
-
-    def is_reopened(self, place: Place) -> bool:
-        """Return whether a place has only database connections, which each function opens if they are missing."""
-        value = place.get()
-        if not all(map(_is_connection, value.values() if type(value) is dict else [value])) or value == {}:
-            return False
-        codes = self._users_of(place)
-        fillers = {code.co_name for code in codes if _fills(code, place.name)}
-        return bool(fillers) and all(fillers & {code.co_name, *code.co_names} for code in codes)
-
-    def _users_of(self, place: Place) -> list[CodeType]:
-        functions = (_function_of(each.value) for each in self._known.values())
-        codes = (each.__code__ for each in functions if type(each) is FunctionType)
-        return [code for code in codes if place.name in bytecode.names_in(code)]
+        """Return whether a function other than a constructor tests a global and assigns it."""
+        functions = (each.value for each in self._known.values() if type(each.value) is FunctionType)
+        codes = (it.__code__ for it in functions if it.__globals__ is vars(place.owner) and it.__name__ != "__init__")
+        actions = ({it.action for it in effects.of(code) if it.path == (place.name,)} for code in codes)
+        return any({effects.TESTS, effects.ASSIGNS} <= each for each in actions)
 
     def mutable_globals(self) -> dict[int, Route]:
         """Return the routes to the objects in the globals that can change, by the `id` of the object."""
@@ -208,20 +197,6 @@ class OutsideState:
         with self.accepting():
             yield
         self.imported.append(name)
-
-
-def _fills(code: CodeType, name: str) -> bool:
-    uses = [each for each in effects.of(code) if name in each.path]
-    assigns = [each.action == effects.ASSIGNS and name not in each.inputs for each in uses]
-    return any(assigns) and not assigns[0]
-
-
-def _is_connection(value: Any) -> bool:
-    """Return whether this is a connection of PEP 249 for which a new one is as good."""
-    kind = type(value)
-    if not (hasattr(kind, "cursor") and hasattr(kind, "commit")) or is_users_class(kind):
-        return False
-    return getattr(value, "in_transaction", False) is not True and not transient.state_of_handle(value)
 
 
 def _routes(values: Mapping[Place, Any]) -> dict[int, Route]:

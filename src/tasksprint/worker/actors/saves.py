@@ -86,7 +86,7 @@ class Saver:
         verdict, outline = self._check(value, state, changed), state.outline
         if verdict.refusal:
             raise NotSaveable(verdict.refusal)
-        places = [place for place in changed if str(place) not in verdict.assigned and not outside.is_reopened(place)]
+        places = [place for place in changed if str(place) not in verdict.assigned]
         threads = outside.threads()[verdict.thread_count :]
         loss = verdict.loss or state.loss or (running and f"it has started {running}")
         changes = {place: changed_globals.repeating(place, outside, self._is_faithful) for place in places}
@@ -168,6 +168,7 @@ class Saver:
 
     def _load_copy(self, value: Any, state: State, assigned: dict[Place, Content]) -> _Verdict:
         outside, threads = self._outside, set(self._outside.threads())
+        present = {place: place.get() for place in assigned}  # A `Content` does not have a handle.
         for place in assigned:
             place.set(outside.original(place))
         try:
@@ -176,8 +177,8 @@ class Saver:
             verdict = _Verdict() if state.is_plain else _compare(value, copy, state)
             differing = _differing(copy, state.outline.digests(state.outline.watched))
         finally:
-            for place, content in assigned.items():
-                place.set(content.value)
+            for place, each in present.items():
+                place.set(each)
         return verdict._replace(assigned=again, thread_count=len(set(outside.threads()) - threads), differing=differing)
 
 
