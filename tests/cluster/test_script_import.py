@@ -680,3 +680,39 @@ def test_a_global_that_is_handed_to_compiled_code_is_imported_when_a_call_gets_t
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("top\n" * (1 + is_used) + "[[1], [1]]\n", "")
+
+
+def test_a_library_that_ctypes_has_loaded_comes_from_the_import(tmp_path):
+    text = """
+        import ctypes, tasksprint
+        LIBRARY = ctypes.CDLL(None)
+        def size(number): return LIBRARY.abs(number)
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                print(ex.submit(size, -2).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("2\n", "")
+
+
+@pytest.mark.parametrize(
+    "reset",
+    [
+        "shutil.rmtree('out', ignore_errors=True), os.makedirs('out')",
+        "OUT.mkdir(exist_ok=True), [each.unlink() for each in OUT.iterdir()]",
+    ],
+)
+def test_a_late_import_does_not_delete_what_earlier_calls_have_written(tmp_path, reset):
+    text = f"""
+        import hashlib, os, pathlib, shutil, tempfile, tasksprint
+        OUT, HASH = pathlib.Path("out"), hashlib.md5()
+        {reset}
+        with tempfile.TemporaryDirectory(dir=".") as folder, open("scratch", "w"):
+            os.remove("scratch")
+        def save(number): (OUT / str(number)).write_text(HASH.hexdigest() if number else "")
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                [ex.submit(save, number).result() for number in range(2)]
+    """
+    assert script(tmp_path, text).stderr == ""
+    assert sorted(each.name for each in tmp_path.rglob("*")) == ["0", "1", "out", "script.py"]

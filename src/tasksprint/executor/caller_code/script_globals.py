@@ -364,6 +364,8 @@ class ScriptGlobals:
         # A worker defines a function or class before it has loaded its parts, so those cannot be lent.
         if not (is_named and name_in(sys.modules["__main__"], value)):
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
+        # A class that was made at run time, as ctypes makes one for each shared library, may fail to load.
+        found.is_doubtful |= by_value.tracked_class.__name__.encode() in whole.data
         self._check_copy(subject, own, found)
         self._check_stability(self._subject(subject.name, value), own, found, len(whole.data))
 

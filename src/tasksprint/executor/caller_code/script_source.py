@@ -41,9 +41,10 @@ class GuardedScript(NamedTuple):
         """Return those of the globals that are a library's compiled objects, and that a function passes to it."""
         namespace, found = vars(sys.modules["__main__"]), set()
         for name, called in self.arguments:
-            bases = filter(layout.is_native, type(namespace.get(name)).__mro__) if name in names else ()
-            libraries = set(map(_library_of, bases)) - sys.stdlib_module_names
-            if libraries and _library_of(namespace.get(called)) in libraries:
+            if name not in names or layout.is_open(kind := type(namespace.get(name))):
+                continue
+            libraries = set(filter(is_library, map(_library_of, kind.__mro__))) - sys.stdlib_module_names
+            if _library_of(namespace.get(called)) in libraries:
                 found.add(name)
         return sorted(found)
 
