@@ -6,7 +6,6 @@ import importlib.util
 import os
 import site
 import sys
-import sysconfig
 from contextlib import suppress
 from functools import cache
 from importlib.machinery import ModuleSpec, PathFinder
@@ -87,6 +86,8 @@ def is_user_path(path: str, depth: int) -> bool:
 @cache
 def _installed() -> tuple[str, ...]:
     """Return the directories of the standard library and installed packages, which every machine should have."""
-    names = ("stdlib", "platstdlib", "purelib", "platlib")
-    folders = {sysconfig.get_path(name) for name in names} | {*site.getsitepackages(), site.getusersitepackages()}
+    # Import hooks call this, so it cannot ask `sysconfig`, whose first use imports a module and is not reentrant.
+    standard = os.path.dirname(os.__file__)
+    compiled = os.path.join(sys.base_exec_prefix, sys.platlibdir, os.path.basename(standard))
+    folders = {standard, compiled, *site.getsitepackages(), site.getusersitepackages()}
     return tuple(f"{folder.rstrip('/')}/" for folder in folders if folder)
