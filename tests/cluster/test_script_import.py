@@ -699,6 +699,7 @@ def test_a_library_that_ctypes_has_loaded_comes_from_the_import(tmp_path):
     "reset",
     [
         "shutil.rmtree('out', ignore_errors=True), os.makedirs('out')",
+        "OUT.exists() and shutil.move('out', 'old'), os.makedirs('out')",
         "OUT.mkdir(exist_ok=True), [each.unlink() for each in OUT.iterdir()]",
     ],
 )

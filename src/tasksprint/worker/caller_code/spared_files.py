@@ -1,4 +1,4 @@
-"""Keeps an import of the script from truncating or deleting files, which the script and earlier calls may have written.
+"""Keeps an import of the script from truncating, moving or deleting the files of the script and of earlier calls.
 
 What the import writes with `open(path, "w")` goes to a temporary file. If such a file is still open afterwards, further
 writes are appended to the real one. Modules and libraries treat their files as they do in any process.
@@ -21,6 +21,7 @@ from tasksprint.sdk.import_hook import being_imported
 from tasksprint.worker.pickling.module_locations import is_library
 
 _FILE_MODULES = ("os", "pathlib", "pathlib._local", "shutil", __name__)
+_CHANGES = ("mkdir", "remove", "rename", "replace", "rmdir", "unlink")
 _unlink = os.unlink
 
 
@@ -28,7 +29,7 @@ _unlink = os.unlink
 def sparing_files(appending: list[Any]) -> Iterator[None]:
     """Spare the existing files in the block, and add the file objects that stay open to `appending`."""
     real_open, opened, is_active, outer = io.open, [], True, being_imported()
-    real, thread = {name: vars(os)[name] for name in ("mkdir", "remove", "rmdir", "unlink")}, threading.get_ident()
+    real, thread = {name: vars(os)[name] for name in _CHANGES}, threading.get_ident()
     created, spared = set[str](), list[Any]()
 
     def sparing_open(file: Any, mode: str = "r", *arguments: Any, **options: Any) -> Any:
