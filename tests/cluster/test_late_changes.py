@@ -73,6 +73,11 @@ def test_a_function_that_autoreload_adds_can_be_called(tmp_path):
     assert run(tmp_path, "def old(): return 1\n", text) == "2 2\n"
 
 
+def test_a_deque_gets_its_new_limit(tmp_path):
+    module = "from collections import deque\nLATEST = deque([1], 3)\ndef look(): return LATEST.maxlen"
+    assert run(tmp_path, module, "lab.LATEST = lab.deque([1], 4)\nprint(ex.submit(lab.look).result())") == "4\n"
+
+
 def test_a_path_that_the_script_assigns_before_the_first_call_arrives(tmp_path):
     module = "from pathlib import Path\nDATA, PLACES = Path('a'), {1: Path('a')}\ndef look(): return DATA, PLACES[1]"
     text = "lab.DATA, lab.PLACES[1] = lab.Path('b'), lab.Path('c')\nprint(*ex.submit(lab.look).result())"

@@ -207,7 +207,7 @@ def overwrite(own: Any, copy: Any) -> bool:
         elif isinstance(own, set):
             own.clear()
             own.update(copy)
-        elif isinstance(own, deque | bytearray):
+        elif isinstance(own, bytearray) or (isinstance(own, deque) and own.maxlen == copy.maxlen):
             own.clear()
             own.extend(copy)
         elif layout.is_array(own) and (own.shape, own.dtype) == (copy.shape, copy.dtype):
