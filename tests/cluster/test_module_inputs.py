@@ -264,3 +264,40 @@ def test_a_default_argument_may_depend_on_a_variable_in_a_module_without_other_d
     """
     done = script(tmp_path, text, cluster.address, **cluster.variables)
     assert (done.stdout, done.stderr) == ("8\n", "")
+
+
+OF_PROCESS = """
+import subprocess, tempfile, time, types
+FOLDER, START, SEED, RUN = tempfile.mkdtemp(dir="."), time.time_ns(), time.time_ns(), os.urandom(4).hex()
+box = types.SimpleNamespace(folder=FOLDER, size=1)
+def configure(**values): globals().update(values)
+def look(): return START, SEED, RUN, os.path.isdir(FOLDER), box.folder == FOLDER
+"""
+CHANGES = {
+    "function": "settings.configure(SEED=4, RUN='12345678')",
+    "loop": "for each in {'SEED': 4, 'RUN': '12345678'}.items(): setattr(settings, *each)",
+    "other field": "settings.SEED, settings.RUN, settings.box.size = 4, '12345678', 2",
+}
+
+
+@pytest.mark.warns  # The module creates a directory in the job's.
+@pytest.mark.parametrize("where", ["local", "remote"])
+@pytest.mark.parametrize("kind", CHANGES)
+@pytest.mark.parametrize(
+    "line", ["", "try: subprocess.check_call('false')\nexcept Exception: ..."], ids=["", "program"]
+)
+def test_a_change_to_other_settings_leaves_the_workers_own_values_alone(tmp_path, cluster, where, kind, line):
+    text = f"""
+        import sys, settings, tasksprint
+        {CHANGES[kind]}
+        with tasksprint.Executor(sys.argv[1] if {where == "remote"} else 1) as ex:
+            start, *others = ex.submit(settings.look).result()
+            print(start != settings.look()[0], *others)
+    """
+    assert run(tmp_path, cluster, OF_PROCESS + line, text=text).stdout == "True 4 12345678 True True\n"
+
+
+@pytest.mark.warns
+def test_a_variable_that_a_module_sets_from_a_missing_file_causes_a_warning(tmp_path, cluster):
+    line = "if os.path.exists('rate.json'): os.environ['LEVEL'] = open('rate.json').read()\n"
+    assert "(LEVEL)" in run(tmp_path, cluster, line + "VALUE = os.getenv('LEVEL')").stderr

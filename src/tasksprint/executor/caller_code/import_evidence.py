@@ -63,8 +63,9 @@ def _pickled(routes: tuple[Route, ...], versions: tuple[Any, ...]) -> bytes:
         hidden.difference_update(imported.required)
     evidence[(WITHOUT_FILES,)] = {path: 0 for path in sorted(hidden) if os.path.isfile(path)}
     if names := sorted({*variables} - {*MACHINE_VARIABLES}):
+        # The files stay hidden, because a module may set its variables from one, as python-dotenv does.
         others = {name: value for name, value in os.environ.items() if name not in names}
-        add(WITHOUT_VARIABLES, _read_elsewhere(routes, modules, files, set(), others).fields)
+        add(WITHOUT_VARIABLES, _read_elsewhere(routes, modules, files - hidden, hidden, others).fields)
         evidence[(WITHOUT_VARIABLES,)] = dict.fromkeys(names, 0)
     return pickle.dumps(evidence, blobs.PROTOCOL)
 

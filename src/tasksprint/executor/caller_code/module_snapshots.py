@@ -99,7 +99,7 @@ class ModuleSnapshots:
         script, only = self.script, frozenset[Any](steps).intersection
         qualified = frozenset(name for name in script.qualified if name.rpartition(".")[2] in steps)
         names = only(script.written), only(script.mentioned), qualified, only(script.in_functions)
-        snapshot = Snapshot(records, Intent(*names, frozenset(script.passed), taken))
+        snapshot = Snapshot(records, Intent(*names, frozenset(script.passed), taken, script.spelled(steps)))
         data = pickle.dumps(snapshot, blobs.PROTOCOL)
         if not (self._owner and self._owner.is_local) and any(map(_has_data, records.values())):
             from tasksprint.executor.caller_code import import_evidence

@@ -10,7 +10,7 @@ import ast
 import sys
 import threading
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, lru_cache
 from types import BuiltinFunctionType, CodeType, FrameType, FunctionType, MethodType, ModuleType
@@ -99,8 +99,12 @@ class ScriptCode:
     @cached_property
     def strings(self) -> set[str]:
         """The strings and the keywords of calls in the script and the user's modules. Each may name an attribute."""
-        constants = [each for code in [*self._own_codes, *self._module_codes] for each in code.co_consts]
-        return {it for each in constants for it in (each if type(each) is tuple else [each]) if type(it) is str}
+        return _strings_in([*self._own_codes, *self._module_codes])
+
+    def spelled(self, names: Iterable[Any]) -> frozenset[str]:
+        """Return those of the names that the script may assign through a string, such as "--run-id" for `RUN_ID`."""
+        words = {each.lstrip("-").replace("-", "_").lower() for each in _strings_in(self._own_codes)}
+        return frozenset(name for name in names if type(name) is str and name.lower() in words)
 
     @cached_property
     def _module_codes(self) -> list[CodeType]:
@@ -171,6 +175,11 @@ class ScriptCode:
             elif not is_compiled:  # The private state of the standard library belongs to the process.
                 places = _changed_by(value, is_for_effect=effect.is_for_effect)
                 self.places.update((it, None) for it in places if not (is_standard and it.name.startswith("_")))
+
+
+def _strings_in(codes: Iterable[CodeType]) -> set[str]:
+    constants = (each for code in codes for each in code.co_consts)
+    return {it for each in constants for it in (each if type(each) is tuple else [each]) if type(it) is str}
 
 
 def _uses_arguments(code: CodeType, assignment: Effect) -> bool:

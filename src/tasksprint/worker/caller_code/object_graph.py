@@ -71,6 +71,7 @@ class Intent(NamedTuple):
     in_functions: frozenset[str] = frozenset()  # The names in those of its functions that may run in a worker.
     passed: frozenset[str] = frozenset()  # The modules that it hands to a function, such as `setattr`.
     taken: frozenset[int] = frozenset()  # The objects of modules that are its globals too.
+    spelled: frozenset[str] = frozenset()  # The names that it has as a string, a keyword or a command-line option.
 
 
 class Snapshot(NamedTuple):

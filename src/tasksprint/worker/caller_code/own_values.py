@@ -7,7 +7,8 @@ evidence is two fresh imports (`fresh_import`), one under the script's condition
 2. If the second gives the worker's value again, the field depends on the machine or the environment. It is the worker's
    own if the first gives the script's value. On another machine, the module must also have asked for it
    (`machine_queries`) and not have read it from a data file, or it must follow from a variable that the Executor sets.
-3. Otherwise it differs in each process, as `time.time()` does. It is the worker's own unless some code may assign it.
+3. Otherwise it differs in each process, as `time.time()` does. It is the worker's own unless some code may assign it
+   by name, or by a computed name if the script's value looks unlike the worker's.
 
 A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
 remote cluster if a module asks about the machine, unless it is of release 0.4. Neither import may start a program or
@@ -21,7 +22,7 @@ import os
 import sys
 from collections.abc import Callable, Mapping
 from pathlib import PurePath
-from typing import Any
+from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records
@@ -31,6 +32,25 @@ from tasksprint.worker.pickling.layout import Route, Step
 
 # It returns the variables of this process without those that the Executor sets, and whether the script is local.
 Environment = Callable[[], tuple[Mapping[str, str], bool]]
+
+
+class _Difference(NamedTuple):
+    """A field of the object `holder`, which `route` leads to, with the worker's value and the script's."""
+
+    holder: int
+    route: Route
+    step: Step
+    own: Any
+    other: Any
+
+    @property
+    def top(self) -> Step:
+        """The global in which the field lies."""
+        return (*self.route, self.step)[1]
+
+    @property
+    def name(self) -> Any:
+        return effects.name_of(self.step)
 
 
 class OwnValues:
@@ -48,68 +68,86 @@ class OwnValues:
 
     def is_own(self, holder: int, step: Step, own: Any, other: Any) -> bool:
         """Return whether the worker keeps `own` in a field of an object that its import has made."""
-        from tasksprint.worker.caller_code.fresh_import import fingerprint
-
         if self.code.is_moved_path(own, other):
             return True
         records, intent = self.records, self.records.snapshot.intent
         root, steps = records.path(holder)
-        if records[root].kind != graph.ROOT:
+        if records[root].kind != graph.ROOT or (module := records[root].content[0]) not in self.code.modules:
             return False
-        module, top, name = records[root].content[0], [*steps, step][0], step[0] if isinstance(step, tuple) else step
-        is_assigned = name in intent.written or top in intent.written or records.part(root, top) in intent.taken
-        if is_assigned or module not in self.code.modules:
+        field = _Difference(holder, (module, *steps), step, own, other)
+        if field.name in intent.written or field.top in intent.written or records.part(root, field.top) in intent.taken:
             return False
-        # An import is not worth its time for what has plainly been filled in since.
-        variables, is_local = self._environment()
-        is_unaltered = variables == self._first_variables
+        return self._is_own_by_imports(field)
+
+    def _is_own_by_imports(self, field: _Difference) -> bool:
+        from tasksprint.worker.caller_code.fresh_import import fingerprint
+
+        (_, route, step, own, other), (variables, is_local) = field, self._environment()
+        is_unaltered, present = variables == self._first_variables, fingerprint(own)
         # Release 0.4 has kept every path of the worker, and one that libraries compute is rarely valid elsewhere.
-        is_asked = not is_local and (issubclass(type(own), PurePath) or self._is_asked(module, top))
-        is_blank = own is layout.MISSING or (own is None and self._may_assign(top, name))
-        if is_blank and is_unaltered and not is_asked:
+        is_asked = not is_local and (issubclass(type(own), PurePath) or self._is_asked(field))
+        is_blank = own is layout.MISSING or (own is None and self._may_assign(field.top, field.name))
+        if is_blank and is_unaltered and not is_asked:  # An import is not worth its time for what has been filled in.
             return False
-        route, present = (module, *steps), fingerprint(own)
-        there = _field(self._imported(variables) if is_local else records.imported_by_script, route, step)
+        there = _field(self._imported(variables) if is_local else self.records.imported_by_script, route, step)
         if there == present:
             return False
-        here = _field(imported := self._imported(None), route, step)
+        here, is_unchanged = _field(imported := self._imported(None), route, step), there == fingerprint(other)
         if here is None or (here != present and graph.REFUSED in imported):  # Only the module's source is left.
-            if not (is_asked or self._is_asked(module, top)):
+            if not (is_asked or self._is_asked(field)):
                 return False
-            here, there = None if trial_copies.is_generator(own) else present, None if is_local else there
+            if here in (None, there) and not trial_copies.is_generator(own):
+                here, there = present, there if is_unchanged and not is_local else None
         elif here == there:
             return False
-        is_constant = not steps and not layout.has_identity(type(own))
-        may_be_changed = module in intent.passed or self._may_assign(top, name)
-        is_unchanged = there is not None and there == fingerprint(other)
-        if here == present and (is_local or is_asked):
-            if there is not None:
-                return is_unchanged and self._is_of_machine(holder, route, step, own)
-            # A script of release 0.4 does not say which globals it deletes.
-            is_added = other is layout.MISSING and not steps and graph.LISTS_ALL in records[root].fields
-            return not may_be_changed and (is_added or is_constant or intent.mentioned.isdisjoint([top, name]))
-        if here == present:  # A library may have read a variable that the Executor sets.
+        if here != present:  # It may be a matter of chance only here, for lack of a file with a seed.
+            return (is_local or not is_unchanged) and self._is_of_process(field)
+        if not (is_local or is_asked):  # A library may have read a variable that the Executor sets.
             is_of_variable = not is_unaltered and _field(self._imported(variables), route, step) != present
-            return is_of_variable and (not may_be_changed if there is None else is_unchanged)
-        if is_unchanged and not is_local:  # It is a matter of chance only here, perhaps for lack of a file with a seed.
-            return False
-        if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
-            if may_be_changed or top in intent.mentioned - intent.in_functions:
-                records.report(holder, step, "it is created without a seed, so each worker keeps its own")
-            return True
-        is_alike = type(own) is type(other) and not layout.has_identity(type(own))
-        return is_alike and not may_be_changed and (is_constant or intent.mentioned.isdisjoint([top, name]))
+            return is_of_variable and (not self._may_be_changed(field) if there is None else is_unchanged)
+        if there is not None:
+            return is_unchanged and self._is_of_machine(field)
+        # A script of release 0.4 does not say which globals it deletes.
+        is_added = other is layout.MISSING and len(route) == 1 and graph.LISTS_ALL in self.records[field.holder].fields
+        return not self._may_be_changed(field) and (is_added or not self._is_within_reach(field))
 
-    def _is_asked(self, module: str, top: Step) -> bool:
+    def _is_of_process(self, field: _Difference) -> bool:
+        """Return whether a field that differs in each import still has the value of the script's import."""
+        intent, own, other = self.records.snapshot.intent, field.own, field.other
+        may_be_changed = self._may_be_changed(field)
+        is_named = field.name in intent.spelled or self._may_assign(field.top, field.name, by_name=True)
+        if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
+            if (may_be_changed and is_named) or field.top in intent.mentioned - intent.in_functions:
+                self.records.report(
+                    field.holder, field.step, "it is created without a seed, so each worker keeps its own"
+                )
+            return True
+        if type(own) is not type(other) or layout.has_identity(type(own)):
+            return False
+        if not (may_be_changed or self._is_within_reach(field)):
+            return True
+        # Code that assigns computed names rarely replaces a time or a random id by another of about the same length.
+        return not is_named and abs(len(repr(own)) - len(repr(other))) <= len(repr(own)) // 4
+
+    def _may_be_changed(self, field: _Difference) -> bool:
+        return field.route[0] in self.records.snapshot.intent.passed or self._may_assign(field.top, field.name)
+
+    def _is_within_reach(self, field: _Difference) -> bool:
+        """Return whether the script names an object through which a method could change the field."""
+        is_constant = len(field.route) == 1 and not layout.has_identity(type(field.own))
+        return not (is_constant or self.records.snapshot.intent.mentioned.isdisjoint([field.top, field.name]))
+
+    def _is_asked(self, field: _Difference) -> bool:
         from tasksprint.worker.caller_code.machine_queries import MachineQueries
 
         self._queries = self._queries or MachineQueries(self.code)
-        return top in self._queries.globals_of(module)
+        return field.top in self._queries.globals_of(str(field.route[0]))
 
-    def _is_of_machine(self, holder: int, route: Route, step: Step, own: Any) -> bool:
+    def _is_of_machine(self, field: _Difference) -> bool:
         """Return False if the worker's value is due to a missing data file. Warn if it is due to a missing variable."""
         from tasksprint.worker.caller_code.fresh_import import fingerprint
 
+        holder, route, step, own, _ = field
         evidence, intent, present = self.records.imported_by_script, self.records.snapshot.intent, fingerprint(own)
         if (without_files := _field(evidence, (graph.WITHOUT_FILES, *route), step, None)) == present:
             return False
@@ -138,12 +176,12 @@ class OwnValues:
             ).fields
         return self._imports[key]
 
-    def _may_assign(self, top: Step, name: object) -> bool:
+    def _may_assign(self, top: Step, name: object, *, by_name: bool = False) -> bool:
         """Return whether a function that is in use, other than a special method, may assign a field in a global."""
         code, mentioned = self.code, self.records.snapshot.intent.mentioned
         functions = (each for module in code.modules.keys() & sys.modules.keys() for each in code.functions(module))
         return any(
-            _assigns(effect, top, name) and effect.path[0] not in (effects.local_variables(each) & {top})
+            _assigns(effect, top, name, by_name) and effect.path[0] not in (effects.local_variables(each) & {top})
             for each in functions
             if {top, name, "globals"} & {*each.co_names, *each.co_consts}
             if not (each.co_name.endswith("__") and each.co_qualname != each.co_name)
@@ -157,7 +195,7 @@ def _field(fields: Fingerprints, route: Route, step: Step, absent: int | None = 
     return fields[route].get(step, absent) if route in fields else None
 
 
-def _assigns(effect: effects.Effect, top: Step, name: object) -> bool:
+def _assigns(effect: effects.Effect, top: Step, name: object, by_name: bool) -> bool:
     *holder, last = effect.path
     if effect.action == effects.ASSIGNS and last != effects.COMPUTED_KEY:
         return bool(effects.name_of(last) == name if holder else last == top)
@@ -165,4 +203,4 @@ def _assigns(effect: effects.Effect, top: Step, name: object) -> bool:
         return name in effect.keywords
     # The key is computed, so it may be any in the object. A method of a generator only draws or seeds.
     is_inside = "globals" in holder or (top in holder and top != name)
-    return effect.action in (effects.ASSIGNS, effects.DROPS) and is_inside
+    return effect.action in (effects.ASSIGNS, effects.DROPS) and is_inside and not by_name
