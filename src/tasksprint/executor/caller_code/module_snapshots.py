@@ -98,8 +98,9 @@ class ModuleSnapshots:
         taken = frozenset(self._objects.numbers[each] for each in main if each in self._objects.numbers)
         script, only = self.script, frozenset[Any](steps).intersection
         qualified = frozenset(name for name in script.qualified if name.rpartition(".")[2] in steps)
+        qualified |= {f".{name}" for name in script.spelled(steps)}
         names = only(script.written), only(script.mentioned), qualified, only(script.in_functions)
-        snapshot = Snapshot(records, Intent(*names, frozenset(script.passed), taken, script.spelled(steps)))
+        snapshot = Snapshot(records, Intent(*names, frozenset(script.passed), taken))
         data = pickle.dumps(snapshot, blobs.PROTOCOL)
         if not (self._owner and self._owner.is_local) and any(map(_has_data, records.values())):
             from tasksprint.executor.caller_code import import_evidence

@@ -115,7 +115,7 @@ class OwnValues:
         """Return whether a field that differs in each import still has the value of the script's import."""
         intent, own, other = self.records.snapshot.intent, field.own, field.other
         may_be_changed = self._may_be_changed(field)
-        is_named = field.name in intent.spelled or self._may_assign(field.top, field.name, by_name=True)
+        is_named = f".{field.name}" in intent.qualified or self._may_assign(field.top, field.name, by_name=True)
         if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
             if (may_be_changed and is_named) or field.top in intent.mentioned - intent.in_functions:
                 self.records.report(
@@ -127,7 +127,8 @@ class OwnValues:
         if not (may_be_changed or self._is_within_reach(field)):
             return True
         # Code that assigns computed names rarely replaces a time or a random id by another of about the same length.
-        return not is_named and abs(len(repr(own)) - len(repr(other))) <= len(repr(own)) // 4
+        length, other_length = (len(os.path.basename(repr(each))) for each in (own, other))
+        return not is_named and abs(length - other_length) <= length // 4
 
     def _may_be_changed(self, field: _Difference) -> bool:
         return field.route[0] in self.records.snapshot.intent.passed or self._may_assign(field.top, field.name)
