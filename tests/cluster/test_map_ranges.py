@@ -169,7 +169,7 @@ def test_items_share_no_function_state_arguments_or_results(local, ranges):
         return len(seen), len(values), len(default)
 
     assert outcomes(local, change, [argument] * COUNT) == [(1, 1, 1)] * COUNT
-    assert outcomes(local, functools.partial(next, itertools.count()), [None] * COUNT) == [0] * COUNT
+    assert outcomes(local, functools.partial(next, iter(range(COUNT))), [None] * COUNT) == [0] * COUNT
 
     def reuse(number):
         array = vars(os).setdefault("reused_array", numpy.zeros(4_000))

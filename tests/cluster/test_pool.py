@@ -143,7 +143,7 @@ def test_a_callback_that_raises_is_logged_and_harms_nothing(pool, caplog):
 
 def test_only_results_that_cloudpickle_refuses_cannot_be_returned(pool):
     assert pool.apply(lambda: lambda: 42)() == 42
-    with pytest.raises(MaybeEncodingError, match=r"result of allocate_lock.*cannot pickle '_thread\.lock'"):
+    with pytest.raises(MaybeEncodingError, match=r"result of (allocate_)?lock.*cannot pickle '_thread\.lock'"):
         pool.apply(threading.Lock)
 
 

@@ -8,11 +8,13 @@ a missed difference is better than an actor that fails without a reason.
 
 from __future__ import annotations
 
+import gc
 import marshal
 import sys
 import threading
 from collections.abc import Iterable, Mapping, Set
 from contextvars import ContextVar
+from itertools import count, repeat
 from types import BuiltinFunctionType, CellType, FunctionType, GeneratorType, ModuleType
 from typing import Any
 
@@ -142,6 +144,10 @@ class ExactTraversal(_Traversal):
             return [marshal.dumps(value, _MARSHAL_VERSION)]
         if kind is CellType:
             return [self.digest(value.cell_contents, depth)]
+        if kind in (count, repeat):  # Python 3.12 warns if the objects of itertools are pickled, and 3.14 refuses.
+            return [repr(value).encode()]
+        if kind.__module__ == "itertools" and sys.version_info >= (3, 14):
+            return [self.digest(gc.get_referents(value), depth)]
         if kind is GeneratorType:
             return [self.digest(value.gi_frame and (value.gi_frame.f_lasti, dict(value.gi_frame.f_locals)), depth)]
         if issubclass(kind, getattr(sys.modules.get("torch"), "Tensor", ())):

@@ -15,7 +15,7 @@ from itertools import zip_longest
 from types import FunctionType
 from typing import Any
 
-from tasksprint.worker.pickling import blobs, by_value, effects, layout, shared_memory
+from tasksprint.worker.pickling import blobs, by_value, effects, layout, shared_memory, unpickling
 
 COMPARED_OBJECTS = 1_000_000
 CHECKED_OBJECTS, CHECKED_BYTES = 100, 4 << 20  # The limits of one search for lost state.
@@ -136,7 +136,8 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
             continue
         finally:
             left_bytes -= stream.tell()
-        unpickler = pickle.Unpickler(io.BytesIO(stream.getvalue()))
+        # Python 3.13.0 does not let the base class's `persistent_load` be assigned.
+        unpickler = unpickling.Unpickler(io.BytesIO(stream.getvalue()))
         unpickler.persistent_load = kept.__getitem__  # type: ignore[method-assign]
         try:
             copy = unpickler.load()
