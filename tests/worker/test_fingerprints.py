@@ -1,5 +1,6 @@
 """Fingerprints agree for equal values, whatever their pickles, and differ for different values."""
 
+import itertools
 import os
 import pickle
 import subprocess
@@ -156,3 +157,11 @@ def test_a_value_that_cannot_be_read_counts_by_its_type_and_is_left_alone():
 
 def test_the_values_of_consecutive_calls_do_not_run_together():
     assert len({of(1, 23), of(12, 3), of(23, 1), of("1;", "2"), of("1", ";2")}) == 5
+
+
+@pytest.mark.filterwarnings("ignore:Pickle, copy, and deepcopy support")
+@pytest.mark.parametrize("make", [itertools.count, lambda: itertools.repeat(1, 9), lambda: itertools.cycle("ab")])
+def test_an_iterator_that_has_advanced_has_another_exact_digest(make):
+    before = fingerprints.ExactTraversal().digest(numbers := make(), 0)
+    next(numbers)
+    assert fingerprints.ExactTraversal().digest(numbers, 0) != before

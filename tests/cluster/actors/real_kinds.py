@@ -6,7 +6,6 @@ the reason. `requested` says whether `Executor.save` then is "refused", is "exac
 
 import contextvars
 import inspect
-import itertools
 import os
 import re
 import threading
@@ -15,7 +14,7 @@ import types
 import tasksprint
 
 HISTORY, SETTINGS, MODEL, TABLE = [], {"rates": [1]}, None, {"rows": []}
-NOTHING, TICKETS = object(), itertools.repeat(1, 100)
+NOTHING, TICKETS = object(), iter(range(100))
 LOCAL, DEPTH = threading.local(), contextvars.ContextVar("depth")
 NEXT_NUMBER = (lambda numbers: lambda: next(numbers))(iter(range(9)))
 GENERATOR_CACHE, PATTERNS, TALLY = {}, {}, types.SimpleNamespace(count=0)
