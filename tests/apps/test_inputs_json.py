@@ -35,7 +35,7 @@ def test_an_array_may_be_empty_compressed_or_in_another_encoding(tmp_path, data,
         ('[1,\n\n{"a": "b', "line 3, .*Unterminated string"),
         ("[1,]", "Expecting value"),
         ("[1 2]", "expected , or ]"),
-        ("[" * 100_000, "recursion"),
+        ("[" * 100_000, "recursion|Stack overflow"),
     ],
     ids=range(7),
 )

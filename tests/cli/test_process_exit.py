@@ -120,8 +120,10 @@ def test_a_daemon_logs_the_traceback_and_exits_when_an_effect_fails(daemon: str,
 @pytest.mark.parametrize("asked", [False, True])
 def test_a_stalled_event_loop_dumps_its_stack(asked: bool) -> None:
     code = (
-        "import asyncio, os, sys\nfrom tasksprint.cli.stalls import show_stalls\n"
-        "def stands_still():\n    print('now', flush=True)\n    os.read(0, 1)\n    sys.exit()\n"
+        "import asyncio, select, sys\nfrom tasksprint.cli.stalls import show_stalls\n"
+        # Python would not notice a signal that arrives just before a read without a timeout.
+        "def stands_still():\n    print('now', flush=True)\n"
+        "    while not select.select([0], [], [], 0.05)[0]: pass\n    sys.exit()\n"
         "async def main():\n    loop = asyncio.get_running_loop()\n"
         f"    show_stalls(loop, {1e6 if asked else 0.05})\n    loop.call_soon(stands_still)\n"
         "    await loop.create_future()\n"

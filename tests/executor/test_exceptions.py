@@ -79,6 +79,7 @@ FIELDS = (
 )
 
 
+@pytest.mark.filterwarnings("ignore:Implicitly cleaning up <HTTPError")  # The worker loads a copy on trial.
 @pytest.mark.parametrize("error", ERRORS, ids=lambda error: type(error).__name__)
 def test_an_exception_keeps_its_class_text_and_attributes(error):
     received = sent(error)

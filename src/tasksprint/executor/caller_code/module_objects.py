@@ -16,7 +16,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import cached_property
-from types import CellType, FunctionType, GenericAlias, ModuleType, UnionType
+from types import CellType, CodeType, FunctionType, GenericAlias, ModuleType, UnionType
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -268,8 +268,7 @@ class ModuleObjects:
             content = value.__qualname__
             found.names.add(content.partition(".")[0])
         elif kind == graph.FUNCTION:
-            # Version 2 is the last in which equal code gives equal bytes.
-            content = value.__globals__["__name__"], None if _is_plain_def(value) else marshal.dumps(value.__code__, 2)
+            content = value.__globals__["__name__"], None if _is_plain_def(value) else _marshalled(value.__code__)
             if content[0] == "__main__":
                 found.names |= bytecode.globals_used(value)
                 found.modules |= bytecode.imports(value.__code__, "")
@@ -325,6 +324,13 @@ def _is_of_library(value: Any) -> bool:
     if (kind := type(value)) is FunctionType:
         return is_library(value.__globals__.get("__name__", ""))
     return kind.__module__ not in _PLAIN_MODULES and kind.__name__ != "Namespace" and is_library(kind.__module__)
+
+
+def _marshalled(code: CodeType) -> bytes:
+    try:
+        return marshal.dumps(code, 2)  # This is the last version in which equal code gives equal bytes.
+    except ValueError:  # From Python 3.14, a slice can be a constant.
+        return marshal.dumps(code)
 
 
 def _has_run(value: Any) -> bool:

@@ -141,6 +141,9 @@ class _Reader:
         elif name in ("BEFORE_WITH", "BEFORE_ASYNC_WITH"):  # The call that ends the block is no effect of its own.
             self._note(READS, self._take(1)[0].path)
             self.stack += [_Value(((None,),)), _Value()]
+        elif name == "LOAD_SPECIAL":  # The same in Python 3.14, which looks up each of the two methods with this.
+            self._note(READS, self._take(1)[0].path)
+            self.stack += [_Value(((None,),)), _NULL]
         elif growth > 0:
             self.stack += [_Value(("__build_class__",) if name == "LOAD_BUILD_CLASS" else ("",))] * growth
         elif growth < 0 or name == "MAKE_FUNCTION":
@@ -165,7 +168,8 @@ class _Reader:
 
     def _item(self, holder: _Value, key: _Value) -> _Value:
         self._note(READS, key.path)
-        step = key.path[0] if len(key.path) == 1 and isinstance(key.path[0], tuple) else COMPUTED_KEY
+        is_constant = len(key.path) == 1 and isinstance(key.path[0], tuple) and type(key.path[0][0]) is not slice
+        step = key.path[0] if is_constant else COMPUTED_KEY
         return _Value((*holder.path, step), holder.inputs | key.inputs)
 
     def _store(self, kind: str, name: Any, values: list[_Value]) -> None:
