@@ -26,3 +26,19 @@ jobs:
           python-version: "3.11" # Types are checked only on the oldest supported version.
           cache: pip
       - run: .ci/run
+
+  newer: # TaskSprint reads bytecode, which changes with each version.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        python-version: ["3.12", "3.13", "3.14"]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python-version }}
+      - run: .ci/readme
