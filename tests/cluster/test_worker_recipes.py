@@ -70,7 +70,7 @@ RECIPES = {
         def serve(requests):
             for number in iter(requests.get, None):
                 ANSWERS.put(number * number)
-        manager = multiprocessing.Manager()
+        manager = multiprocessing.get_context("fork").Manager()
         requests, ANSWERS = manager.Queue(), manager.Queue()
         with Pool(2, serve, [requests]):
             for number in range(5):

@@ -37,6 +37,10 @@ def test_the_effects_of_a_statement(text, expected):
     assert [each for each in dict.fromkeys(found) if each[1] != ("",)] == expected
 
 
+def test_a_function_returns_a_path():
+    assert effects.of((lambda box: box.size).__code__)[-1][:2] == (effects.RETURNS, ("box", "size"))
+
+
 def test_a_call_knows_its_arguments_and_what_they_come_from():
     (call,) = (each for each in effects.of(compiled("f(a.b, 2, rate=c + d)")) if each.action == DROPS)
     assert call[3:] == ({"a", "c", "d"}, (("a", "b"), ((2,),), ("",)), ("rate",))

@@ -557,6 +557,7 @@ def check_imports_that_extend_a_module_are_repeated(ex):
 if __name__ == "__main__":
     import mimetypes
 
+    multiprocessing.set_start_method("fork")  # With another, the thread pool's locks would be reported as leaked.
     TOOLS.database, TOOLS.map = sqlite3.connect(":memory:"), multiprocessing.pool.ThreadPool(1).map
     mimetypes.suffix_map[".xz2"] = ".xz"
     numpy.set_printoptions(precision=2)

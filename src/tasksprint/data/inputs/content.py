@@ -21,6 +21,7 @@ from tasksprint.data.inputs.plan import Range
 from tasksprint.data.inputs.ranges import check_unchanged, opened, shown_path
 from tasksprint.sdk import TaskFailed
 
+BUFFER_BYTES = 8 << 10  # The default of Python 3.14 is larger, and would download more beyond the end of a range.
 ENDLESS = 1 << 62
 DATA_SUFFIXES = (  # A binary file with one of these suffixes is damaged or unsupported data, so it is never skipped.
     *naming.COMPRESSIONS, *naming.OTHER_COMPRESSIONS, *naming.FORMATS, ".txt", ".tsv", ".snappy", ".deflate", ".br",
@@ -210,7 +211,7 @@ def open_content(listed: Range, warn: Warn = lambda message: None) -> Iterator[C
             check = lambda: check_unchanged(raw.fileno(), listed)  # noqa: E731
             check()
         try:
-            content = Content(listed, resources.enter_context(io.BufferedReader(raw)), resources)
+            content = Content(listed, resources.enter_context(io.BufferedReader(raw, BUFFER_BYTES)), resources)
             content.decompress(warn)
             yield content
         except TaskFailed:

@@ -101,6 +101,8 @@ def _is_before(offset: int, step: dis.Instruction) -> bool:
 def _stack_effect(step: dis.Instruction) -> int:
     if step.opname in ("PRECALL", "CALL"):  # Python 3.11 divides the effect between the two.
         return -1 - step.argval if step.opname == "CALL" else 0
+    if step.opname == "RETURN_VALUE":  # Python 3.14 counts the value as pushed to the caller's stack.
+        return -1
     return dis.stack_effect(step.opcode, step.arg, jump=False)
 
 
