@@ -54,7 +54,7 @@ def imported_code(module: ModuleType, file: str, source: SourceFile | None, earl
 
     `source` is the oldest known text of the file. `earlier` is the module's code from before its last reload.
     """
-    # A custom loader may transform the code, and autoreload makes it follow the file. Comparing would be in vain.
+    # A custom loader may transform the code, and autoreload has taken it from the file, so neither is compared.
     if type(getattr(module, "__loader__", None)) is not SourceFileLoader or added_functions(module):
         return compiled(source, file) or code_on_disk(module.__name__) or _raising_import_error(file)
     cached, is_current = _cached(file, source)
