@@ -700,6 +700,7 @@ def test_a_library_that_ctypes_has_loaded_comes_from_the_import(tmp_path):
     [
         "shutil.rmtree('out', ignore_errors=True), os.makedirs('out')",
         "OUT.exists() and shutil.move('out', 'old'), os.makedirs('out')",
+        "OUT.exists() and os.replace(src='out', dst='old'), os.mkdir(path='out')",
         "OUT.mkdir(exist_ok=True), [each.unlink() for each in OUT.iterdir()]",
     ],
 )
@@ -710,6 +711,9 @@ def test_a_late_import_does_not_delete_what_earlier_calls_have_written(tmp_path,
         {reset}
         with tempfile.TemporaryDirectory(dir=".") as folder, open("scratch", "w"):
             os.remove("scratch")
+        os.remove(tempfile.mkstemp(dir=".")[1])
+        pathlib.Path(folder := tempfile.mkdtemp(dir="."), "part").touch()
+        shutil.rmtree(folder)
         def save(number): (OUT / str(number)).write_text(HASH.hexdigest() if number else "")
         if __name__ == "__main__":
             with tasksprint.Executor(1) as ex:
@@ -717,3 +721,40 @@ def test_a_late_import_does_not_delete_what_earlier_calls_have_written(tmp_path,
     """
     assert script(tmp_path, text).stderr == ""
     assert sorted(each.name for each in tmp_path.rglob("*")) == ["0", "1", "out", "script.py"]
+
+
+def test_a_late_import_does_not_replace_a_file_that_earlier_calls_have_written(tmp_path):
+    text = """
+        import hashlib, os, tempfile, tasksprint
+        HASH = hashlib.md5()
+        with tempfile.NamedTemporaryFile("w", dir=".", delete=False) as new:
+            new.write("header\\n")
+        os.replace(new.name, "lines")
+        def save(number):
+            with open("lines", "a") as file:
+                print(HASH.name if number else "first", file=file)
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                [ex.submit(save, number).result() for number in range(2)]
+    """
+    assert script(tmp_path, text).stderr == ""
+    assert (tmp_path / "lines").read_text() == "header\nfirst\nmd5\n"
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["lines", "script.py"]
+
+
+def test_an_initializer_can_close_a_connection_before_it_opens_its_own(tmp_path):
+    text = """
+        import sqlite3, tasksprint
+        link = sqlite3.connect("first.db")
+        def reconnect(name):
+            global link
+            link.close()
+            link = sqlite3.connect(name)
+        def file(): return link.execute("PRAGMA database_list").fetchone()[2].rpartition("/")[2]
+        if __name__ == "__main__":
+            reconnect("script.db")
+            with tasksprint.Executor(1, initializer=reconnect, initargs=["worker.db"]) as ex:
+                print([ex.submit(file).result() for _ in range(2)], file())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("['worker.db', 'worker.db'] script.db\n", "")

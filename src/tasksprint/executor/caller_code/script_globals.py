@@ -141,15 +141,18 @@ class ScriptGlobals:
                 needed |= self._reach(changes.names, checked)
             if has_modules and changes.data:
                 needed[script.CHANGES] = checked.setdefault(script.CHANGES, self._entry(script.CHANGES, changes))
-            if has_modules and (source := self._source(needed)):
+            if has_modules and (source := self._source(needed, self._set_by_initializer if initializes else ())):
                 optional[SOURCE] = source
             for name, found in (*needed.items(), *optional.items()):
                 if found.loss is not None and name not in self._replaced_by_initializer:
                     self._warn_of_loss(name, found.loss)
             return self._table(needed, optional and {name: it for name, it in optional.items() if name not in needed})
 
-    def _source(self, needed: Checked) -> _Global | None:
-        """Return the definition with which a worker can import the script, or None if it must not."""
+    def _source(self, needed: Checked, replaced: Iterable[str]) -> _Global | None:
+        """Return the definition with which a worker can import the script, or None if it must not.
+
+        An initializer may use the imported value of a global in `replaced` before it assigns another, as to close it.
+        """
         doubtful = {name.partition(".")[0] for name, each in needed.items() if each.is_doubtful or each.is_partial}
         if not doubtful or (source := script_source.guarded_script()) is None:
             return None
@@ -158,6 +161,7 @@ class ScriptGlobals:
         data = sorted({name for kind in sent for name in self._snapshots.script.data_of(kind)})
         states = {name: each.state for name, each in needed.items() if each.state}
         changes, setups = source.changes(doubtful), source.setups(doubtful)
+        changes |= dict.fromkeys(doubtful.intersection(replaced), ())
         made = plain((source.code, changes, classes, source.rebound, setups, data, states, source.handed(doubtful)))
         return self._entry(SOURCE, replace(made, modules=source.modules))
 

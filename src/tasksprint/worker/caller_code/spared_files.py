@@ -1,4 +1,4 @@
-"""Keeps an import of the script from truncating, moving or deleting the files of the script and of earlier calls.
+"""Keeps an import of the script from truncating, replacing, moving or deleting the files that it has not created.
 
 What the import writes with `open(path, "w")` goes to a temporary file. If such a file is still open afterwards, further
 writes are appended to the real one. Modules and libraries treat their files as they do in any process.
@@ -11,7 +11,7 @@ import io
 import os
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from traceback import walk_stack
@@ -21,38 +21,54 @@ from tasksprint.sdk.import_hook import being_imported
 from tasksprint.worker.pickling.module_locations import is_library
 
 _FILE_MODULES = ("os", "pathlib", "pathlib._local", "shutil", __name__)
-_CHANGES = ("mkdir", "remove", "rename", "replace", "rmdir", "unlink")
+_CHANGES = ("mkdir", "open", "remove", "rename", "replace", "rmdir", "unlink")
 _unlink = os.unlink
 
 
 @contextmanager
 def sparing_files(appending: list[Any]) -> Iterator[None]:
     """Spare the existing files in the block, and add the file objects that stay open to `appending`."""
-    real_open, opened, is_active, outer = io.open, [], True, being_imported()
+    real_open, opened, is_active, has_spared, outer = io.open, [], True, False, being_imported()
     real, thread = {name: vars(os)[name] for name in _CHANGES}, threading.get_ident()
-    created, spared = set[str](), list[Any]()
+    created = set[object]()  # The inodes of the files and directories that the block has created.
 
     def sparing_open(file: Any, mode: str = "r", *arguments: Any, **options: Any) -> Any:
-        is_written = is_active and "w" in mode and isinstance(file, str | bytes | os.PathLike)
-        if is_written and not os.path.isfile(file):
-            created.add(os.path.abspath(file))
-        elif is_written and not options.get("opener") and being_imported() == outer:
+        is_path = is_active and isinstance(file, str | bytes | os.PathLike)
+        is_truncated = is_path and "w" in mode and is_old(file) and os.path.isfile(file)
+        if is_truncated and not options.get("opener") and being_imported() == outer:
             options["opener"] = _open_temporary
             opened.append((made := real_open(file, mode, *arguments, **options), os.path.abspath(file)))
             return made
-        return real_open(file, mode, *arguments, **options)
+        is_new, made = is_path and not _inode(file), real_open(file, mode, *arguments, **options)
+        created.update([_inode(file)] if is_new else ())
+        return made
 
-    def sparing(change: Callable[..., None], path: Any, *arguments: Any, **options: Any) -> None:
-        is_of_script = is_active and threading.get_ident() == thread and being_imported() == outer and _is_for_user()
-        exists = os.access(path, os.F_OK, dir_fd=options.get("dir_fd"))
-        is_deletion = change is not real["mkdir"]  # After one, the script may create the directory again.
-        if is_of_script and exists and (is_deletion or spared) and os.path.abspath(path) not in created:
-            spared.append(path)
-        else:
-            change(path, *arguments, **options)
+    def is_old(path: Any, folder: int | None = None) -> bool:
+        inode = _inode(path, folder)
+        return bool(inode) and created.isdisjoint([inode, _inode(os.path.dirname(path) or ".", folder)])
+
+    def sparing(name: str, *arguments: Any, **options: Any) -> Any:
+        nonlocal has_spared
+        is_move = name in ("rename", "replace")
+        given = dict(zip(["src", "dst"] if is_move else ["path"], arguments, strict=False)) | options
+        path, folder = given.get("src", given.get("path", "")), given.get("src_dir_fd", given.get("dir_fd"))
+        if not (is_active and threading.get_ident() == thread and being_imported() == outer):
+            return real[name](*arguments, **options)
+        # After a deletion, the script may create the directory again.
+        if name != "open" and (name != "mkdir" or has_spared) and is_old(path, folder) and _is_for_user():
+            has_spared = True
+            return None
+        before = _inode(path, folder)
+        if is_move and is_old(given.get("dst"), given.get("dst_dir_fd")) and os.path.isfile(path) and _is_for_user():
+            return sparing("unlink", path)  # It would replace an existing file.
+        result = real[name](*arguments, **options)
+        if (after := _inode(path, folder)) != before and not is_move:
+            created.discard(before)  # Another process may get the same inode.
+            created.update([after] if after else ())
+        return result
 
     builtins.open = io.open = sparing_open
-    vars(os).update({name: partial(sparing, each) for name, each in real.items()})
+    vars(os).update({name: partial(sparing, name) for name in real})
     try:
         yield
     finally:
@@ -64,6 +80,12 @@ def sparing_files(appending: list[Any]) -> Iterator[None]:
                 with real_open(path, "a+b" if made.readable() else "ab") as file:
                     os.dup2(file.fileno(), made.fileno(), inheritable=False)
                 appending.append(made)
+
+
+def _inode(path: Any, folder: int | None = None) -> tuple[int, int] | None:
+    with suppress(OSError, TypeError, ValueError):  # The real function reports these.
+        return (found := os.lstat(path, dir_fd=folder)).st_dev, found.st_ino
+    return None
 
 
 def _is_for_user() -> bool:
