@@ -6,7 +6,7 @@ import textwrap
 
 import pytest
 from tests.cluster.isolated import isolated_cluster
-from tests.cluster.running import script
+from tests.cluster.running import python, script
 
 MODULE = """
 ITEMS, COUNT, HOOKS, PLUGINS = [], 0, [], []
@@ -663,15 +663,18 @@ def test_an_imported_object_that_hides_what_it_holds_stays_connected_to_it(tmp_p
     assert compare_with_fork(tmp_path, text, "connect connect", PYTHONPATH=str(library)) == ""
 
 
-@pytest.mark.parametrize("is_used", [True, False])
-def test_a_global_that_is_handed_to_compiled_code_is_imported_when_a_call_gets_there(tmp_path, is_used):
+@pytest.mark.parametrize(
+    ("is_used", "pool"), [(False, "POOL"), *((True, it) for it in ["POOL", "BOX.pool", "POOLS[0]", "NAMED[is_used]"])]
+)
+def test_a_global_that_is_handed_to_compiled_code_is_imported_when_a_call_gets_there(tmp_path, is_used, pool):
     text = f"""
-        import pyarrow, tasksprint
+        import pyarrow, types, tasksprint
         print("top", flush=True)
-        POOL = pyarrow.system_memory_pool()
+        new = pyarrow.system_memory_pool
+        POOL, BOX, POOLS, NAMED = new(), types.SimpleNamespace(pool=new(), size=1), [new()], {{True: new()}}
         def make(is_used):
             try:
-                return pyarrow.array([1], memory_pool=POOL).to_pylist() if is_used else [1]
+                return pyarrow.array([1], memory_pool={pool}).to_pylist() if is_used else [1]
             except TypeError:
                 return []
         if __name__ == "__main__":
@@ -680,6 +683,37 @@ def test_a_global_that_is_handed_to_compiled_code_is_imported_when_a_call_gets_t
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("top\n" * (1 + is_used) + "[[1], [1]]\n", "")
+
+
+def test_a_part_that_only_the_script_hands_to_compiled_code_is_not_imported_and_an_error_names_it(tmp_path):
+    text = """
+        import pyarrow, types, tasksprint
+        print("top", flush=True)
+        BOX = types.SimpleNamespace(pool=pyarrow.system_memory_pool(), size=1)
+        def in_script(): return pyarrow.array([1], memory_pool=BOX.pool)
+        def size(): return BOX.size
+        def through_variable():
+            pool = BOX.pool
+            return pyarrow.array([1], memory_pool=pool)
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                print(ex.submit(size).result(), ex.submit(through_variable).exception().__notes__[0].split(",")[0])
+    """
+    assert script(tmp_path, text).stdout == "top\n1 BOX.pool\n"
+
+
+def test_the_guard_is_recognized_under_pdb(tmp_path):
+    text = """
+        import hashlib, os, tasksprint
+        HASH = hashlib.md5()
+        def name(): return HASH.name
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                print(ex.submit(name).result(), flush=True)
+            os._exit(0)
+    """
+    (tmp_path / "script.py").write_text(textwrap.dedent(text))
+    assert python(tmp_path, "-m", "pdb", "-c", "continue", "script.py").stdout == "md5\n"
 
 
 def test_a_library_that_ctypes_has_loaded_comes_from_the_import(tmp_path):

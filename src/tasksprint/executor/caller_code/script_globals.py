@@ -160,9 +160,9 @@ class ScriptGlobals:
         sent = (kind for each in self._globals.values() if each.class_ref and (kind := each.class_ref()))
         data = sorted({name for kind in sent for name in self._snapshots.script.data_of(kind)})
         states = {name: each.state for name, each in needed.items() if each.state}
-        changes, setups = source.changes(doubtful), source.setups(doubtful)
-        changes |= dict.fromkeys(doubtful.intersection(replaced), ())
-        made = plain((source.code, changes, classes, source.rebound, setups, data, states, source.handed(doubtful)))
+        changes = source.changes(doubtful) | dict.fromkeys(doubtful.intersection(replaced), ())
+        setups, handed = source.setups(doubtful), source.handed(doubtful, needed)
+        made = plain((source.code, changes, classes, source.rebound, setups, data, states, handed))
         return self._entry(SOURCE, replace(made, modules=source.modules))
 
     def _entry(self, name: str, made: Pickled) -> _Global:

@@ -31,22 +31,17 @@ class GuardedScript(NamedTuple):
     rebound: list[str]  # The globals to which they may assign another object.
     # The functions that change a flag which they or their callers test, each with its flags and its other changes.
     flagged: list[tuple[CodeType, set[effects.Path], set[effects.Path]]]
-    arguments: set[tuple[Any, Any]]  # For each variable that a function passes to a call, the start of what it calls.
+    # For each variable: the paths in it that are passed to a call, the start of what is called, and the calling global.
+    arguments: dict[str, list[tuple[effects.Path, Any, str]]]
 
     def changes(self, names: Collection[str]) -> dict[str, Any]:
         """Return the later changes to these globals. Any other that may have been changed gets None."""
         return {name: _changes(name, found) if name in names else None for name, found in self.later.items()}
 
-    def handed(self, names: Collection[str]) -> list[str]:
-        """Return those of the globals that are a library's compiled objects, and that a function passes to it."""
-        namespace, found = vars(sys.modules["__main__"]), set()
-        for name, called in self.arguments:
-            if name not in names or layout.is_open(kind := type(namespace.get(name))):
-                continue
-            libraries = set(filter(is_library, map(_library_of, kind.__mro__))) - sys.stdlib_module_names
-            if _library_of(namespace.get(called)) in libraries:
-                found.add(name)
-        return sorted(found)
+    def handed(self, names: Collection[str], reached: Collection[str]) -> list[str]:
+        """Return those of the globals from which a function passes one of a library's compiled objects to it."""
+        found = (it for name in names for it in self.arguments.get(name, ()) if len(it[0]) == 1 or it[2] in reached)
+        return sorted({path[0] for path, called, _ in found if _is_compiled_object(path, called)})
 
     def setups(self, names: Collection[str]) -> list[tuple[str, Route]]:
         """Return the functions that act on these globals and have set a flag, each with the route to the flag."""
@@ -101,6 +96,17 @@ def needs_its_body(kind: type) -> bool:
     return False
 
 
+def _is_compiled_object(path: effects.Path, called: Any) -> bool:
+    """Return whether a path in the script leads only to compiled objects of the library that is `called`."""
+    main, (*route, last) = sys.modules["__main__"], path
+    if not is_library(library := _library_of(vars(main).get(called))) or library in sys.stdlib_module_names:
+        return False
+    fields = layout.fields_of(layout.follow(main, route))
+    is_any = type(last) is tuple and (last == effects.COMPUTED_KEY or 0 in fields)  # An index may be negative.
+    kinds = set(map(type, fields.values() if is_any else [fields.get(last)]))
+    return bool(kinds) and all(not layout.is_open(it) and library in map(_library_of, it.__mro__) for it in kinds)
+
+
 def _library_of(value: Any) -> str:
     named = value if issubclass(type(value), by_value.NAMED) or hasattr(type(value), "__get__") else type(value)
     return str(value.__name__ if type(value) is ModuleType else getattr(named, "__module__", "")).partition(".")[0]
@@ -108,6 +114,8 @@ def _library_of(value: Any) -> str:
 
 def _top_level(main: ModuleType) -> FrameType | None:
     frames = [each for each in running_frames() if each.f_globals is vars(main) and each.f_code.co_name == "<module>"]
+    # pdb runs the script in the namespace of its own `__main__`.
+    frames = [each for each in frames if each.f_code.co_filename == vars(main).get("__file__")] or frames
     return frames[-1] if frames else None
 
 
@@ -117,13 +125,14 @@ def _read(main: ModuleType) -> GuardedScript | None:
         return None
     code = frame.f_code if (frame := _top_level(main)) else imported_code(main, file, read_source(file), None)
     guarded, later, modules = effects.guarded_lines(code), defaultdict(list), set()
-    arguments = set[tuple[Any, Any]]()
+    arguments = defaultdict[str, list[Any]](list)
     for inner in bytecode.nested(code) if guarded else ():
         local = effects.local_variables(inner)
         for each in effects.of(inner, vars(main).get("__package__") or ""):
             name, is_guarded = each.path[0], each.lines.start in guarded
             is_later = name not in local if inner.co_flags & CO_OPTIMIZED else is_guarded and inner is code
-            arguments.update((it[0], name) for it in each.arguments if len(it) == 1 and inner is not code)
+            for path in each.arguments if inner is not code else ():
+                arguments[path[0]].append((path, name, inner.co_qualname.partition(".")[0]))
             if is_later and (each.action == effects.ASSIGNS or (each.action == effects.DROPS and each.path[1:])):
                 later[name].append(each)
             elif each.action == effects.IMPORTS and not is_guarded and module_of(name) in sys.modules:

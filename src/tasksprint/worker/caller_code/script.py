@@ -13,9 +13,10 @@ import io
 import pickle
 import sys
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial, reduce
+from itertools import islice
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
@@ -30,6 +31,7 @@ from tasksprint.worker.pickling.unsendable import Unsendable
 # The maximum size of the copy of a function or class that is attached to a result, in case the script that reads the
 # result does not define it.
 FALLBACK_BYTES = 1 << 20
+NOTES_MAX = 10  # The number of placeholders that an error names.
 CHANGES = "$changes"  # The entry of a table that holds the script's changes to modules, instead of a global.
 REBOUND = b" rebound"  # It ends the digest of a global that is no longer the object which the initializer has got.
 
@@ -67,6 +69,7 @@ class Script:
         self._borrowers: dict[str, set[str]] = {}  # For each global, those that refer to it or to its parts.
         self.classes = ScriptClasses()
         self._fallbacks: dict[str, bytes] = {}
+        self._searched: dict[str, Any] = {}  # The value for which each `ResolvingName` has been made.
         self.is_frozen = False  # Whether a global that has been loaded is never replaced, as in an actor's process.
         self._imported = ImportedScript(self.module, self.classes, self._source, undoing)
         self.initializer_stores = InitializerStores(vars(self.module), self._is_from_script)
@@ -99,8 +102,10 @@ class Script:
                 continue
             self._load_whole(name)
         for name in source.handed if (source := self._source()) else ():
-            if type(vars(self.module).get(name)) is Unsendable:
-                vars(self.module)[unsendable.ResolvingName(name)] = vars(self.module).pop(name)
+            if name in vars(self.module) and self._searched.get(name) is not (value := vars(self.module)[name]):
+                key, self._searched[name] = unsendable.ResolvingName(name), value
+                key.value, key.placeholder = value, next(_placeholders(value), None)
+                vars(self.module)[key] = vars(self.module).pop(name)
         for name, definition in self._table.items() if self._imported.has_run else ():
             self._imported.update(name, definition.digest)
         self._share_held()
@@ -192,7 +197,7 @@ class Script:
         for name in sorted(names, key=lambda each: not self._table[each].is_partial):
             copy = self._loaded[name][1]
             is_searched = self._table[name].is_partial or id(placeholder) not in self._imported.originals
-            if is_searched and any(part is placeholder for *_, part in layout.walk(copy)):
+            if is_searched and any(each is placeholder for each in _placeholders(copy)):
                 self._imported.graft(copy, self._take(name) if copy is placeholder else self._imported.value(name))
 
     def _share_held(self) -> None:
@@ -250,6 +255,10 @@ class Script:
         if value.__qualname__ not in self._fallbacks:
             self._fallbacks[value.__qualname__] = by_value.small_pickle(value, FALLBACK_BYTES)
         return self._fallbacks[value.__qualname__]
+
+
+def _placeholders(value: Any) -> Iterator[Unsendable]:
+    return (part for *_, part in layout.walk(value) if type(part) is Unsendable)
 
 
 _current: Script | None = None
@@ -348,6 +357,6 @@ def dumps_error(error: BaseException, *, outlives_caller: bool = False) -> bytes
 
     # Compiled code that checks the type of its argument gives a placeholder no chance to explain itself.
     if _current is not None and type(error) is TypeError and Unsendable.__name__ in repr(error):
-        for each in [each for each in vars(_current.module).values() if type(each) is Unsendable]:
+        for each in islice(_placeholders([*vars(_current.module).values()]), NOTES_MAX):
             error.add_note(f"{unsendable.message_of(each)}. {unsendable.REMEDY}")
     return exceptions.dumps(error, dump)

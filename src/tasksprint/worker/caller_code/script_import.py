@@ -17,7 +17,7 @@ from contextlib import suppress
 from functools import reduce
 from inspect import getgeneratorstate
 from types import FunctionType, GeneratorType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 from weakref import WeakSet
 
 from tasksprint.worker.pickling import layout, notices, transient, trial_copies
@@ -188,4 +188,6 @@ def graft(copy: Any, original: Any) -> Iterator[tuple[Unsendable, Any]]:
         if real is not layout.MISSING and real is not part and not layout.is_atom(real):
             if route and not isinstance(route[-1], int):
                 layout.set_field(holder, route[-1], real)
+            elif type(holder) is list:
+                holder[cast(int, route[-1])] = real
             yield part, real

@@ -40,20 +40,22 @@ class Unsendable:
 
 
 class ResolvingName(str):
-    """The key of a global that is handed to compiled code, which rejects a placeholder without using it.
+    """The key of a global with a placeholder that is handed to compiled code, which rejects it without using it.
 
     A dict compares this key with the name that is looked up, and only then reads the value. So the real object can take
     the placeholder's place when the script's code first loads the global, and no earlier.
     """
 
-    __slots__ = ()
     __hash__ = str.__hash__
+    value: Any = None
+    placeholder: Unsendable | None = None  # The global's `value`, or a part of it.
 
     def __eq__(self, other: object) -> bool:
         is_equal, namespace = super().__eq__(other), sys._getframe(1).f_globals
         is_loaded = is_equal is True and namespace is vars(sys.modules["__main__"])
-        if is_loaded and find_original is not None and type(value := namespace.get(self)) is Unsendable:
-            find_original(value)
+        if is_loaded and find_original and self.placeholder is not None and namespace.get(self) is self.value:
+            find_original(self.placeholder)
+            self.placeholder = None
         return is_equal
 
 
