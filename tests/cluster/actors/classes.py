@@ -200,18 +200,19 @@ class Primitives:
         return os.getpid()
 
 
+def waking(event):
+    loop = asyncio.get_running_loop()
+    return lambda *_: (time.sleep(0.05), loop.call_soon_threadsafe(event.set))[0]
+
+
 class CalledBack:
     """Two calls that overlap return the same number."""
 
     count = 0
 
-    def _callback(self, event):
-        loop = asyncio.get_running_loop()
-        return lambda *_: (time.sleep(0.05), loop.call_soon_threadsafe(event.set))[0]
-
     async def by_native_thread(self):
         count, event, thread, library = self.count, asyncio.Event(), ctypes.c_void_p(), ctypes.CDLL(None)
-        callback = ctypes.CFUNCTYPE(None, ctypes.c_void_p)(self._callback(event))
+        callback = ctypes.CFUNCTYPE(None, ctypes.c_void_p)(waking(event))
         library.pthread_create(ctypes.byref(thread), None, callback, None)
         await event.wait()
         library.pthread_join(thread, None)
@@ -220,7 +221,7 @@ class CalledBack:
 
     async def by_signal(self):
         count, event = self.count, asyncio.Event()
-        signal.signal(signal.SIGALRM, self._callback(event))
+        signal.signal(signal.SIGALRM, waking(event))
         signal.setitimer(signal.ITIMER_REAL, 0.05)
         await event.wait()
         self.count = count + 1

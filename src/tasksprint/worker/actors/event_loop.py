@@ -20,6 +20,7 @@ from weakref import WeakKeyDictionary
 from tasksprint.sdk import inbox
 from tasksprint.worker.actors.outside_state import is_service
 from tasksprint.worker.pickling import bytecode
+from tasksprint.worker.pickling.module_locations import is_library
 
 PAUSE_MIN_S, PAUSE_MAX_S = 0.001, 0.05  # The time between two checks whether the loop is stuck doubles from the first.
 # Only code that runs in the loop resolves the futures of these modules. Any thread may resolve another one.
@@ -96,9 +97,12 @@ def background_work() -> str:
 
 @cache
 def expects_callbacks(kind: type) -> bool:
-    """Return whether a class has code with which a signal handler or an extension's thread could wake a call."""
-    methods = (each for base in kind.__mro__ for each in vars(base).values() if type(each) is FunctionType)
-    return any(_FROM_OUTSIDE & bytecode.names_in(each.__code__) for each in methods)
+    """Return whether a class, or a function that it uses, lets a signal handler or a native thread wake a call."""
+    functions = [each for base in kind.__mro__ for each in vars(base).values() if type(each) is FunctionType]
+    for function in functions:
+        used = map(function.__globals__.get, bytecode.names_in(function.__code__))
+        functions += {it for it in used if type(it) is FunctionType and not is_library(it.__module__)} - {*functions}
+    return any(_FROM_OUTSIDE & bytecode.names_in(each.__code__) for each in functions)
 
 
 def is_stuck() -> bool:
