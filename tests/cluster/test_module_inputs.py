@@ -297,6 +297,24 @@ def test_a_change_to_other_settings_leaves_the_workers_own_values_alone(tmp_path
     assert run(tmp_path, cluster, OF_PROCESS + line, text=text).stdout == "True 4 12345678 True True\n"
 
 
+@pytest.mark.parametrize("name", ["START", "BEGAN"])
+def test_a_value_from_the_command_line_arrives_whatever_the_option_and_the_settings_are_called(tmp_path, name):
+    settings = f"import os\n{name}, RUN = os.urandom(4).hex(), os.urandom(4).hex()\ndef look(): return {name}, RUN"
+    (tmp_path / "settings.py").write_text(settings)
+    text = """
+        import sys, settings, tasksprint
+        for word in sys.argv[1:]:
+            key, value = word.split("=")
+            setattr(settings, key.upper(), value)
+        print("start", end=" ")
+        with tasksprint.Executor(1) as ex:
+            first, run = ex.submit(settings.look).result()
+            print(first != settings.look()[0], run)
+    """
+    done = script(tmp_path, text, "run=12345678")
+    assert (done.stdout, done.stderr) == ("start True 12345678\n", "")
+
+
 @pytest.mark.warns
 def test_a_variable_that_a_module_sets_from_a_missing_file_causes_a_warning(tmp_path, cluster):
     line = "if os.path.exists('rate.json'): os.environ['LEVEL'] = open('rate.json').read()\n"

@@ -98,7 +98,7 @@ class ModuleSnapshots:
         taken = frozenset(self._objects.numbers[each] for each in main if each in self._objects.numbers)
         script, only = self.script, frozenset[Any](steps).intersection
         qualified = frozenset(name for name in script.qualified if name.rpartition(".")[2] in steps)
-        qualified |= {f".{name}" for name in script.spelled(steps)}
+        qualified |= {f".{name}" for name in only(script.own_strings)}
         names = only(script.written), only(script.mentioned), qualified, only(script.in_functions)
         snapshot = Snapshot(records, Intent(*names, frozenset(script.passed), taken))
         data = pickle.dumps(snapshot, blobs.PROTOCOL)

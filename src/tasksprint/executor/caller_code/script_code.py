@@ -99,12 +99,11 @@ class ScriptCode:
     @cached_property
     def strings(self) -> set[str]:
         """The strings and the keywords of calls in the script and the user's modules. Each may name an attribute."""
-        return _strings_in([*self._own_codes, *self._module_codes])
+        return self.own_strings | _strings_in(self._module_codes)
 
-    def spelled(self, names: Iterable[Any]) -> frozenset[str]:
-        """Return those of the names that the script may assign through a string, such as "--run-id" for `RUN_ID`."""
-        words = {each.lstrip("-").replace("-", "_").lower() for each in _strings_in(self._own_codes)}
-        return frozenset(name for name in names if type(name) is str and name.lower() in words)
+    @cached_property
+    def own_strings(self) -> set[str]:
+        return _strings_in(self._own_codes)
 
     @cached_property
     def _module_codes(self) -> list[CodeType]:

@@ -67,8 +67,8 @@ class Intent(NamedTuple):
 
     written: frozenset[str] = frozenset()  # The attributes and keys that it assigns.
     mentioned: frozenset[str] = frozenset()
-    # The globals of modules that it names, as "module.name". A name that it has as a string, a keyword or an option of
-    # its command line appears as ".name", since a worker of release 0.4 cannot load a further field.
+    # The globals of modules that it names, as "module.name". A name that it has as a string or a keyword appears as
+    # ".name", since a worker of release 0.4 cannot load a further field.
     qualified: frozenset[str] = frozenset()
     in_functions: frozenset[str] = frozenset()  # The names in those of its functions that may run in a worker.
     passed: frozenset[str] = frozenset()  # The modules that it hands to a function, such as `setattr`.

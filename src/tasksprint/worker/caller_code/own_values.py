@@ -8,7 +8,7 @@ evidence is two fresh imports (`fresh_import`), one under the script's condition
    own if the first gives the script's value. On another machine, the module must also have asked for it
    (`machine_queries`) and not have read it from a data file, or it must follow from a variable that the Executor sets.
 3. Otherwise it differs in each process, as `time.time()` does. It is the worker's own unless some code may assign it
-   by name, or by a computed name if the script's value looks unlike the worker's.
+   by name, or by a computed name if the script's value is on its command line or looks unlike the worker's.
 
 A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
 remote cluster if a module asks about the machine, unless it is of release 0.4. Neither import may start a program or
@@ -126,9 +126,11 @@ class OwnValues:
             return False
         if not (may_be_changed or self._is_within_reach(field)):
             return True
+        if is_named or str(other) in (word.rpartition("=")[2] for word in sys.argv[1:]):
+            return False
         # Code that assigns computed names rarely replaces a time or a random id by another of about the same length.
         length, other_length = (len(os.path.basename(repr(each))) for each in (own, other))
-        return not is_named and abs(length - other_length) <= length // 4
+        return abs(length - other_length) <= length // 4
 
     def _may_be_changed(self, field: _Difference) -> bool:
         return field.route[0] in self.records.snapshot.intent.passed or self._may_assign(field.top, field.name)
