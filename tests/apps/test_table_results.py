@@ -113,7 +113,7 @@ def map_table(table):
 """
     found = table_in(run(job, saved(tmp_path / "t.csv", SALES), output_format="parquet")[1])
     assert found.to_pydict() == {"n": [-1, 2**63 + 5], "run": [7, None]}
-    assert found.field("n").metadata == {b"unit": b"m"}
+    assert found.field("n").metadata == {b"unit": b"m"} and not found.field("run").metadata
 
 
 @in_cluster
