@@ -244,7 +244,8 @@ def test_scipy():
     scattered = interpolate.LinearNDInterpolator(points, x[:4])
     [each([1.5]) for each in splines], scattered(0.5, 0.5)
     assert_faithful(used=used, splines=splines, scattered=scattered, kde=stats.gaussian_kde(x))
-    assert_faithful(matrix=sparse.csr_array(points), tree=spatial.cKDTree(points, leafsize=1))
+    assert_faithful(matrix=sparse.csr_array(points), keyed=sparse.dok_array(points))
+    assert_faithful(tree=spatial.cKDTree(points, leafsize=1))
     assert_faithful(rotation=spatial.transform.Rotation.from_rotvec([0, 0, 1]))
 
 

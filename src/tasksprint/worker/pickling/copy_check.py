@@ -302,7 +302,9 @@ class _Walk:
         kind = type(old)
         if issubclass(kind, dict):
             base: Any = OrderedDict if issubclass(kind, OrderedDict) else dict
-            self._mapping(base.items(old), base.items(new), is_ordered=self._is_ordered or base is OrderedDict)
+            is_elsewhere = kind.__len__ is not base.__len__ and not (base.__len__(old) or self._is_exact)
+            if not is_elsewhere:  # scipy's `dok_array` keeps its items in an attribute.
+                self._mapping(base.items(old), base.items(new), is_ordered=self._is_ordered or base is OrderedDict)
         elif issubclass(kind, set | frozenset):
             self._set(old, new)
         elif issubclass(kind, _CONTAINERS):
