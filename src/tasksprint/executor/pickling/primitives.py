@@ -89,7 +89,8 @@ class Lender:
             while not self._is_closed:
                 accepted = listener.accept()[0]
                 accepted.settimeout(None)
-                threading.Thread(target=self._serve, args=(Connection(accepted.detach()),), daemon=True).start()
+                with suppress(RuntimeError):  # Python 3.12.2 and earlier start no thread while the script exits.
+                    threading.Thread(target=self._serve, args=(Connection(accepted.detach()),), daemon=True).start()
 
     def _serve(self, connection: Connection[Any, Any]) -> None:
         """Answer one thread of a worker. A recursive lock therefore has the right owner."""

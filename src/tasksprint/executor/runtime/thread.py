@@ -185,8 +185,10 @@ class _Callbacks:
     def add(self, callback: Callable[[], None]) -> None:
         self._queue.put(callback)
         if self._thread is None:
-            self._thread = threading.Thread(target=self._run, name="tasksprint-callbacks", daemon=True)
-            self._thread.start()
+            thread = threading.Thread(target=self._run, name="tasksprint-callbacks", daemon=True)
+            with contextlib.suppress(RuntimeError):  # Python 3.12.2 and earlier start no thread while the script exits.
+                thread.start()
+                self._thread = thread
 
     def close(self) -> None:
         """Stop the thread once the queued callbacks have run."""
