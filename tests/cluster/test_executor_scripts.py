@@ -5,6 +5,8 @@ import json
 import os
 import re
 import shutil
+import subprocess
+import sys
 import textwrap
 import zipfile
 from pathlib import Path
@@ -269,6 +271,32 @@ def test_output_warnings_and_log_records_match_those_of_a_process_pool(tmp_path)
     assert pool.stdout == "to stdout\nfrom a program\nraised" and "shown" in pool.stderr
     assert (ours.stdout, ours.stderr) == (pool.stdout, pool.stderr)
     assert (tmp_path / "ours").read_text() == (tmp_path / "pool").read_text() == "INFO study step 1\n"
+
+
+ENDINGS = {
+    "ex.submit(time.sleep, 1000).add_done_callback(id)": 1,
+    "ex.map(time.sleep, [1000] * 3), ex.shutdown(wait=False)": 3,
+    "ex.submit(time.sleep, 1000), ex.shutdown(wait=False, cancel_futures=True)": 0,
+    "ex.submit(time.sleep, 1000), sys.__dict__.update(excepthook=lambda *_: None), 1 / 0": 0,
+    "ex.submit(id, 1).result()": 0,
+}
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_a_script_that_ends_before_its_calls_warns_unless_it_has_given_them_up(tmp_path, ending):
+    text = f"""
+        import multiprocessing, sys, time, tasksprint
+        ex = tasksprint.Executor(1, initializer=id, initargs=[multiprocessing.Lock()])
+        {ending}
+    """
+    (tmp_path / "script.py").write_text(textwrap.dedent(text))
+    done = subprocess.run([sys.executable, "script.py"], cwd=tmp_path, capture_output=True, text=True, check=False)
+    if count := ENDINGS[ending]:
+        warning, _ = done.stderr.splitlines()
+        assert f"script.py:3: RuntimeWarning: the script has ended before {count} of its calls" in warning
+    else:
+        assert done.stderr == ""
 
 
 def test_a_worker_finishes_its_threads_exit_handlers_and_files(tmp_path):

@@ -841,6 +841,8 @@ def _end_all() -> None:
     """Stop all Executors when the script exits. The calls of a named Executor continue on the cluster."""
     sessions = list(_sessions)
     for session in sessions:
+        if not hasattr(sys, "last_value"):  # Otherwise an exception has ended the script, or it is interactive.
+            session.warn_if_unfinished()
         session.close(wait=False, at_once=True)
     for session in sessions:
         session.thread.join(EXIT_S)

@@ -14,6 +14,7 @@ from concurrent.futures import Future
 from concurrent.futures.process import BrokenProcessPool
 from typing import Any
 
+from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.actors.future_arguments import FutureArguments
 from tasksprint.executor.actors.method_call import MethodCall
 from tasksprint.executor.actors.residents import Residents
@@ -55,6 +56,7 @@ class Session:
         self.reports = ReportRelay(job, open_calls, self.runner.by_task)
         self.residents = Residents(job, open_calls, self.data, self._arguments)
         self.opened: Future[None] = Future()  # Resolved when the cluster has accepted the job.
+        self.may_abandon = bool(settings.name)  # Whether the script may end before its calls without a warning.
         # The session's thread:
         self._closing = asyncio.Event()
         self._main_task: asyncio.Task[Any] | None
@@ -103,6 +105,7 @@ class Session:
             return
         with self.thread.lock:
             self.open_calls.is_closing = True
+            self.may_abandon |= cancel or at_once
             self.thread.post(self._begin_shutdown, at_once)
             # As in `ProcessPoolExecutor`, the calls that the workers are about to start are not cancelled.
             waiting = list(self.open_calls.calls)[self.job.workers if self.job.is_local else 0 :] if cancel else []
@@ -113,6 +116,11 @@ class Session:
             self.thread.interrupt(self._abort_startup)
         if wait:
             self.thread.join(None)
+
+    def warn_if_unfinished(self) -> None:
+        """Warn that the script ends before its calls, for which a process pool would wait."""
+        if not self.may_abandon:  # In the session's thread, no call is still counted that already has its result.
+            self.thread.interrupt(self._warn_of_unfinished)
 
     def end(self) -> None:
         """Cancel the job and close the session."""
@@ -220,6 +228,14 @@ class Session:
         if at_once:
             self._shutdown_task.cancel()
         self.residents.close(at_once=at_once)
+
+    def _warn_of_unfinished(self) -> None:
+        calls = (each for each in list(self.open_calls.calls) if not isinstance(each, ItemsCall | MethodCall))
+        if count := sum(each.weight for each in calls) + self.ranges.unfinished:
+            warn_user(
+                f"the script has ended before {count:,} of its calls, which are stopped: use a `with` block or "
+                "shutdown() to wait for them, or shutdown(wait=False, cancel_futures=True) to give them up"
+            )
 
     async def _shut_down(self) -> None:
         """Finish the work that needs the cluster. `close(at_once=True)` cancels this.

@@ -115,3 +115,4 @@ def _abandon_all() -> None:
     for dispatcher in list(_dispatchers):
         if dispatcher._process == os.getpid():
             dispatcher.abandon()
+            submission_of(dispatcher.executor).session.may_abandon = True  # The standard pool stops its calls too.
