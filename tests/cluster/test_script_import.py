@@ -1,6 +1,7 @@
 """A worker that imports the script for one global leaves everything else as it was."""
 
 import json
+import os
 import re
 import textwrap
 
@@ -729,32 +730,72 @@ def test_a_library_that_ctypes_has_loaded_comes_from_the_import(tmp_path):
     assert (done.stdout, done.stderr) == ("2\n", "")
 
 
+@pytest.mark.warns
 @pytest.mark.parametrize(
     "reset",
     [
         "shutil.rmtree('out', ignore_errors=True), os.makedirs('out')",
-        "OUT.exists() and shutil.move('out', 'old'), os.makedirs('out')",
-        "OUT.exists() and os.replace(src='out', dst='old'), os.mkdir(path='out')",
-        "OUT.mkdir(exist_ok=True), [each.unlink() for each in OUT.iterdir()]",
+        "OUT.mkdir(exist_ok=True), [os.unlink(path=each) for each in OUT.iterdir()]",
     ],
 )
 def test_a_late_import_does_not_delete_what_earlier_calls_have_written(tmp_path, reset):
     text = f"""
-        import hashlib, os, pathlib, shutil, tempfile, tasksprint
+        import hashlib, os, pathlib, shutil, tasksprint
         OUT, HASH = pathlib.Path("out"), hashlib.md5()
         {reset}
-        with tempfile.TemporaryDirectory(dir=".") as folder, open("scratch", "w"):
-            os.remove("scratch")
-        os.remove(tempfile.mkstemp(dir=".")[1])
-        pathlib.Path(folder := tempfile.mkdtemp(dir="."), "part").touch()
-        shutil.rmtree(folder)
+        with open("out/lines", "a") as file:
+            file.write("header")
         def save(number): (OUT / str(number)).write_text(HASH.hexdigest() if number else "")
         if __name__ == "__main__":
             with tasksprint.Executor(1) as ex:
                 [ex.submit(save, number).result() for number in range(2)]
     """
-    assert script(tmp_path, text).stderr == ""
-    assert sorted(each.name for each in tmp_path.rglob("*")) == ["0", "1", "out", "script.py"]
+    assert script(tmp_path, text).stderr.count("skips its line 4") == 1
+    assert sorted(each.name for each in tmp_path.rglob("*")) == ["0", "1", "lines", "out", "script.py"]
+    assert (tmp_path / "out" / "lines").read_text() == "header"
+
+
+REFUSED = {
+    "moves data": "os.path.exists('data') and os.replace(src='data', dst='old')",
+    "deletes data": "[os.remove('data') for _ in iter(lambda: os.path.exists('data'), False)]",
+    "overwrites data": "open('data', 'w').close(), open('data', 'w').close()",
+    "recreates the database data": "pathlib.Path('data').unlink(missing_ok=True), sqlite3.connect('data').close()",
+}
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("reason", REFUSED)
+def test_a_late_import_stops_where_it_cannot_spare_a_file(tmp_path, reason):
+    text = f"""
+        import hashlib, os, pathlib, sqlite3, tasksprint
+        HASH = hashlib.md5()
+        try: {REFUSED[reason]}
+        except: pass
+        def name(): return HASH.name
+        if __name__ == "__main__":
+            pathlib.Path("data").write_text("kept")
+            with tasksprint.Executor(1) as ex:
+                print(ex.submit(name).exception().__notes__[-1], pathlib.Path("data").read_text())
+    """
+    assert re.search(f"'HASH', because line 4 {reason}, which is in use: .* kept", script(tmp_path, text).stdout)
+
+
+def test_a_late_import_removes_its_own_temporary_files(tmp_path):
+    text = """
+        import os, pathlib, shutil, tempfile, tasksprint
+        with tempfile.TemporaryDirectory(dir="."), open("scratch", "w"):
+            os.remove("scratch")
+        os.remove(tempfile.mkstemp(dir=".")[1])
+        pathlib.Path(folder := tempfile.mkdtemp(dir="."), "part").touch()
+        shutil.rmtree(folder)
+        FILE = tempfile.NamedTemporaryFile(dir=".")
+        def write(): return FILE.write(b"abc")
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                print(ex.submit(write).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr, os.listdir(tmp_path)) == ("3\n", "", ["script.py"])
 
 
 def test_a_late_import_does_not_replace_a_file_that_earlier_calls_have_written(tmp_path):

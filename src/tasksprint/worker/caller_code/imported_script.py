@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import gc
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import AbstractContextManager
@@ -13,9 +14,9 @@ from tasksprint.worker.caller_code import script_import
 from tasksprint.worker.caller_code.held_globals import HeldGlobals, Pair
 from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
 from tasksprint.worker.caller_code.script_import import Source, TakenGlobal
-from tasksprint.worker.caller_code.spared_files import sparing_files
+from tasksprint.worker.caller_code.spared_files import Refused, SparedFiles
 from tasksprint.worker.pickling import notices, shared_memory
-from tasksprint.worker.pickling.layout import MISSING
+from tasksprint.worker.pickling.layout import MISSING, global_at
 from tasksprint.worker.pickling.unsendable import Unsendable
 
 Undoing = Callable[[], AbstractContextManager[None]]  # It takes back what an import of the script does to the process.
@@ -34,7 +35,7 @@ class ImportedScript:
         self._taken: dict[str, TakenGlobal] = {}
         self.originals: dict[int, tuple[Unsendable, Any]] = {}  # What each placeholder stands for, by its `id`.
         self._held = HeldGlobals()
-        self._appending: list[Any] = []  # See `sparing_files`.
+        self._files = SparedFiles()
 
     def value(self, name: str) -> Any:
         """Return a global as the import creates it, or MISSING if it has none or that would not be right."""
@@ -43,7 +44,7 @@ class ImportedScript:
             return MISSING
         if not self.has_run:
             self.has_run = True  # The script must not run again for each call, even if it fails.
-            with self._undoing(), sparing_files(self._appending):
+            with self._undoing():
                 self._run(source, top)
             gc.collect()  # A registry may have held the second version of a kept class until now.
         if top not in self._globals:
@@ -58,12 +59,18 @@ class ImportedScript:
                 "may have seen the first values of globals: use it once in an initializer, or move it into a module"
             )
         try:
-            self._globals = script_import.run(source, vars(self._module), self._classes.by_name())
+            with self._files.guarding():
+                imported = script_import.run(source, vars(self._module), self._classes.by_name())
+            self._globals = imported
+        except Refused as error:
+            notices.warn(f"a worker cannot import the script for its global {wanted!r}, because {error}")
         except (Exception, SystemExit) as error:
             notices.warn(f"importing the script for its global {wanted!r} has failed in a worker with {error!r}")
         for name, each in self._globals.items():
             if issubclass(type(each), type) and name_in(self._module, each) == name and name not in source.generated:
                 self._classes.adopt(name, each)
+            elif type(each) is global_at("tempfile", "_TemporaryFileWrapper"):  # A worker ends without finalizers.
+                atexit.register(each.close)
 
     def take(self, name: str, version: bytes) -> Any:
         """Like `value`, for a global that calls use from now on. It gets the changes of this version."""
@@ -90,7 +97,7 @@ class ImportedScript:
 
     def _use(self, value: Any) -> None:
         self._held.add(value)
-        for file in filter(self._held.holds, self._appending):
+        for file in filter(self._held.holds, self._files.appending):
             notices.warn(
                 f"the workers append to {file.name!r}, but the script writes at its own position, and may overwrite "
                 "their lines: open it with mode 'a', or return the lines"

@@ -1,7 +1,9 @@
-"""Keeps an import of the script from truncating, replacing, moving or deleting the files that it has not created.
+"""Keeps an import of the script from destroying the files of the script and of earlier calls.
 
-What the import writes with `open(path, "w")` goes to a temporary file. If such a file is still open afterwards, further
-writes are appended to the real one. Modules and libraries treat their files as they do in any process.
+What the import writes over an existing file goes to a temporary one. If that is still open afterwards, further writes
+are appended to the real file. A deletion is skipped with a warning, because compiled code may then add to the old
+contents unseen. The import is stopped where skipping is known to go wrong. Modules and libraries treat their files as
+they do in any process.
 """
 
 from __future__ import annotations
@@ -18,68 +20,112 @@ from traceback import walk_stack
 from typing import Any
 
 from tasksprint.sdk.import_hook import being_imported
+from tasksprint.worker.pickling import notices
 from tasksprint.worker.pickling.module_locations import is_library
 
-_FILE_MODULES = ("os", "pathlib", "pathlib._local", "shutil", __name__)
+_FILE_MODULES = ("logging.handlers", "os", "pathlib", "pathlib._local", "shutil", __name__)
 _CHANGES = ("mkdir", "open", "remove", "rename", "replace", "rmdir", "unlink")
-_unlink = os.unlink
+_SCRIPT, _REMEDY = "__mp_main__", 'prepare the files under `if __name__ == "__main__":`'
 
 
-@contextmanager
-def sparing_files(appending: list[Any]) -> Iterator[None]:
-    """Spare the existing files in the block, and add the file objects that stay open to `appending`."""
-    real_open, opened, is_active, has_spared, outer = io.open, [], True, False, being_imported()
-    real, thread = {name: vars(os)[name] for name in _CHANGES}, threading.get_ident()
-    created = set[object]()  # The inodes of the files and directories that the block has created.
+class Refused(SystemExit):
+    """Stops the import, even inside a block that ignores errors with `except Exception`."""
 
-    def sparing_open(file: Any, mode: str = "r", *arguments: Any, **options: Any) -> Any:
-        is_path = is_active and isinstance(file, str | bytes | os.PathLike)
-        is_truncated = is_path and "w" in mode and is_old(file) and os.path.isfile(file)
-        if is_truncated and not options.get("opener") and being_imported() == outer:
-            options["opener"] = _open_temporary
-            opened.append((made := real_open(file, mode, *arguments, **options), os.path.abspath(file)))
-            return made
-        is_new, made = is_path and not _inode(file), real_open(file, mode, *arguments, **options)
-        created.update([_inode(file)] if is_new else ())
+
+class SparedFiles:
+    def __init__(self) -> None:
+        self.appending: list[Any] = []  # The file objects that have stayed open.
+        self._created, self._spared, self._deleted = set[object](), set[object](), set[object]()  # Inodes.
+        self._opened: list[tuple[Any, Any]] = []  # The file objects that write to a temporary file, and their paths.
+        self._refusal: Refused | None = None
+        self._importer: object = None
+
+    @contextmanager
+    def guarding(self) -> Iterator[None]:
+        """Spare the existing files in the block, and raise `Refused` if it cannot do without changing one."""
+        real_open, real = io.open, {name: vars(os)[name] for name in _CHANGES}
+        self._importer = threading.get_ident(), being_imported()
+        builtins.open = io.open = partial(self._open, real_open)
+        vars(os).update({name: partial(self._change, name, each) for name, each in real.items()})
+        try:
+            yield
+        finally:
+            builtins.open, io.open, self._importer = real_open, real_open, None
+            vars(os).update(real)
+            for made, path in self._opened:
+                with suppress(OSError, ValueError):  # The file may be closed.
+                    made.flush()
+                    with real_open(path, "a+b" if made.readable() else "ab") as file:
+                        os.dup2(file.fileno(), made.fileno(), inheritable=False)
+                    self.appending.append(made)
+        if self._refusal:  # The script has a bare `except`.
+            raise self._refusal
+
+    def _open(self, real: Any, /, file: Any, mode: str = "r", *arguments: Any, **options: Any) -> Any:
+        if not self._is_importing() or not isinstance(file, str | bytes | os.PathLike):
+            return real(file, mode, *arguments, **options)
+        inode = _inode(file)
+        if "w" in mode and inode in self._spared:  # It may be a scratch file, which the next line reads.
+            self._refuse("overwrites", file)
+        is_overwritten = "w" in mode and self._is_old(file) and os.path.isfile(file) and not options.get("opener")
+        if is_overwritten or ("a" in mode and (inode in self._spared or inode in self._deleted)):
+            self._spared.add(inode)
+            made = real(file, mode, *arguments, **options | {"opener": _open_temporary})
+            self._opened.append((made, os.path.abspath(file)))
+        else:
+            made = real(file, mode, *arguments, **options)
+            self._created.update(() if inode else [_inode(file)])
         return made
 
-    def is_old(path: Any, folder: int | None = None) -> bool:
-        inode = _inode(path, folder)
-        return bool(inode) and created.isdisjoint([inode, _inode(os.path.dirname(path) or ".", folder)])
-
-    def sparing(name: str, *arguments: Any, **options: Any) -> Any:
-        nonlocal has_spared
+    def _change(self, name: str, real: Any, /, *arguments: Any, **options: Any) -> Any:
+        if not self._is_importing():
+            return real(*arguments, **options)
         is_move = name in ("rename", "replace")
         given = dict(zip(["src", "dst"] if is_move else ["path"], arguments, strict=False)) | options
         path, folder = given.get("src", given.get("path", "")), given.get("src_dir_fd", given.get("dir_fd"))
-        if not (is_active and threading.get_ident() == thread and being_imported() == outer):
-            return real[name](*arguments, **options)
-        # After a deletion, the script may create the directory again.
-        if name != "open" and (name != "mkdir" or has_spared) and is_old(path, folder) and _is_for_user():
-            has_spared = True
-            return None
         before = _inode(path, folder)
-        if is_move and is_old(given.get("dst"), given.get("dst_dir_fd")) and os.path.isfile(path) and _is_for_user():
-            return sparing("unlink", path)  # It would replace an existing file.
-        result = real[name](*arguments, **options)
+        if name == "mkdir" and before in self._deleted:
+            return None
+        if name not in ("mkdir", "open") and self._is_old(path, folder) and _is_for_user():
+            if is_move or before in self._deleted:  # A loop may be waiting for the file to disappear.
+                self._refuse("moves" if is_move else "deletes", path)
+            return self._skip_deletion(before)
+        if is_move and self._is_old(given.get("dst")) and os.path.isfile(path) and _is_for_user():
+            self._spared.add(_inode(given["dst"]))  # It has been written under another name, to replace it atomically.
+            return os.unlink(path)
+        result = real(*arguments, **options)
         if (after := _inode(path, folder)) != before and not is_move:
-            created.discard(before)  # Another process may get the same inode.
-            created.update([after] if after else ())
+            self._created.discard(before)  # Another process may get the same inode.
+            self._created.update([after] if after else ())
         return result
 
-    builtins.open = io.open = sparing_open
-    vars(os).update({name: partial(sparing, name) for name in real})
-    try:
-        yield
-    finally:
-        builtins.open, io.open, is_active = real_open, real_open, False
-        vars(os).update(real)
-        for made, path in opened:
-            with suppress(OSError, ValueError):  # The file may be closed.
-                made.flush()
-                with real_open(path, "a+b" if made.readable() else "ab") as file:
-                    os.dup2(file.fileno(), made.fileno(), inheritable=False)
-                appending.append(made)
+    def _is_importing(self) -> bool:
+        return self._importer == (threading.get_ident(), being_imported())
+
+    def _is_old(self, path: Any, folder: int | None = None) -> bool:
+        inode = _inode(path, folder)
+        return bool(inode) and self._created.isdisjoint([inode, _inode(os.path.dirname(path) or ".", folder)])
+
+    def _skip_deletion(self, inode: object) -> None:
+        if not self._deleted:
+            sys.addaudithook(self._check_database)
+            notices.warn(
+                f"a worker imports the script but skips its line {_line()}, which would delete files that the script "
+                f"or earlier calls have written, so the next lines see those files: {_REMEDY}"
+            )
+        self._deleted.add(inode)
+
+    def _check_database(self, event: str, arguments: tuple[Any, ...]) -> None:
+        if event == "sqlite3.connect" and self._is_importing() and _inode(arguments[0]) in self._deleted:
+            self._refuse("recreates the database", arguments[0])
+
+    def _refuse(self, verb: str, path: Any) -> None:
+        self._refusal = Refused(f"line {_line()} {verb} {os.fsdecode(path)}, which is in use: {_REMEDY}")
+        raise self._refusal
+
+
+def _line() -> int:
+    return next((at for frame, at in walk_stack(sys._getframe()) if frame.f_globals.get("__name__") == _SCRIPT), 0)
 
 
 def _inode(path: Any, folder: int | None = None) -> tuple[int, int] | None:
@@ -91,12 +137,12 @@ def _inode(path: Any, folder: int | None = None) -> tuple[int, int] | None:
 def _is_for_user() -> bool:
     modules = (frame.f_globals.get("__name__", "") for frame, _ in walk_stack(sys._getframe()))
     caller = next(name for name in modules if name not in _FILE_MODULES)
-    return caller == "__mp_main__" or not is_library(caller)
+    return caller == _SCRIPT or not is_library(caller)
 
 
 def _open_temporary(path: str, flags: int) -> int:
     from tempfile import mkstemp
 
     descriptor, name = mkstemp(prefix="tasksprint-")
-    _unlink(name)
+    os.unlink(name)
     return descriptor
