@@ -817,15 +817,17 @@ def test_a_late_import_does_not_replace_a_file_that_earlier_calls_have_written(t
     assert sorted(each.name for each in tmp_path.iterdir()) == ["lines", "script.py"]
 
 
-def test_an_initializer_can_close_a_connection_before_it_opens_its_own(tmp_path):
-    text = """
-        import sqlite3, tasksprint
-        link = sqlite3.connect("first.db")
+@pytest.mark.parametrize("link", ["link", "box.link", "links['main']"])
+def test_an_initializer_can_close_a_connection_before_it_opens_its_own(tmp_path, link):
+    text = f"""
+        import sqlite3, types, tasksprint
+        box, links = types.SimpleNamespace(), {{}}
+        {link} = sqlite3.connect("first.db")
         def reconnect(name):
             global link
-            link.close()
-            link = sqlite3.connect(name)
-        def file(): return link.execute("PRAGMA database_list").fetchone()[2].rpartition("/")[2]
+            {link}.close()
+            {link} = sqlite3.connect(name)
+        def file(): return {link}.execute("PRAGMA database_list").fetchone()[2].rpartition("/")[2]
         if __name__ == "__main__":
             reconnect("script.db")
             with tasksprint.Executor(1, initializer=reconnect, initargs=["worker.db"]) as ex:
@@ -833,3 +835,18 @@ def test_an_initializer_can_close_a_connection_before_it_opens_its_own(tmp_path)
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("['worker.db', 'worker.db'] script.db\n", "")
+
+
+def test_a_named_tuple_and_a_partial_can_hold_what_comes_from_the_import(tmp_path):
+    text = """
+        import collections, functools, hashlib, tasksprint
+        def name_of(*, digest): return digest.name
+        TOOLS = collections.namedtuple("Tools", "size digest")(1, hashlib.md5())
+        NAME = functools.partial(name_of, digest=hashlib.sha1())
+        def names(): return TOOLS.digest.name, NAME()
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                print(*ex.submit(names).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("md5 sha1\n", "")

@@ -141,17 +141,17 @@ class ScriptGlobals:
                 needed |= self._reach(changes.names, checked)
             if has_modules and changes.data:
                 needed[script.CHANGES] = checked.setdefault(script.CHANGES, self._entry(script.CHANGES, changes))
-            if has_modules and (source := self._source(needed, self._set_by_initializer if initializes else ())):
+            if has_modules and (source := self._source(needed, initializes=initializes)):
                 optional[SOURCE] = source
             for name, found in (*needed.items(), *optional.items()):
                 if found.loss is not None and name not in self._replaced_by_initializer:
                     self._warn_of_loss(name, found.loss)
             return self._table(needed, optional and {name: it for name, it in optional.items() if name not in needed})
 
-    def _source(self, needed: Checked, replaced: Iterable[str]) -> _Global | None:
+    def _source(self, needed: Checked, *, initializes: bool) -> _Global | None:
         """Return the definition with which a worker can import the script, or None if it must not.
 
-        An initializer may use the imported value of a global in `replaced` before it assigns another, as to close it.
+        An initializer may use an imported object before it replaces it, for example to close it.
         """
         doubtful = {name.partition(".")[0] for name, each in needed.items() if each.is_doubtful or each.is_partial}
         if not doubtful or (source := script_source.guarded_script()) is None:
@@ -160,7 +160,10 @@ class ScriptGlobals:
         sent = (kind for each in self._globals.values() if each.class_ref and (kind := each.class_ref()))
         data = sorted({name for kind in sent for name in self._snapshots.script.data_of(kind)})
         states = {name: each.state for name, each in needed.items() if each.state}
-        changes = source.changes(doubtful) | dict.fromkeys(doubtful.intersection(replaced), ())
+        changes = source.changes(doubtful)
+        for code in (it.__code__ for it in map(_value_of, needed if initializes else ()) if type(it) is FunctionType):
+            replaced = {each.path[0] for each in effects.of(code) if each.action == effects.ASSIGNS} & doubtful
+            changes |= {name: changes.get(name) or () for name in replaced - effects.local_variables(code)}
         setups, handed = source.setups(doubtful), source.handed(doubtful, needed)
         made = plain((source.code, changes, classes, source.rebound, setups, data, states, handed))
         return self._entry(SOURCE, replace(made, modules=source.modules))

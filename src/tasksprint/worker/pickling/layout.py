@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from enum import Enum, EnumType
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import islice, takewhile
 from types import (
     BuiltinFunctionType,
@@ -171,8 +171,10 @@ def fields_of(value: Any) -> dict[Step, Any]:
             found.update(((key,), each) for key, each in items)
         else:
             found.update(enumerate(each for pair in items for each in pair))
-    elif issubclass(kind, list) or kind is tuple:
-        found.update(enumerate(list.copy(value) if kind is not tuple else value))
+    elif issubclass(kind, list | tuple):
+        found.update(enumerate(list.copy(value) if issubclass(kind, list) else tuple.__iter__(value)))
+    elif kind is partial:
+        found.update(enumerate([value.func, value.args, value.keywords]))
     return found
 
 
