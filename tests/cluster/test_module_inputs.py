@@ -1,5 +1,6 @@
 """On another machine, a module keeps what it learns about that machine, and gets the script's data."""
 
+import re
 import textwrap
 
 import pytest
@@ -297,22 +298,50 @@ def test_a_change_to_other_settings_leaves_the_workers_own_values_alone(tmp_path
     assert run(tmp_path, cluster, OF_PROCESS + line, text=text).stdout == "True 4 12345678 True True\n"
 
 
+@pytest.mark.warns
 @pytest.mark.parametrize("name", ["START", "BEGAN"])
-def test_a_value_from_the_command_line_arrives_whatever_the_option_and_the_settings_are_called(tmp_path, name):
-    settings = f"import os\n{name}, RUN = os.urandom(4).hex(), os.urandom(4).hex()\ndef look(): return {name}, RUN"
+def test_a_computed_assignment_arrives_or_causes_a_warning_whatever_the_settings_are_called(tmp_path, name):
+    values = "*(os.urandom(4).hex() for _ in range(3)), f'/var/runs/{os.getpid()}'"
+    settings = f"import os\n{name}, RUN, UNUSED, OUT = {values}\ndef look(): return {name}, RUN, OUT"
     (tmp_path / "settings.py").write_text(settings)
     text = """
         import sys, settings, tasksprint
-        for word in sys.argv[1:]:
-            key, value = word.split("=")
+        for key, value in [*(word.split("=") for word in sys.argv[1:]), ("out", "12345")]:
             setattr(settings, key.upper(), value)
         print("start", end=" ")
         with tasksprint.Executor(1) as ex:
-            first, run = ex.submit(settings.look).result()
-            print(first != settings.look()[0], run)
+            first, *others = ex.submit(settings.look).result()
+            print(first != settings.look()[0], *others)
     """
     done = script(tmp_path, text, "run=12345678")
-    assert (done.stdout, done.stderr) == ("start True 12345678\n", "")
+    assert done.stdout == "start True 12345678 12345\n"
+    assert re.findall(r"RuntimeWarning: (\S+) is not the same", done.stderr) == [f"settings.{name}"]
+
+
+@pytest.mark.warns
+def test_a_computed_assignment_to_an_object_that_may_not_arrive_causes_a_warning(tmp_path):
+    (tmp_path / "settings.py").write_text("import os, types\nbox = types.SimpleNamespace(run=os.urandom(4).hex())")
+    text = """
+        import settings, tasksprint
+        setattr(settings.box, "RUN".lower(), "baseline")
+        def look(): return settings.box.run
+        with tasksprint.Executor(1) as ex:
+            ex.submit(look).result()
+    """
+    assert "settings.box.run is not the same" in script(tmp_path, text).stderr
+
+
+def test_a_module_that_is_only_passed_around_keeps_its_own_values_quietly(tmp_path):
+    (tmp_path / "settings.py").write_text("import time\nSTART = time.time_ns()\ndef look(): return START")
+    text = """
+        import settings, tasksprint
+        def run(module):
+            with tasksprint.Executor(1) as ex:
+                print(ex.submit(module.look).result() != module.look())
+        run(settings)
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("True\n", "")
 
 
 @pytest.mark.warns

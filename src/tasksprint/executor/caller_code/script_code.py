@@ -37,6 +37,7 @@ class ScriptCode:
         self.version = version
         self.written: set[Any] = set()  # The attributes and keys that the code assigns.
         self.changed: set[Any] = set()  # All names on the way to something that it assigns, or calls for an effect.
+        self.computed: set[Any] = set()  # All names on the way to an attribute or key whose name it computes.
         self.written_into: set[int] = set()  # The `id` of each object inside which it assigns something.
         self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
         self.mentioned: set[str] = set()
@@ -123,6 +124,7 @@ class ScriptCode:
         for effect in found:
             action, path = effect[:2]
             self.changed.update(path if action in (ASSIGNS, effects.DROPS) else ())
+            self.computed.update(path if (action, path[-1]) == (ASSIGNS, effects.COMPUTED_KEY) else ())
             if action == IMPORTS:
                 self.imports.append((path[0], path[1]))
                 self.qualified.add(path[0])

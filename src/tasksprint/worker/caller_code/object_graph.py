@@ -37,6 +37,7 @@ SET_BY_PYTHON = frozenset([
     "__firstlineno__", "__loader__", "__module__", "__name__", "__package__", "__path__", "__qualname__", "__slots__",
     "__spec__", "__static_attributes__", "__warningregistry__",
 ])  # fmt: skip
+BY_STRING = frozenset(["setattr", "vars", "__dict__"])  # With these, code can assign any attribute.
 ANY = ""  # The signature for which any object can stand.
 Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after a fresh import of their modules.
 # Prefixes of routes in the script's `Fingerprints`. Under each are the fields that differ when the modules are imported
@@ -67,8 +68,8 @@ class Intent(NamedTuple):
 
     written: frozenset[str] = frozenset()  # The attributes and keys that it assigns.
     mentioned: frozenset[str] = frozenset()
-    # The globals of modules that it names, as "module.name". A name that it has as a string or a keyword appears as
-    # ".name", since a worker of release 0.4 cannot load a further field.
+    # The globals of modules that it names, as "module.name". A worker of release 0.4 cannot load further fields, so
+    # this also has ".name" for each string or keyword, and "name.*" if it assigns a computed name inside that global.
     qualified: frozenset[str] = frozenset()
     in_functions: frozenset[str] = frozenset()  # The names in those of its functions that may run in a worker.
     passed: frozenset[str] = frozenset()  # The modules that it hands to a function, such as `setattr`.

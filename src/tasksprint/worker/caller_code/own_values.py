@@ -8,7 +8,8 @@ evidence is two fresh imports (`fresh_import`), one under the script's condition
    own if the first gives the script's value. On another machine, the module must also have asked for it
    (`machine_queries`) and not have read it from a data file, or it must follow from a variable that the Executor sets.
 3. Otherwise it differs in each process, as `time.time()` does. It is the worker's own unless some code may assign it
-   by name, or by a computed name if the script's value is on its command line or looks unlike the worker's.
+   by name, or by a computed name if the script's value is on its command line or looks unlike the worker's. If a
+   computed name may have given it a value that looks alike, the user gets a warning.
 
 A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
 remote cluster if a module asks about the machine, unless it is of release 0.4. Neither import may start a program or
@@ -101,7 +102,7 @@ class OwnValues:
         elif here == there:
             return False
         if here != present:  # It may be a matter of chance only here, for lack of a file with a seed.
-            return (is_local or not is_unchanged) and self._is_of_process(field)
+            return (is_local or not is_unchanged) and self._is_of_process(field, is_local=is_local)
         if not (is_local or is_asked):  # A library may have read a variable that the Executor sets.
             is_of_variable = not is_unaltered and _field(self._imported(variables), route, step) != present
             return is_of_variable and (not self._may_be_changed(field) if there is None else is_unchanged)
@@ -111,7 +112,7 @@ class OwnValues:
         is_added = other is layout.MISSING and len(route) == 1 and graph.LISTS_ALL in self.records[field.holder].fields
         return not self._may_be_changed(field) and (is_added or not self._is_within_reach(field))
 
-    def _is_of_process(self, field: _Difference) -> bool:
+    def _is_of_process(self, field: _Difference, *, is_local: bool) -> bool:
         """Return whether a field that differs in each import still has the value of the script's import."""
         intent, own, other = self.records.snapshot.intent, field.own, field.other
         may_be_changed = self._may_be_changed(field)
@@ -129,8 +130,18 @@ class OwnValues:
         if is_named or str(other) in (word.rpartition("=")[2] for word in sys.argv[1:]):
             return False
         # Code that assigns computed names rarely replaces a time or a random id by another of about the same length.
-        length, other_length = (len(os.path.basename(repr(each))) for each in (own, other))
-        return abs(length - other_length) <= length // 4
+        length, other_length = (len(repr(it) if is_local else os.path.basename(repr(it))) for it in (own, other))
+        if abs(length - other_length) > length // 4:
+            return False
+        is_used = field.name in intent.in_functions or self.code.is_used_by_a_function(str(field.name))
+        if is_used and (f"{field.top}.*" in intent.qualified or (may_be_changed and self._may_compute_name(field))):
+            reason = "it differs in each import, and the script may or may not have assigned it by a computed name"
+            self.records.report(field.holder, field.step, reason, "Assign it by its name, or in an initializer")
+        return True
+
+    def _may_compute_name(self, field: _Difference) -> bool:
+        mentioned, uses = self.records.snapshot.intent.mentioned, self.code.is_used_by_a_function
+        return self._may_assign(field.top, field.name) or any(it in mentioned or uses(it) for it in graph.BY_STRING)
 
     def _may_be_changed(self, field: _Difference) -> bool:
         return field.route[0] in self.records.snapshot.intent.passed or self._may_assign(field.top, field.name)
