@@ -108,6 +108,7 @@ def test_a_bounded_queue_passes_items_in_order(primitives):
         primitives.get(0.01).result()
 
 
+@pytest.mark.warns
 def test_a_semaphore_admits_one_call_at_a_time(ex, primitives, tmp_path):
     def work(semaphore):
         semaphore.acquire().result()
@@ -125,6 +126,7 @@ def test_async_calls_meet_at_a_barrier(primitives):
     assert sorted(results([primitives.meet() for _ in range(3)])) == [0, 1, 2]
 
 
+@pytest.mark.warns
 def test_a_waiting_call_can_be_cancelled(ex, primitives):
     first, second = primitives.get(), primitives.get()
     with pytest.raises(PicklingError, match="waiting for a later call"):
