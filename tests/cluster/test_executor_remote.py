@@ -96,7 +96,11 @@ def test_a_named_executors_calls_continue_without_their_caller(on_cluster):
     run_in_thread(on_cluster, scenario)
 
 
-@pytest.mark.parametrize("ending", ["pass", "os.kill(os.getpid(), signal.SIGINT)"], ids=["end", "ctrl-c"])
+@pytest.mark.parametrize(
+    "ending",
+    [pytest.param("pass", marks=pytest.mark.warns), "os.kill(os.getpid(), signal.SIGINT)"],
+    ids=["end", "ctrl-c"],
+)
 def test_an_unnamed_executors_calls_end_with_their_script(on_cluster, ending):
     def scenario(address, options, start):
         start("", ending).wait(TIMEOUT_S)

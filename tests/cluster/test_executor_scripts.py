@@ -77,6 +77,7 @@ def test_the_models_of_a_module_stay_intact_and_cause_a_warning_only_if_they_hav
             with Session(engine) as session:
                 session.add(User(name="ada"))
                 names = session.scalars(select(User.name)).all()
+            engine.dispose()
             return names, Base.metadata.tables["users"] is User.__table__
     """
     (tmp_path / "models.py").write_text(textwrap.dedent(models))
@@ -279,6 +280,8 @@ ENDINGS = {
     "ex.submit(time.sleep, 1000), ex.shutdown(wait=False, cancel_futures=True)": 0,
     "ex.submit(time.sleep, 1000), sys.__dict__.update(excepthook=lambda *_: None), 1 / 0": 0,
     "ex.submit(id, 1).result()": 0,
+    "(actor := ex.actor(Sleeper)).sleep(0).result(), actor.sleep(1000)": 1,
+    "(actor := ex.actor(Sleeper)).sleep(0).result()": 0,
 }
 
 
@@ -288,6 +291,8 @@ def test_a_script_that_ends_before_its_calls_warns_unless_it_has_given_them_up(t
     text = f"""
         import multiprocessing, sys, time, tasksprint
         ex = tasksprint.Executor(1, initializer=id, initargs=[multiprocessing.Lock()])
+        class Sleeper:
+            def sleep(self, seconds): time.sleep(seconds)
         {ending}
     """
     (tmp_path / "script.py").write_text(textwrap.dedent(text))

@@ -230,7 +230,7 @@ class Session:
         self.residents.close(at_once=at_once)
 
     def _warn_of_unfinished(self) -> None:
-        calls = (each for each in list(self.open_calls.calls) if not isinstance(each, ItemsCall | MethodCall))
+        calls = (each for each in list(self.open_calls.calls) if not isinstance(each, ItemsCall))
         if count := sum(each.weight for each in calls) + self.ranges.unfinished:
             warn_user(
                 f"the script has ended before {count:,} of its calls, which are stopped: use a `with` block or "
