@@ -777,7 +777,7 @@ def test_a_late_import_stops_where_it_cannot_spare_a_file(tmp_path, reason):
             with tasksprint.Executor(1) as ex:
                 print(ex.submit(name).exception().__notes__[-1], pathlib.Path("data").read_text())
     """
-    assert re.search(f"'HASH', because line 4 {reason}, which is in use: .* kept", script(tmp_path, text).stdout)
+    assert re.search(f"because line 4 {reason}, which is in use: .* kept", script(tmp_path, text).stdout)
 
 
 def test_a_late_import_removes_its_own_temporary_files(tmp_path):
@@ -798,13 +798,20 @@ def test_a_late_import_removes_its_own_temporary_files(tmp_path):
     assert (done.stdout, done.stderr, os.listdir(tmp_path)) == ("3\n", "", ["script.py"])
 
 
-def test_a_late_import_does_not_replace_a_file_that_earlier_calls_have_written(tmp_path):
-    text = """
+@pytest.mark.parametrize(
+    "start",
+    [
+        'with tempfile.NamedTemporaryFile("w", dir=".", delete=False) as new: print("header", file=new)\n'
+        '        os.replace(new.name, "lines")',
+        'with open("lines", "a") as new: new.truncate(0), print("header", file=new)',
+    ],
+    ids=["replace", "append"],
+)
+def test_a_late_import_does_not_replace_a_file_that_earlier_calls_have_written(tmp_path, start):
+    text = f"""
         import hashlib, os, tempfile, tasksprint
         HASH = hashlib.md5()
-        with tempfile.NamedTemporaryFile("w", dir=".", delete=False) as new:
-            new.write("header\\n")
-        os.replace(new.name, "lines")
+        {start}
         def save(number):
             with open("lines", "a") as file:
                 print(HASH.name if number else "first", file=file)

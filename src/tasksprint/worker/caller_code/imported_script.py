@@ -14,7 +14,7 @@ from tasksprint.worker.caller_code import script_import
 from tasksprint.worker.caller_code.held_globals import HeldGlobals, Pair
 from tasksprint.worker.caller_code.script_classes import ScriptClasses, name_in
 from tasksprint.worker.caller_code.script_import import Source, TakenGlobal
-from tasksprint.worker.caller_code.spared_files import Refused, SparedFiles
+from tasksprint.worker.caller_code.spared_files import SparedFiles
 from tasksprint.worker.pickling import notices, shared_memory
 from tasksprint.worker.pickling.layout import MISSING, global_at
 from tasksprint.worker.pickling.unsendable import Unsendable
@@ -62,10 +62,9 @@ class ImportedScript:
             with self._files.guarding():
                 imported = script_import.run(source, vars(self._module), self._classes.by_name())
             self._globals = imported
-        except Refused as error:
-            notices.warn(f"a worker cannot import the script for its global {wanted!r}, because {error}")
         except (Exception, SystemExit) as error:
-            notices.warn(f"importing the script for its global {wanted!r} has failed in a worker with {error!r}")
+            cause = f"because {self._files.refusal}" if self._files.refusal else f"with {error!r}"
+            notices.warn(f"importing the script for its global {wanted!r} has failed in a worker {cause}")
         for name, each in self._globals.items():
             if issubclass(type(each), type) and name_in(self._module, each) == name and name not in source.generated:
                 self._classes.adopt(name, each)

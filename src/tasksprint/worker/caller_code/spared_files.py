@@ -1,6 +1,6 @@
 """Keeps an import of the script from destroying the files of the script and of earlier calls.
 
-What the import writes over an existing file goes to a temporary one. If that is still open afterwards, further writes
+What the import writes to an existing file goes to a temporary one. If that is still open afterwards, further writes
 are appended to the real file. A deletion is skipped with a warning, because compiled code may then add to the old
 contents unseen. The import is stopped where skipping is known to go wrong. Modules and libraries treat their files as
 they do in any process.
@@ -28,21 +28,18 @@ _CHANGES = ("mkdir", "open", "remove", "rename", "replace", "rmdir", "unlink")
 _SCRIPT, _REMEDY = "__mp_main__", 'prepare the files under `if __name__ == "__main__":`'
 
 
-class Refused(SystemExit):
-    """Stops the import, even inside a block that ignores errors with `except Exception`."""
-
-
 class SparedFiles:
     def __init__(self) -> None:
-        self.appending: list[Any] = []  # The file objects that have stayed open.
+        self.appending: list[Any] = []  # The open files that append, unlike the script's.
         self._created, self._spared, self._deleted = set[object](), set[object](), set[object]()  # Inodes.
-        self._opened: list[tuple[Any, Any]] = []  # The file objects that write to a temporary file, and their paths.
-        self._refusal: Refused | None = None
+        # The file objects that write to a temporary file, their paths, and whether they would have truncated those.
+        self._opened: list[tuple[Any, Any, bool]] = []
+        self.refusal = ""  # Why the import has been stopped.
         self._importer: object = None
 
     @contextmanager
     def guarding(self) -> Iterator[None]:
-        """Spare the existing files in the block, and raise `Refused` if it cannot do without changing one."""
+        """Spare the existing files in the block, and raise SystemExit if it cannot do without changing one."""
         real_open, real = io.open, {name: vars(os)[name] for name in _CHANGES}
         self._importer = threading.get_ident(), being_imported()
         builtins.open = io.open = partial(self._open, real_open)
@@ -52,14 +49,14 @@ class SparedFiles:
         finally:
             builtins.open, io.open, self._importer = real_open, real_open, None
             vars(os).update(real)
-            for made, path in self._opened:
+            for made, path, is_truncating in self._opened:
                 with suppress(OSError, ValueError):  # The file may be closed.
                     made.flush()
                     with real_open(path, "a+b" if made.readable() else "ab") as file:
                         os.dup2(file.fileno(), made.fileno(), inheritable=False)
-                    self.appending.append(made)
-        if self._refusal:  # The script has a bare `except`.
-            raise self._refusal
+                    self.appending += [made] * is_truncating
+        if self.refusal:  # The script has a bare `except`.
+            raise SystemExit
 
     def _open(self, real: Any, /, file: Any, mode: str = "r", *arguments: Any, **options: Any) -> Any:
         if not self._is_importing() or not isinstance(file, str | bytes | os.PathLike):
@@ -67,11 +64,12 @@ class SparedFiles:
         inode = _inode(file)
         if "w" in mode and inode in self._spared:  # It may be a scratch file, which the next line reads.
             self._refuse("overwrites", file)
-        is_overwritten = "w" in mode and self._is_old(file) and os.path.isfile(file) and not options.get("opener")
-        if is_overwritten or ("a" in mode and (inode in self._spared or inode in self._deleted)):
-            self._spared.add(inode)
+        is_reset = inode in self._spared or inode in self._deleted
+        is_written = "w" in mode or ("a" in mode and (is_reset or ("+" not in mode and _is_for_user())))
+        if is_written and self._is_old(file) and os.path.isfile(file) and not options.get("opener"):
+            self._spared.update([inode] if "w" in mode else ())
             made = real(file, mode, *arguments, **options | {"opener": _open_temporary})
-            self._opened.append((made, os.path.abspath(file)))
+            self._opened.append((made, os.path.abspath(file), "w" in mode))
         else:
             made = real(file, mode, *arguments, **options)
             self._created.update(() if inode else [_inode(file)])
@@ -120,8 +118,8 @@ class SparedFiles:
             self._refuse("recreates the database", arguments[0])
 
     def _refuse(self, verb: str, path: Any) -> None:
-        self._refusal = Refused(f"line {_line()} {verb} {os.fsdecode(path)}, which is in use: {_REMEDY}")
-        raise self._refusal
+        self.refusal = f"line {_line()} {verb} {os.fsdecode(path)}, which is in use: {_REMEDY}"
+        raise SystemExit  # The script may ignore errors with `except Exception`.
 
 
 def _line() -> int:
