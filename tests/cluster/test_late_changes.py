@@ -1,5 +1,6 @@
 """A long-lived Executor, as in a notebook or a test suite, follows what happens to the user's modules."""
 
+import re
 import textwrap
 
 import pytest
@@ -82,3 +83,60 @@ def test_a_path_that_the_script_assigns_before_the_first_call_arrives(tmp_path):
     module = "from pathlib import Path\nDATA, PLACES = Path('a'), {1: Path('a')}\ndef look(): return DATA, PLACES[1]"
     text = "lab.DATA, lab.PLACES[1] = lab.Path('b'), lab.Path('c')\nprint(*ex.submit(lab.look).result())"
     assert run(tmp_path, module, text) == "b c\n"
+
+
+def test_a_change_inside_a_named_tuple_or_a_partial_arrives(tmp_path):
+    module = """
+        import collections, functools
+        BOX, MAKE = collections.namedtuple("Box", "options")({"k": 1}), functools.partial(dict, k=1)
+        def look(): return BOX.options["k"], MAKE()["k"]
+    """
+    text = "ex.submit(lab.look).result()\nlab.BOX.options['k'] = lab.MAKE.keywords['k'] = 2\n"
+    assert run(tmp_path, module, text + "print(ex.submit(lab.look).result())") == "(2, 2)\n"
+
+
+RESOURCES = """
+import collections, sqlite3
+class Store:
+    def __init__(self, name): self.link = sqlite3.connect(name)
+    def open(self, name): self.link = sqlite3.connect(name)
+LINK, STORE = sqlite3.connect("a"), Store("a")
+BOX = collections.namedtuple("Box", "db size")(sqlite3.connect("a"), 1)
+def use(name):
+    global LINK
+    LINK = sqlite3.connect(name)
+def look(): return LINK.total_changes
+"""
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("line", "options", "warned"),
+    [
+        ("lab.LINK = sqlite3.connect('b')", "", ["LINK"]),
+        ("lab.LINK.row_factory = sqlite3.Row", "", ["LINK"]),
+        ("def prepare(): lab.use('b')\nprepare()", "", ["LINK"]),
+        ("lab.STORE = lab.Store('b')", "", ["STORE.link"]),
+        ("lab.STORE.open('b')", "", ["STORE.link"]),
+        ("lab.BOX = lab.BOX._replace(size=2)", "", ["BOX"]),
+        ("lab.use('b')", "initializer=lab.use, initargs=['b']", []),
+        ("def in_call(): lab.LINK = lab.use('b')\nLINK = lab.look()", "", []),
+    ],
+)
+def test_a_modules_connection_that_the_script_replaces_causes_a_warning(tmp_path, line, options, warned):
+    (tmp_path / "lab.py").write_text(RESOURCES)
+    text = f"import lab, sqlite3, tasksprint\n{line}\ntasksprint.Executor(1, {options}).submit(lab.look).result()"
+    assert re.findall(r"Warning: lab\.(\S+) is not the same", script(tmp_path, text).stderr) == warned
+
+
+def test_what_the_initializer_stores_in_a_tuple_survives_a_change_to_another_item(tmp_path):
+    text = """
+        import collections, tasksprint
+        BOX = collections.namedtuple("Box", "models options")({}, {})
+        def load(): BOX.models["m"] = 10
+        with tasksprint.Executor(1, initializer=load) as ex:
+            for BOX.options["rate"] in range(2):
+                print(*ex.submit(lambda: BOX).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("{'m': 10} {'rate': 0}\n{'m': 10} {'rate': 1}\n", "")

@@ -331,17 +331,25 @@ def test_a_computed_assignment_to_an_object_that_may_not_arrive_causes_a_warning
     assert "settings.box.run is not the same" in script(tmp_path, text).stderr
 
 
-def test_a_module_that_is_only_passed_around_keeps_its_own_values_quietly(tmp_path):
-    (tmp_path / "settings.py").write_text("import time\nSTART = time.time_ns()\ndef look(): return START")
-    text = """
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("line", "is_unknown"),
+    [
+        *((it, False) for it in ["print(settings)", "print(vars(settings))", "settings.configure(N=2)"]),
+        *((it, True) for it in ["settings.configure(**loaded)", "vars(settings).update(loaded)"]),
+    ],
+)
+def test_only_code_that_can_assign_any_name_casts_doubt_on_a_workers_own_value(tmp_path, line, is_unknown):
+    functions = "def look(): return START\ndef configure(**values): globals().update(values)"
+    (tmp_path / "settings.py").write_text(f"import time\nSTART = time.time_ns()\n{functions}")
+    text = f"""
         import settings, tasksprint
-        def run(module):
-            with tasksprint.Executor(1) as ex:
-                print(ex.submit(module.look).result() != module.look())
-        run(settings)
+        loaded = {{"N": 2}}
+        {line}
+        with tasksprint.Executor(1) as ex:
+            assert ex.submit(settings.look).result() != settings.look()
     """
-    done = script(tmp_path, text)
-    assert (done.stdout, done.stderr) == ("True\n", "")
+    assert script(tmp_path, text).stderr.count("RuntimeWarning") == is_unknown
 
 
 @pytest.mark.warns

@@ -13,6 +13,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, lru_cache
+from inspect import getattr_static
 from types import BuiltinFunctionType, CodeType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any
 
@@ -37,7 +38,7 @@ class ScriptCode:
         self.version = version
         self.written: set[Any] = set()  # The attributes and keys that the code assigns.
         self.changed: set[Any] = set()  # All names on the way to something that it assigns, or calls for an effect.
-        self.computed: set[Any] = set()  # All names on the way to an attribute or key whose name it computes.
+        self.computed: set[Any] = set()  # All names in the statements that may assign a computed name.
         self.written_into: set[int] = set()  # The `id` of each object inside which it assigns something.
         self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
         self.mentioned: set[str] = set()
@@ -98,6 +99,27 @@ class ScriptCode:
         return {name for name in (blank & fillers.keys()) - chosen if all(is_safe(code, name) for code in functions)}
 
     @cached_property
+    def chosen(self) -> set[tuple[int, Any]]:
+        """The `id` of each object and the field that the running code assigns, or passes to a function that does.
+
+        An object that it only assigns something inside has the field None.
+        """
+        waiting = [(code, scope, dict[str, Any]()) for code, (scope, has_run) in self._own_codes.items() if has_run]
+        found, seen = set[tuple[int, Any]](), set[tuple[int, int]]()
+        for code, scope, bound in waiting:
+            for each in (each for each in effects.of(code) if each.action in (ASSIGNS, effects.CALLS, effects.DROPS)):
+                *outer, holder, last = _objects_on(each.path, code, scope, bound)
+                if each.action == ASSIGNS:
+                    if code in self._own_codes or _uses_arguments(code, each):
+                        found |= {(id(holder), each.path[-1]), *((id(it), None) for it in (*outer, holder))}
+                elif type(last) is FunctionType and _is_of_user(last):
+                    is_method = not issubclass(type(holder), type | ModuleType)
+                    instance = dict.fromkeys(last.__code__.co_varnames[:is_method], holder)
+                    waiting += [] if (id(last), id(holder)) in seen else [(last.__code__, last.__globals__, instance)]
+                    seen.add((id(last), id(holder)))
+        return found
+
+    @cached_property
     def strings(self) -> set[str]:
         """The strings and the keywords of calls in the script and the user's modules. Each may name an attribute."""
         return self.own_strings | _strings_in(self._module_codes)
@@ -124,7 +146,7 @@ class ScriptCode:
         for effect in found:
             action, path = effect[:2]
             self.changed.update(path if action in (ASSIGNS, effects.DROPS) else ())
-            self.computed.update(path if (action, path[-1]) == (ASSIGNS, effects.COMPUTED_KEY) else ())
+            self.computed.update(path if _may_compute_name(effect) else ())
             if action == IMPORTS:
                 self.imports.append((path[0], path[1]))
                 self.qualified.add(path[0])
@@ -176,6 +198,31 @@ class ScriptCode:
             elif not is_compiled:  # The private state of the standard library belongs to the process.
                 places = _changed_by(value, is_for_effect=effect.is_for_effect)
                 self.places.update((it, None) for it in places if not (is_standard and it.name.startswith("_")))
+
+
+def _is_of_user(function: FunctionType) -> bool:
+    return (home := str(function.__globals__.get("__name__"))) == "__main__" or may_be_user_module(home)
+
+
+def _objects_on(path: effects.Path, code: CodeType, scope: dict[str, Any], bound: dict[str, Any]) -> list[Any]:
+    """Return the module of a path's variable, and the object after each step. Unknown ones are None."""
+    found: list[Any]
+    if path[0] in effects.local_variables(code):  # It may hold a module that the function has imported.
+        found = [None, bound.get(path[0], sys.modules.get(path[0]))]
+    else:
+        found = [sys.modules.get(scope.get("__name__", "")), scope.get(path[0])]
+    for step in path[1:]:
+        is_item = type(step) is tuple and type(found[-1]) is dict
+        found.append(found[-1].get(step[0]) if is_item else getattr_static(found[-1], str(step), None))
+    return found
+
+
+def _may_compute_name(effect: Effect) -> bool:
+    """Return whether this is like `setattr(a, name, b)`, `vars(a).update(values)` or `configure(**values)`."""
+    if effect.action != effects.DROPS:
+        return (effect.action, effect.path[-1]) == (ASSIGNS, effects.COMPUTED_KEY)
+    is_unpacked = effect.arguments[:1] == ((((),),),)  # Such a call has an empty tuple for its positional arguments.
+    return is_unpacked or any(step in ("vars", "__dict__") for step in effect.path)
 
 
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import gc
+from functools import partial
+from itertools import islice
 from operator import is_
 from typing import Any
 
@@ -56,6 +58,9 @@ class Watches:
             contents = _Contents(holders, [value] if issubclass(kind, dict) else [])
         elif layout.is_array(value) and value.nbytes <= ARRAY_BYTES:
             contents = _Contents([], [value])
+        elif kind is partial or (issubclass(kind, tuple) and kind is not tuple):  # These are sent as a whole.
+            parts = [part for *_, part in islice(layout.walk(value), layout.ITEMS_MAX) if type(part) in (dict, list)]
+            contents = _Contents(parts, [each for each in parts if type(each) is dict])
         else:
             return
         self.drop(number)

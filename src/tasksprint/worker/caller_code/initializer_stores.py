@@ -87,15 +87,16 @@ def _parts(value: Any) -> Iterator[tuple[Route, Any, dict[Step, Any]]]:
     seen, left = set(), FIELDS_MAX
     for route, part in waiting:
         kind = type(part)
-        is_container = issubclass(kind, dict | list)
+        is_container, is_tuple = issubclass(kind, dict | list | tuple), issubclass(kind, tuple)
         # A library's class without a public attribute, such as `argparse.Namespace`, only holds the user's data.
         is_plain = is_container or not layout.library_name(kind) or all(name[0] == "_" for name in dir(kind))
-        if id(part) not in seen and layout.is_open(kind) and is_plain and (len(part) if is_container else 1) <= left:
+        is_entered = is_plain and (is_tuple or layout.is_open(kind))
+        if id(part) not in seen and is_entered and (len(part) if is_container else 1) <= left:
             seen.add(id(part))
             yield route, part, (fields := layout.fields_of(part))
             left -= len(fields)
-            inner = (each for each in fields.items() if not (isinstance(each[0], int) or layout.is_atom(each[1])))
-            waiting += [((*route, step), each) for step, each in inner]
+            steps = (step for step in fields if is_tuple or not isinstance(step, int))  # A list's items may move.
+            waiting += [((*route, step), fields[step]) for step in steps if not layout.is_atom(fields[step])]
 
 
 def _digests(parts: list[tuple[Route, Any, dict[Step, Any]]]) -> dict[Route, _Digest]:

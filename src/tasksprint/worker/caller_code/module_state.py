@@ -292,6 +292,8 @@ class ModuleState:
             self._deferred.append(number)
         elif record.kind != graph.OPAQUE:
             self._fill(number, None)
+        elif not record.is_whole:
+            self._records.report(number, None, f"the script's code changes or replaces it, but {record.content}")
         return self._objects[number]
 
     def _build(self, number: int) -> Any:

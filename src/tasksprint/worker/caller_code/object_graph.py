@@ -25,7 +25,7 @@ FUNCTION = 4  # The module with its globals, and its marshalled code, or None if
 OBJECT = 5  # An instance, dict, list or closure cell. The number of its class, or None if it cannot be rebuilt.
 TUPLE = 6  # None.
 LEAF = 7  # The digest of its pickle, and the pickle, or the number of its upload, or None if it is too large to send.
-OPAQUE = 8  # An object that cannot be pickled. The reason.
+OPAQUE = 8  # An object that cannot be pickled. The reason. It is not whole if the script may have changed it.
 
 # The value of a field is an atom, or a list with the number of a record, or this marker for a field to be left alone.
 KEEP = [-1]
@@ -37,7 +37,7 @@ SET_BY_PYTHON = frozenset([
     "__firstlineno__", "__loader__", "__module__", "__name__", "__package__", "__path__", "__qualname__", "__slots__",
     "__spec__", "__static_attributes__", "__warningregistry__",
 ])  # fmt: skip
-BY_STRING = frozenset(["setattr", "vars", "__dict__"])  # With these, code can assign any attribute.
+BY_STRING = frozenset(["setattr", "vars", "__dict__"])  # Through these, code can assign any attribute.
 ANY = ""  # The signature for which any object can stand.
 Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after a fresh import of their modules.
 # Prefixes of routes in the script's `Fingerprints`. Under each are the fields that differ when the modules are imported

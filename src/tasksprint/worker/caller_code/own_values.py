@@ -21,8 +21,10 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from inspect import CO_VARKEYWORDS
 from pathlib import PurePath
+from types import CodeType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
@@ -140,8 +142,14 @@ class OwnValues:
         return True
 
     def _may_compute_name(self, field: _Difference) -> bool:
-        mentioned, uses = self.records.snapshot.intent.mentioned, self.code.is_used_by_a_function
-        return self._may_assign(field.top, field.name) or any(it in mentioned or uses(it) for it in graph.BY_STRING)
+        intent = self.records.snapshot.intent
+        if "setattr" in intent.mentioned or any(f"{it}.*" in intent.qualified for it in graph.BY_STRING):
+            return True
+        # A function that takes keywords gets the names that its callers spell out, unless they unpack a dict.
+        return any(
+            not code.co_flags & CO_VARKEYWORDS or f"{code.co_name}.*" in intent.qualified
+            for code in self._assigning(field.top, field.name)
+        ) or self.code.is_used_by_a_function("setattr")
 
     def _may_be_changed(self, field: _Difference) -> bool:
         return field.route[0] in self.records.snapshot.intent.passed or self._may_assign(field.top, field.name)
@@ -191,16 +199,20 @@ class OwnValues:
         return self._imports[key]
 
     def _may_assign(self, top: Step, name: object, *, by_name: bool = False) -> bool:
-        """Return whether a function that is in use, other than a special method, may assign a field in a global."""
+        return any(self._assigning(top, name, by_name=by_name))
+
+    def _assigning(self, top: Step, name: object, *, by_name: bool = False) -> Iterator[CodeType]:
+        """Yield the functions in use, other than special methods, that may assign a field in a global."""
         code, mentioned = self.code, self.records.snapshot.intent.mentioned
         functions = (each for module in code.modules.keys() & sys.modules.keys() for each in code.functions(module))
-        return any(
-            _assigns(effect, top, name, by_name) and effect.path[0] not in (effects.local_variables(each) & {top})
+        return (
+            each
             for each in functions
             if {top, name, "globals"} & {*each.co_names, *each.co_consts}
             if not (each.co_name.endswith("__") and each.co_qualname != each.co_name)
             if each.co_name in mentioned or code.is_used_by_a_function(each.co_name)
             for effect in effects.of(each)
+            if _assigns(effect, top, name, by_name) and effect.path[0] not in (effects.local_variables(each) & {top})
         )
 
 
