@@ -87,12 +87,19 @@ def test_a_path_that_the_script_assigns_before_the_first_call_arrives(tmp_path):
 
 def test_a_change_inside_a_named_tuple_or_a_partial_arrives(tmp_path):
     module = """
-        import collections, functools
-        BOX, MAKE = collections.namedtuple("Box", "options")({"k": 1}), functools.partial(dict, k=1)
-        def look(): return BOX.options["k"], MAKE()["k"]
+        import collections, functools, numpy
+        BOX = collections.namedtuple("Box", "options weights")({"k": 1}, numpy.ones(1))
+        MAKE = functools.partial(dict, k=1)
+        def look(): return BOX.options["k"], MAKE()["k"], int(BOX.weights[0])
     """
-    text = "ex.submit(lab.look).result()\nlab.BOX.options['k'] = lab.MAKE.keywords['k'] = 2\n"
-    assert run(tmp_path, module, text + "print(ex.submit(lab.look).result())") == "(2, 2)\n"
+    text = """
+        ex.submit(lab.look).result()
+        lab.BOX.options["k"] = lab.MAKE.keywords["k"] = 2
+        print(ex.submit(lab.look).result())
+        lab.BOX.weights[0] = 3
+        print(ex.submit(lab.look).result())
+    """
+    assert run(tmp_path, module, text) == "(2, 2, 1)\n(2, 2, 3)\n"
 
 
 RESOURCES = """
@@ -127,6 +134,18 @@ def test_a_modules_connection_that_the_script_replaces_causes_a_warning(tmp_path
     (tmp_path / "lab.py").write_text(RESOURCES)
     text = f"import lab, sqlite3, tasksprint\n{line}\ntasksprint.Executor(1, {options}).submit(lab.look).result()"
     assert re.findall(r"Warning: lab\.(\S+) is not the same", script(tmp_path, text).stderr) == warned
+
+
+@pytest.mark.warns
+def test_a_modules_connection_that_a_later_cell_replaces_causes_a_warning(tmp_path):
+    (tmp_path / "lab.py").write_text(RESOURCES)
+    text = """
+        import lab, tasksprint
+        ex, get_ipython, _ih = tasksprint.Executor(1), None, []
+        for cell in ["", "lab.use('b')"]:
+            _ih.append(cell), exec(cell), ex.submit(lab.look).result()
+    """
+    assert "lab.LINK is not the same" in script(tmp_path, text).stderr
 
 
 def test_what_the_initializer_stores_in_a_tuple_survives_a_change_to_another_item(tmp_path):

@@ -56,15 +56,17 @@ class Watches:
         elif node.kind == graph.OBJECT or (kind is set and len(value) <= layout.ITEMS_MAX):
             holders = [value, vars(value)] if kind.__dictoffset__ else [value]
             contents = _Contents(holders, [value] if issubclass(kind, dict) else [])
-        elif layout.is_array(value) and value.nbytes <= ARRAY_BYTES:
+        elif _is_small_array(value):
             contents = _Contents([], [value])
         elif kind is partial or (issubclass(kind, tuple) and kind is not tuple):  # These are sent as a whole.
-            parts = [part for *_, part in islice(layout.walk(value), layout.ITEMS_MAX) if type(part) in (dict, list)]
-            contents = _Contents(parts, [each for each in parts if type(each) is dict])
+            parts = [part for *_, part in islice(layout.walk(value), layout.ITEMS_MAX)]
+            others = [each for each in parts if type(each) is dict or _is_small_array(each)]
+            contents = _Contents([each for each in parts if type(each) in (dict, list)], others)
         else:
             return
         self.drop(number)
-        contents.cost = 0 if node.kind == graph.ROOT else len(contents.items) + ARRAY_ITEMS * layout.is_array(value)
+        arrays = sum(map(layout.is_array, contents.others))
+        contents.cost = 0 if node.kind == graph.ROOT else len(contents.items) + ARRAY_ITEMS * arrays
         if self._total + contents.cost <= WATCHED_ITEMS:
             self._each[number], self._total = contents, self._total + contents.cost
 
@@ -79,3 +81,7 @@ class Watches:
         each = self._each.values()
         self._all = _Contents([it for one in each for it in one.holders], [it for one in each for it in one.others])
         return [number for number, contents in self._each.items() if contents.has_changed()]
+
+
+def _is_small_array(value: Any) -> bool:
+    return layout.is_array(value) and value.nbytes <= ARRAY_BYTES

@@ -293,7 +293,7 @@ class ModuleState:
         elif record.kind != graph.OPAQUE:
             self._fill(number, None)
         elif not record.is_whole:
-            self._records.report(number, None, f"the script's code changes or replaces it, but {record.content}")
+            self._records.report(number, None, f"the script may have changed or replaced it, but {record.content}")
         return self._objects[number]
 
     def _build(self, number: int) -> Any:
@@ -528,7 +528,8 @@ class ModuleState:
         elif record.kind not in (graph.MODULE, graph.NAMED):
             self._find(number)
         if number not in self._objects or self._objects[number] is not own:
-            if record.kind == graph.OPAQUE and own is not MISSING and layout.signature(own) == record.signature:
+            is_unchanged = record.kind == graph.OPAQUE and record.is_whole
+            if is_unchanged and own is not MISSING and layout.signature(own) == record.signature:
                 return own
             if self._keeps_own(holder, step, own, record, is_first=is_first):
                 return own
