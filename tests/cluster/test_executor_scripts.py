@@ -280,6 +280,7 @@ ENDINGS = {
     "ex.submit(time.sleep, 1000), ex.shutdown(wait=False, cancel_futures=True)": 0,
     "ex.submit(time.sleep, 1000), sys.__dict__.update(excepthook=lambda *_: None), 1 / 0": 0,
     "ex.submit(id, 1).result()": 0,
+    "for _ in ex.map(time.sleep, [0, 1000, 1000]): break": 0,
     "(actor := ex.actor(Sleeper)).sleep(0).result(), actor.sleep(1000)": 1,
     "(actor := ex.actor(Sleeper)).sleep(0).result()": 0,
 }

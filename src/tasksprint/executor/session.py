@@ -231,7 +231,8 @@ class Session:
 
     def _warn_of_unfinished(self) -> None:
         calls = (each for each in list(self.open_calls.calls) if not isinstance(each, ItemsCall))
-        if count := sum(each.weight for each in calls) + self.ranges.unfinished:
+        items = (each for each in self.ranges.pending() if not each.group.is_cancelled)
+        if count := sum(each.weight for each in calls) + sum(each.weight for each in items):
             warn_user(
                 f"the script has ended before {count:,} of its calls, which are stopped: use a `with` block or "
                 "shutdown() to wait for them, or shutdown(wait=False, cancel_futures=True) to give them up"

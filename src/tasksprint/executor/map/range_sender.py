@@ -295,12 +295,15 @@ class RangeSender:
                 self._thread.run_callbacks(partial(group.on_done, list(items)))
         self._thread.notify()
 
+    def pending(self) -> list[Item]:
+        entries = [*self._queue, *(item for call in self._sent for item in call.items), *self._incoming]
+        return [each for each in entries if isinstance(each, Item) and each.value is PENDING]
+
     def fail_all(self, reason: str) -> None:
         """Fail the unfinished items, because the session is broken and accepts no more."""
-        entries = [*self._queue, *(item for call in self._sent for item in call.items), *self._incoming]
+        items = self.pending()
         for emptied in (self._queue, self._sent, self._ranges, self._incoming):
             emptied.clear()
-        items = [each for each in entries if isinstance(each, Item) and each.value is PENDING]
         for item in items:
             item.end(None, BrokenProcessPool(f"{item} has no outcome: {reason}"))
         self._announce(items)
