@@ -319,16 +319,29 @@ def test_a_computed_assignment_arrives_or_causes_a_warning_whatever_the_settings
 
 
 @pytest.mark.warns
-def test_a_computed_assignment_to_an_object_that_may_not_arrive_causes_a_warning(tmp_path):
-    (tmp_path / "settings.py").write_text("import os, types\nbox = types.SimpleNamespace(run=os.urandom(4).hex())")
-    text = """
-        import settings, tasksprint
-        setattr(settings.box, "RUN".lower(), "baseline")
-        def look(): return settings.box.run
-        with tasksprint.Executor(1) as ex:
-            ex.submit(look).result()
+@pytest.mark.parametrize(
+    ("line", "path"),
+    [
+        ("setattr(settings.box, 'RUN'.lower(), 'baseline')", "box.run"),
+        ("settings.TABLE.update(loaded)", "TABLE['run']"),
+        ("for key in loaded: settings.TABLE[key] = loaded[key]", "TABLE['run']"),
+    ],
+)
+def test_a_computed_assignment_to_an_object_that_may_not_arrive_causes_a_warning(tmp_path, line, path):
+    settings = f"""
+        import os, types
+        box, TABLE = types.SimpleNamespace(run=os.urandom(4).hex()), dict(run=os.urandom(4).hex())
+        def look(): return {path}
     """
-    assert "settings.box.run is not the same" in script(tmp_path, text).stderr
+    (tmp_path / "settings.py").write_text(textwrap.dedent(settings))
+    text = f"""
+        import json, settings, tasksprint
+        loaded = json.loads('{{"run": "baseline"}}')
+        {line}
+        with tasksprint.Executor(1) as ex:
+            ex.submit(settings.look).result()
+    """
+    assert re.findall(r"RuntimeWarning: settings.(\S+) is not the same", script(tmp_path, text).stderr) == [path]
 
 
 @pytest.mark.warns

@@ -218,11 +218,12 @@ def _objects_on(path: effects.Path, code: CodeType, scope: dict[str, Any], bound
 
 
 def _may_compute_name(effect: Effect) -> bool:
-    """Return whether this is like `setattr(a, name, b)`, `vars(a).update(values)` or `configure(**values)`."""
+    """Return whether this is like `setattr(a, name, b)`, `a.update(values)` or `configure(**values)`."""
     if effect.action != effects.DROPS:
         return (effect.action, effect.path[-1]) == (ASSIGNS, effects.COMPUTED_KEY)
     is_unpacked = effect.arguments[:1] == ((((),),),)  # Such a call has an empty tuple for its positional arguments.
-    return is_unpacked or any(step in ("vars", "__dict__") for step in effect.path)
+    has_mapping = bool(effect.inputs) and len(effect.arguments) > len(effect.keywords)
+    return is_unpacked or (effect.path[-1] == "update" and has_mapping)
 
 
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:

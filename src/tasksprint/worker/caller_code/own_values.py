@@ -135,7 +135,8 @@ class OwnValues:
         length, other_length = (len(repr(it) if is_local else os.path.basename(repr(it))) for it in (own, other))
         if abs(length - other_length) > length // 4:
             return False
-        is_used = field.name in intent.in_functions or self.code.is_used_by_a_function(str(field.name))
+        name = field.step if isinstance(field.step, str) else field.top
+        is_used = name in intent.in_functions or self.code.is_used_by_a_function(str(name))
         if is_used and (f"{field.top}.*" in intent.qualified or (may_be_changed and self._may_compute_name(field))):
             reason = "it differs in each import, and the script may or may not have assigned it by a computed name"
             self.records.report(field.holder, field.step, reason, "Assign it by its name, or in an initializer")
