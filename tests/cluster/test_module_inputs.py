@@ -369,3 +369,16 @@ def test_only_code_that_can_assign_any_name_casts_doubt_on_a_workers_own_value(t
 def test_a_variable_that_a_module_sets_from_a_missing_file_causes_a_warning(tmp_path, cluster):
     line = "if os.path.exists('rate.json'): os.environ['LEVEL'] = open('rate.json').read()\n"
     assert "(LEVEL)" in run(tmp_path, cluster, line + "VALUE = os.getenv('LEVEL')").stderr
+
+
+def test_a_function_that_changes_another_part_of_an_object_casts_no_doubt_on_its_timestamp(tmp_path):
+    settings = """
+        import time, types
+        box = types.SimpleNamespace(made=time.time(), names=[])
+        def add(name): box.names.append(name)
+        def look(): return box.made > 0, box.names
+    """
+    (tmp_path / "settings.py").write_text(textwrap.dedent(settings))
+    text = "import settings, tasksprint\nsettings.add(1)\nprint(tasksprint.Executor(1).submit(settings.look).result())"
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("(True, [1])\n", "")

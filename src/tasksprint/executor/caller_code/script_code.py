@@ -146,7 +146,7 @@ class ScriptCode:
         for effect in found:
             action, path = effect[:2]
             self.changed.update(path if action in (ASSIGNS, effects.DROPS) else ())
-            self.computed.update(path if _may_compute_name(effect) else ())
+            self.computed.update(path if effect.may_compute_name else ())
             if action == IMPORTS:
                 self.imports.append((path[0], path[1]))
                 self.qualified.add(path[0])
@@ -215,15 +215,6 @@ def _objects_on(path: effects.Path, code: CodeType, scope: dict[str, Any], bound
         is_item = type(step) is tuple and type(found[-1]) is dict
         found.append(found[-1].get(step[0]) if is_item else getattr_static(found[-1], str(step), None))
     return found
-
-
-def _may_compute_name(effect: Effect) -> bool:
-    """Return whether this is like `setattr(a, name, b)`, `a.update(values)` or `configure(**values)`."""
-    if effect.action != effects.DROPS:
-        return (effect.action, effect.path[-1]) == (ASSIGNS, effects.COMPUTED_KEY)
-    is_unpacked = effect.arguments[:1] == ((((),),),)  # Such a call has an empty tuple for its positional arguments.
-    has_mapping = bool(effect.inputs) and len(effect.arguments) > len(effect.keywords)
-    return is_unpacked or (effect.path[-1] == "update" and has_mapping)
 
 
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:

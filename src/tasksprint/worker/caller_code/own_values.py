@@ -149,7 +149,8 @@ class OwnValues:
         # A function that takes keywords gets the names that its callers spell out, unless they unpack a dict.
         return any(
             not code.co_flags & CO_VARKEYWORDS or f"{code.co_name}.*" in intent.qualified
-            for code in self._assigning(field.top, field.name)
+            for code, effect in self._assigning(field.top, field.name)
+            if effect.may_compute_name
         ) or self.code.is_used_by_a_function("setattr")
 
     def _may_be_changed(self, field: _Difference) -> bool:
@@ -202,12 +203,14 @@ class OwnValues:
     def _may_assign(self, top: Step, name: object, *, by_name: bool = False) -> bool:
         return any(self._assigning(top, name, by_name=by_name))
 
-    def _assigning(self, top: Step, name: object, *, by_name: bool = False) -> Iterator[CodeType]:
-        """Yield the functions in use, other than special methods, that may assign a field in a global."""
+    def _assigning(
+        self, top: Step, name: object, *, by_name: bool = False
+    ) -> Iterator[tuple[CodeType, effects.Effect]]:
+        """Yield the functions in use, other than special methods, that may assign a field in a global, and how."""
         code, mentioned = self.code, self.records.snapshot.intent.mentioned
         functions = (each for module in code.modules.keys() & sys.modules.keys() for each in code.functions(module))
         return (
-            each
+            (each, effect)
             for each in functions
             if {top, name, "globals"} & {*each.co_names, *each.co_consts}
             if not (each.co_name.endswith("__") and each.co_qualname != each.co_name)

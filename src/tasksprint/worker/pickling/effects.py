@@ -36,6 +36,15 @@ class Effect(NamedTuple):
     def is_for_effect(self) -> bool:
         return self.action in (DROPS, DECORATES)
 
+    @property
+    def may_compute_name(self) -> bool:
+        """Whether this is like `setattr(a, name, b)`, `a.update(values)` or `configure(**values)`."""
+        if self.action != DROPS:
+            return (self.action, self.path[-1]) == (ASSIGNS, COMPUTED_KEY)
+        is_unpacked = self.arguments[:1] == ((((),),),)  # Such a call has an empty tuple for its positional arguments.
+        has_mapping = bool(self.inputs) and len(self.arguments) > len(self.keywords)
+        return is_unpacked or (self.path[-1] == "update" and has_mapping)
+
 
 class _Value(NamedTuple):
     path: Path = ("",)
