@@ -686,6 +686,39 @@ def test_a_global_that_is_handed_to_compiled_code_is_imported_when_a_call_gets_t
     assert (done.stdout, done.stderr) == ("top\n" * (1 + is_used) + "[[1], [1]]\n", "")
 
 
+@pytest.mark.parametrize(
+    ("call", "is_used"),
+    [
+        *((it, True) for it in ["(local := pool, make([1], memory_pool=local))[1]", "TOOL.run()", "MAKE([1])"]),
+        *((it, True) for it in ["helper(1, pool)", "lab.helper(1, given=TOOL.pool)", "in_closure(pool)"]),
+        *((it, False) for it in ["TOOL.skip()", "ignore(pool)", "shadow(None, pool)"]),
+    ],
+)
+def test_a_compiled_object_is_followed_through_variables_and_arguments(tmp_path, call, is_used):
+    helper = "def helper(item, given): return make([item], memory_pool=given)"
+    (tmp_path / "lab.py").write_text(f"from pyarrow import array as make\n{helper}")
+    text = f"""
+        import functools, lab, tasksprint
+        from pyarrow import array as make, system_memory_pool as new
+        print("top", flush=True)
+        class Tool:
+            def __init__(self): self.pool = new()
+            def run(self, depth=1): return self.run(0) if depth else make([1], memory_pool=self.pool)
+            def skip(self): return make([1])
+        pool, TOOL, MAKE = new(), Tool(), functools.partial(make, memory_pool=new())
+        {helper}
+        def in_closure(given): return (lambda: make([1], memory_pool=given))()
+        def ignore(given): return make([1])
+        def shadow(pool, other): return make([1], memory_pool=pool)
+        def call(): return ({call}).to_pylist()
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                print(ex.submit(call).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("top\n" * (1 + is_used) + "[1]\n", "")
+
+
 def test_a_part_that_only_the_script_hands_to_compiled_code_is_not_imported_and_an_error_names_it(tmp_path):
     text = """
         import pyarrow, types, tasksprint
@@ -693,12 +726,10 @@ def test_a_part_that_only_the_script_hands_to_compiled_code_is_not_imported_and_
         BOX = types.SimpleNamespace(pool=pyarrow.system_memory_pool(), size=1)
         def in_script(): return pyarrow.array([1], memory_pool=BOX.pool)
         def size(): return BOX.size
-        def through_variable():
-            pool = BOX.pool
-            return pyarrow.array([1], memory_pool=pool)
+        def through_result(): return pyarrow.array([1], memory_pool=getattr(BOX, "pool"))
         if __name__ == "__main__":
             with tasksprint.Executor(1) as ex:
-                print(ex.submit(size).result(), ex.submit(through_variable).exception().__notes__[0].split(",")[0])
+                print(ex.submit(size).result(), ex.submit(through_result).exception().__notes__[0].split(",")[0])
     """
     assert script(tmp_path, text).stdout == "top\n1 BOX.pool\n"
 
@@ -842,6 +873,20 @@ def test_an_initializer_can_close_a_connection_before_it_opens_its_own(tmp_path,
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("['worker.db', 'worker.db'] script.db\n", "")
+
+
+@pytest.mark.warns
+def test_an_initializer_that_assigns_another_field_does_not_get_a_connection_that_the_script_has_replaced(tmp_path):
+    text = """
+        import sqlite3, types, tasksprint
+        box = types.SimpleNamespace(link=sqlite3.connect("first.db"))
+        def prepare(): box.file = box.link.execute("PRAGMA database_list").fetchone()[2]
+        if __name__ == "__main__":
+            box.link = sqlite3.connect("second.db")
+            with tasksprint.Executor(1, initializer=prepare) as ex:
+                print(ex.submit(lambda: box.file).exception())
+    """
+    assert "box.link, a part of the global 'box' of the script, cannot be pickled" in script(tmp_path, text).stdout
 
 
 def test_a_named_tuple_and_a_partial_can_hold_what_comes_from_the_import(tmp_path):

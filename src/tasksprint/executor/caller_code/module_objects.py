@@ -283,7 +283,7 @@ class ModuleObjects:
             kind, content = self._leaf(number, found)
             # The script may have assigned a part that the pickle leaves out.
             is_whole = id(value) not in self.script.written_into or issubclass(type(value), dict | list | tuple)
-            is_whole = is_whole if kind == graph.LEAF else node.is_internal or not self._is_chosen(node)
+            is_whole = is_whole if kind == graph.LEAF else node.is_internal or not self._may_be_changed(node)
         elif kind == graph.OPAQUE:
             content, signature = "it belongs to the script's process", graph.ANY
         if kind in (graph.ROOT, graph.MODULE, graph.NAMED, graph.FUNCTION):
@@ -293,12 +293,12 @@ class ModuleObjects:
         found.record = Record(kind, signature, node.parent, node.step, content, fields, is_whole, is_internal)
         return found
 
-    def _is_chosen(self, node: NumberedObject) -> bool:
+    def _may_be_changed(self, node: NumberedObject) -> bool:
         """Return whether the script may have changed an object, or replaced it or one of its holders."""
         fields: list[tuple[int, Any]] = [(id(node.value), None)]
         while parent := self.nodes.get(node.parent):
             fields, node = [*fields, (id(parent.value), node.step)], parent
-        return not self.script.chosen.isdisjoint(fields)
+        return not self.script.assigned_fields.isdisjoint(fields)
 
     def _leaf(self, number: int, found: Described) -> tuple[int, Any]:
         def number_of(value: Any) -> int | None:

@@ -99,7 +99,7 @@ class ScriptCode:
         return {name for name in (blank & fillers.keys()) - chosen if all(is_safe(code, name) for code in functions)}
 
     @cached_property
-    def chosen(self) -> set[tuple[int, Any]]:
+    def assigned_fields(self) -> set[tuple[int, Any]]:
         """The `id` of each object and the field that the running code assigns, or passes to a function that does.
 
         An object that it only assigns something inside has the field None.
@@ -108,11 +108,11 @@ class ScriptCode:
         found, seen = set[tuple[int, Any]](), set[tuple[int, int]]()
         for code, scope, bound in waiting:
             for each in (each for each in effects.of(code) if each.action in (ASSIGNS, effects.CALLS, effects.DROPS)):
-                *outer, holder, last = _objects_on(each.path, code, scope, bound)
+                *outer, holder, last = objects_on(each.path, code, scope, **bound)
                 if each.action == ASSIGNS:
                     if code in self._own_codes or _uses_arguments(code, each):
                         found |= {(id(holder), each.path[-1]), *((id(it), None) for it in (*outer, holder))}
-                elif type(last) is FunctionType and _is_of_user(last):
+                elif type(last) is FunctionType and is_of_user(last):
                     is_method = not issubclass(type(holder), type | ModuleType)
                     instance = dict.fromkeys(last.__code__.co_varnames[:is_method], holder)
                     waiting += [] if (id(last), id(holder)) in seen else [(last.__code__, last.__globals__, instance)]
@@ -200,14 +200,14 @@ class ScriptCode:
                 self.places.update((it, None) for it in places if not (is_standard and it.name.startswith("_")))
 
 
-def _is_of_user(function: FunctionType) -> bool:
+def is_of_user(function: FunctionType) -> bool:
     return (home := str(function.__globals__.get("__name__"))) == "__main__" or may_be_user_module(home)
 
 
-def _objects_on(path: effects.Path, code: CodeType, scope: dict[str, Any], bound: dict[str, Any]) -> list[Any]:
+def objects_on(path: effects.Path, code: CodeType | None, scope: dict[str, Any], /, **bound: Any) -> list[Any]:
     """Return the module of a path's variable, and the object after each step. Unknown ones are None."""
     found: list[Any]
-    if path[0] in effects.local_variables(code):  # It may hold a module that the function has imported.
+    if code and path[0] in effects.local_variables(code):  # It may hold a module that the function has imported.
         found = [None, bound.get(path[0], sys.modules.get(path[0]))]
     else:
         found = [sys.modules.get(scope.get("__name__", "")), scope.get(path[0])]

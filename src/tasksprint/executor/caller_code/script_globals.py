@@ -23,7 +23,7 @@ from typing import Any
 import xxhash
 
 from tasksprint.basics.user_warnings import warn_user
-from tasksprint.executor.caller_code import definitions, script_source, seals
+from tasksprint.executor.caller_code import compiled_arguments, definitions, script_source, seals
 from tasksprint.executor.caller_code.definitions import Parts, Subject
 from tasksprint.executor.caller_code.imported_code import functions_of
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
@@ -112,6 +112,7 @@ class ScriptGlobals:
         # The parts of the definitions that the table in progress has made. While they are held, their `id` is proof
         # enough, whereas a second pickle may differ from the first, as that of a matplotlib figure does.
         self._new_parts: dict[_Global, Parts] = {}
+        self._passed: tuple[dict[str, bytes], list[str]] = {}, []  # The last result of `globals_passed`, and its key.
         self._warned: set[str] = set()
         self._wasted_s: dict[str, float] = defaultdict(float)
 
@@ -160,12 +161,12 @@ class ScriptGlobals:
         sent = (kind for each in self._globals.values() if each.class_ref and (kind := each.class_ref()))
         data = sorted({name for kind in sent for name in self._snapshots.script.data_of(kind)})
         states = {name: each.state for name, each in needed.items() if each.state}
-        changes = source.changes(doubtful)
-        for code in (it.__code__ for it in map(_value_of, needed if initializes else ()) if type(it) is FunctionType):
-            replaced = {each.path[0] for each in effects.of(code) if each.action == effects.ASSIGNS} & doubtful
-            changes |= {name: changes.get(name) or () for name in replaced - effects.local_variables(code)}
-        setups, handed = source.setups(doubtful), source.handed(doubtful, needed)
-        made = plain((source.code, changes, classes, source.rebound, setups, data, states, handed))
+        codes = [it.__code__ for it in map(_value_of, needed if initializes else ()) if type(it) is FunctionType]
+        changes = source.changes(doubtful, {path for code in codes for path in effects.globals_stored(code)})
+        if self._passed[0] != (key := {name: each.version * (name in doubtful) for name, each in needed.items()}):
+            self._passed = key, compiled_arguments.globals_passed(source.code, doubtful, needed)
+        setups, passed = source.setups(doubtful), self._passed[1]
+        made = plain((source.marshalled, changes, classes, source.rebound, setups, data, states, passed))
         return self._entry(SOURCE, replace(made, modules=source.modules))
 
     def _entry(self, name: str, made: Pickled) -> _Global:

@@ -17,6 +17,7 @@ from tasksprint.executor.caller_code.script_code import module_of, running_frame
 from tasksprint.limits import MIB
 from tasksprint.worker.caller_code.script_import import CONTAINERS, follow, is_set
 from tasksprint.worker.pickling import by_value, bytecode, effects, layout
+from tasksprint.worker.pickling.effects import Effect, Path
 from tasksprint.worker.pickling.layout import Route
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
@@ -24,24 +25,18 @@ from tasksprint.worker.pickling.module_locations import is_library, may_be_user_
 class GuardedScript(NamedTuple):
     """What the code of a script with a `__main__` guard does."""
 
-    code: bytes
+    code: CodeType
+    marshalled: bytes
     modules: set[str]  # The user modules that an import of the script needs.
     guarded_lines: set[int]
-    later: dict[str, list[effects.Effect]]  # How the guarded code and the functions may change each global.
+    later: dict[str, list[Effect]]  # How the guarded code and the functions may change each global.
     rebound: list[str]  # The globals to which they may assign another object.
     # The functions that change a flag which they or their callers test, each with its flags and its other changes.
-    flagged: list[tuple[CodeType, set[effects.Path], set[effects.Path]]]
-    # For each variable: the paths in it that are passed to a call, the start of what is called, and the calling global.
-    arguments: dict[str, list[tuple[effects.Path, Any, str]]]
+    flagged: list[tuple[CodeType, set[Path], set[Path]]]
 
-    def changes(self, names: Collection[str]) -> dict[str, Any]:
-        """Return the later changes to these globals. Any other that may have been changed gets None."""
-        return {name: _changes(name, found) if name in names else None for name, found in self.later.items()}
-
-    def handed(self, names: Collection[str], reached: Collection[str]) -> list[str]:
-        """Return those of the globals from which a function passes one of a library's compiled objects to it."""
-        found = (it for name in names for it in self.arguments.get(name, ()) if len(it[0]) == 1 or it[2] in reached)
-        return sorted({path[0] for path, called, _ in found if _is_compiled_object(path, called)})
+    def changes(self, names: Collection[str], replaced: Collection[Path] = ()) -> dict[str, Any]:
+        """Return the later changes to these globals, except in the `replaced` paths. Other changed globals get None."""
+        return {name: _changes(name, found, replaced) if name in names else None for name, found in self.later.items()}
 
     def setups(self, names: Collection[str]) -> list[tuple[str, Route]]:
         """Return the functions that act on these globals and have set a flag, each with the route to the flag."""
@@ -66,10 +61,10 @@ def can_import(name: str) -> bool:
     return (found := guarded_script()) is not None and found.changes([name]).get(name, ()) is not None
 
 
-def _changes(name: str, found: list[effects.Effect]) -> tuple[list[Any], list[str]] | None:
+def _changes(name: str, found: list[Effect], replaced: Collection[Path]) -> tuple[list[Any], list[str]] | None:
     """Return the parts of a global to set, and the methods whose calls cannot be repeated. None prevents the import."""
     value, parts, methods = vars(sys.modules["__main__"]).get(name), {}, []
-    for action, (_, *steps), *_ in found:
+    for action, (_, *steps), *_ in (it for it in found if all(it.path[: len(path)] != path for path in replaced)):
         is_call = action == effects.DROPS
         # A method or a computed key stands for the whole container.
         route = tuple(takewhile(lambda it: it not in (effects.COMPUTED_KEY, effects.RESULT), steps[: -is_call or None]))
@@ -96,22 +91,6 @@ def needs_its_body(kind: type) -> bool:
     return False
 
 
-def _is_compiled_object(path: effects.Path, called: Any) -> bool:
-    """Return whether a path in the script leads only to compiled objects of the library that is `called`."""
-    main, (*route, last) = sys.modules["__main__"], path
-    if not is_library(library := _library_of(vars(main).get(called))) or library in sys.stdlib_module_names:
-        return False
-    fields = layout.fields_of(layout.follow(main, route))
-    is_any = type(last) is tuple and (last == effects.COMPUTED_KEY or 0 in fields)  # An index may be negative.
-    kinds = set(map(type, fields.values() if is_any else [fields.get(last)]))
-    return bool(kinds) and all(not layout.is_open(it) and library in map(_library_of, it.__mro__) for it in kinds)
-
-
-def _library_of(value: Any) -> str:
-    named = value if issubclass(type(value), by_value.NAMED) or hasattr(type(value), "__get__") else type(value)
-    return str(value.__name__ if type(value) is ModuleType else getattr(named, "__module__", "")).partition(".")[0]
-
-
 def _top_level(main: ModuleType) -> FrameType | None:
     frames = [each for each in running_frames() if each.f_globals is vars(main) and each.f_code.co_name == "<module>"]
     # pdb runs the script in the namespace of its own `__main__`.
@@ -125,26 +104,23 @@ def _read(main: ModuleType) -> GuardedScript | None:
         return None
     code = frame.f_code if (frame := _top_level(main)) else imported_code(main, file, read_source(file), None)
     guarded, later, modules = effects.guarded_lines(code), defaultdict(list), set()
-    arguments = defaultdict[str, list[Any]](list)
     for inner in bytecode.nested(code) if guarded else ():
         local = effects.local_variables(inner)
         for each in effects.of(inner, vars(main).get("__package__") or ""):
             name, is_guarded = each.path[0], each.lines.start in guarded
             is_later = name not in local if inner.co_flags & CO_OPTIMIZED else is_guarded and inner is code
-            for path in each.arguments if inner is not code else ():
-                arguments[path[0]].append((path, name, inner.co_qualname.partition(".")[0]))
             if is_later and (each.action == effects.ASSIGNS or (each.action == effects.DROPS and each.path[1:])):
                 later[name].append(each)
             elif each.action == effects.IMPORTS and not is_guarded and module_of(name) in sys.modules:
                 modules.add(module_of(name))
     needed = set(filter(may_be_user_module, modules))
     rebound = [name for name, found in later.items() if any(len(each.path) == 1 for each in found)]
-    if not guarded:
-        return None
-    return GuardedScript(marshal.dumps(code), needed, guarded, later, rebound, _flagged(code), arguments)
+    return (
+        GuardedScript(code, marshal.dumps(code), needed, guarded, later, rebound, _flagged(code)) if guarded else None
+    )
 
 
-def _flagged(script: CodeType) -> list[tuple[CodeType, set[effects.Path], set[effects.Path]]]:
+def _flagged(script: CodeType) -> list[tuple[CodeType, set[Path], set[Path]]]:
     functions = [each for each in bytecode.nested(script) if each.co_flags & CO_OPTIMIZED]
     found = []
     for code in functions:

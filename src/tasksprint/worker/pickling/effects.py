@@ -96,6 +96,11 @@ def globals_replaced(values: Iterable[Any], namespace: dict[str, Any]) -> set[st
     return found
 
 
+def globals_stored(code: CodeType) -> set[Path]:
+    """Return the globals, and the paths in them, that code assigns."""
+    return {each.path for each in of(code) if each.action == ASSIGNS and each.path[0] not in local_variables(code)}
+
+
 def flags_set_once(code: CodeType) -> set[str]:
     """Return the attributes that a method tests and sets to True, as in `if not self.ready: self.ready = True`."""
     tested = {each.path for each in of(code) if each.action == TESTS and len(each.path) > 1}
