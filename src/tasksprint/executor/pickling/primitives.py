@@ -86,10 +86,11 @@ class Lender:
 
     def _accept(self, listener: socket.socket) -> None:
         with listener:
-            while not self._is_closed:
-                accepted = listener.accept()[0]
-                accepted.settimeout(None)
-                with suppress(RuntimeError):  # Python 3.12.2 and earlier start no thread while the script exits.
+            while True:
+                with listener.accept()[0] as accepted:
+                    if self._is_closed:
+                        return
+                    accepted.settimeout(None)
                     threading.Thread(target=self._serve, args=(Connection(accepted.detach()),), daemon=True).start()
 
     def _serve(self, connection: Connection[Any, Any]) -> None:

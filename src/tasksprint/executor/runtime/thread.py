@@ -186,9 +186,12 @@ class _Callbacks:
         self._queue.put(callback)
         if self._thread is None:
             thread = threading.Thread(target=self._run, name="tasksprint-callbacks", daemon=True)
-            with contextlib.suppress(RuntimeError):  # Python 3.12.2 and earlier start no thread while the script exits.
+            try:
                 thread.start()
                 self._thread = thread
+            except RuntimeError:
+                if threading.main_thread().is_alive():  # Python 3.12.2 and earlier start no thread after it has ended.
+                    raise
 
     def close(self) -> None:
         """Stop the thread once the queued callbacks have run."""
