@@ -811,6 +811,33 @@ def test_a_late_import_stops_where_it_cannot_spare_a_file(tmp_path, reason):
     assert re.search(f"because line 4 {reason}, which is in use: .* kept", script(tmp_path, text).stdout)
 
 
+DATABASE = """
+import sqlite3, tasksprint
+LINK = sqlite3.connect("data", isolation_level=None)
+LINK.executescript("create table scratch (a); insert into scratch values (1); delete from scratch; drop table scratch")
+LINK.executescript("{reset}")
+def add(link, number): link.execute("insert into results values (?)", [number])
+add(LINK, 0)
+def save(number): add(LINK if number > 1 else sqlite3.connect("data", isolation_level=None), number)
+if __name__ == "__main__":
+    with tasksprint.Executor(1) as ex:
+        errors = [ex.submit(save, number).exception() for number in (1, 2)]
+    print([number for number, in LINK.execute("select * from results")], *getattr(errors[1], "__notes__", ()))
+"""
+
+
+@pytest.mark.warns
+def test_a_late_import_does_not_recreate_a_table_that_earlier_calls_have_filled(tmp_path):
+    done = script(tmp_path, DATABASE.format(reset="drop table if exists Results; create table RESULTS (number)"))
+    assert (done.stdout, done.stderr.count("skips its line 5")) == ("[0, 1, 2]\n", 1)
+
+
+@pytest.mark.warns
+def test_a_late_import_stops_before_it_deletes_rows(tmp_path):
+    done = script(tmp_path, DATABASE.format(reset="create table if not exists results (number); delete from results"))
+    assert re.match(r"\[0, 1\] .*because line 5 deletes rows of the table results, which is in use", done.stdout)
+
+
 def test_a_late_import_removes_its_own_temporary_files(tmp_path):
     text = """
         import os, pathlib, shutil, tempfile, tasksprint

@@ -96,7 +96,7 @@ class ModuleSnapshots:
         steps.update(place.name for place in self.script.assigned)  # The script may have deleted these.
         main = map(id, list(vars(sys.modules["__main__"]).values()))
         taken = frozenset(self._objects.numbers[each] for each in main if each in self._objects.numbers)
-        script, only = self.script, frozenset[Any](steps | graph.BY_STRING).intersection
+        script, only = self.script, frozenset[Any](steps | graph.DYNAMIC_ACCESS).intersection
         qualified = frozenset(name for name in script.qualified if name.rpartition(".")[2] in steps)
         qualified |= {f".{name}" for name in only(script.own_strings)} | {f"{name}.*" for name in only(script.computed)}
         names = only(script.written), only(script.mentioned), qualified, only(script.in_functions)

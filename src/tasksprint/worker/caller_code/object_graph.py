@@ -37,7 +37,7 @@ SET_BY_PYTHON = frozenset([
     "__firstlineno__", "__loader__", "__module__", "__name__", "__package__", "__path__", "__qualname__", "__slots__",
     "__spec__", "__static_attributes__", "__warningregistry__",
 ])  # fmt: skip
-BY_STRING = frozenset(["setattr", "vars", "__dict__"])  # Through these, code can assign any attribute.
+DYNAMIC_ACCESS = frozenset(["setattr", "vars", "__dict__"])  # Through these, code can assign any attribute.
 ANY = ""  # The signature for which any object can stand.
 Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after a fresh import of their modules.
 # Prefixes of routes in the script's `Fingerprints`. Under each are the fields that differ when the modules are imported

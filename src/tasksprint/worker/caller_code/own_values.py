@@ -144,7 +144,7 @@ class OwnValues:
 
     def _may_compute_name(self, field: _Difference) -> bool:
         intent = self.records.snapshot.intent
-        if "setattr" in intent.mentioned or any(f"{it}.*" in intent.qualified for it in graph.BY_STRING):
+        if "setattr" in intent.mentioned or any(f"{it}.*" in intent.qualified for it in graph.DYNAMIC_ACCESS):
             return True
         # A function that takes keywords gets the names that its callers spell out, unless they unpack a dict.
         return any(

@@ -14,7 +14,7 @@ import os
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from traceback import walk_stack
 from typing import Any
@@ -23,9 +23,9 @@ from tasksprint.sdk.import_hook import being_imported
 from tasksprint.worker.pickling import notices
 from tasksprint.worker.pickling.module_locations import is_library
 
-_FILE_MODULES = ("logging.handlers", "os", "pathlib", "pathlib._local", "shutil", __name__)
+_FILE_MODULES = ("logging.handlers", "os", "pathlib", "pathlib._local", "shutil")
 _CHANGES = ("mkdir", "open", "remove", "rename", "replace", "rmdir", "unlink")
-_SCRIPT, _REMEDY = "__mp_main__", 'prepare the files under `if __name__ == "__main__":`'
+_SCRIPT, _REMEDY = "__mp_main__", 'prepare it under `if __name__ == "__main__":`'
 
 
 class SparedFiles:
@@ -44,9 +44,15 @@ class SparedFiles:
         self._importer = threading.get_ident(), being_imported()
         builtins.open = io.open = partial(self._open, real_open)
         vars(os).update({name: partial(self._change, name, each) for name, each in real.items()})
+        tables = ExitStack()
         try:
+            with suppress(ImportError):  # Python can be built without SQLite.
+                from tasksprint.worker.caller_code.spared_tables import SparedTables
+
+                tables.enter_context(SparedTables(self._is_importing, self._skip_deletion, self._check_rows).guarding())
             yield
         finally:
+            tables.close()
             builtins.open, io.open, self._importer = real_open, real_open, None
             vars(os).update(real)
             for made, path, is_truncating in self._opened:
@@ -108,14 +114,18 @@ class SparedFiles:
         if not self._deleted:
             sys.addaudithook(self._check_database)
             notices.warn(
-                f"a worker imports the script but skips its line {_line()}, which would delete files that the script "
-                f"or earlier calls have written, so the next lines see those files: {_REMEDY}"
+                f"a worker imports the script but skips its line {_line()}, which would delete data that the script "
+                f"or earlier calls have written, so the next lines see that data: {_REMEDY}"
             )
         self._deleted.add(inode)
 
     def _check_database(self, event: str, arguments: tuple[Any, ...]) -> None:
         if event == "sqlite3.connect" and self._is_importing() and _inode(arguments[0]) in self._deleted:
             self._refuse("recreates the database", arguments[0])
+
+    def _check_rows(self, table: str) -> None:
+        if _is_for_user():  # A library may delete the expired entries of its own cache.
+            self._refuse("deletes rows of the table", table)
 
     def _refuse(self, verb: str, path: Any) -> None:
         self.refusal = f"line {_line()} {verb} {os.fsdecode(path)}, which is in use: {_REMEDY}"
@@ -134,7 +144,7 @@ def _inode(path: Any, folder: int | None = None) -> tuple[int, int] | None:
 
 def _is_for_user() -> bool:
     modules = (frame.f_globals.get("__name__", "") for frame, _ in walk_stack(sys._getframe()))
-    caller = next(name for name in modules if name not in _FILE_MODULES)
+    caller = next(name for name in modules if name not in _FILE_MODULES and not name.startswith(__package__))
     return caller == _SCRIPT or not is_library(caller)
 
 
