@@ -261,11 +261,12 @@ class _Walk:
             self._visit(old, new, self._path)
         if transient.derived(kind):
             self._part(_normal_form(old), _normal_form(new), _SAME, None)
-        layout = _layout(kind)
+        # Reading the attributes creates a compiled object's `__dict__`, which may show in its contents.
+        layout, attributes, others = _layout(kind), own_dict(old), own_dict(new)
         if layout.native is not None:
             self._contents(old, new, layout.native)
-        if kind.__dictoffset__ and (attributes := own_dict(old)) is not old:
-            others, derived = own_dict(new), transient.derived(kind)
+        if kind.__dictoffset__ and attributes is not old:
+            derived = transient.derived(kind)
             for name, each in list(islice(attributes.items(), self._affordable(len(attributes)))):
                 if name not in derived:
                     self._attribute(kind, each, others.get(name, MISSING), name)
