@@ -128,3 +128,10 @@ def test_a_reducer_of_tblib_does_not_cost_an_exception_its_attributes(monkeypatc
     reducer.__module__ = "tblib.pickling_support"
     monkeypatch.setitem(copyreg.dispatch_table, StopIteration, reducer)
     assert sent(StopIteration(5)).value == 5
+
+
+@pytest.mark.integration
+def test_an_exception_that_mypyc_has_compiled_keeps_its_class_and_attributes():
+    error = pytest.importorskip("mypy.errors").CompileError(["text"], use_stdout=True)
+    copy = sent(error)
+    assert (type(copy), copy.messages, copy.use_stdout) == (type(error), ["text"], True)

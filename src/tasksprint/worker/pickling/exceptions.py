@@ -16,6 +16,8 @@ from typing import Any
 
 Check = Callable[[Any], bool]  # Returns whether a value survives pickling and unpickling.
 FAILS_ONE_CALL = "fails_one_call"  # The attribute that marks a `BrokenProcessPool` as the failure of a single call.
+# Like `vars`, which fails for an exception that mypyc has compiled until that has an attribute.
+attributes_of: Callable[[BaseException], dict[str, Any]] = vars(BaseException)["__dict__"].__get__
 
 
 class Unpicklable:
@@ -45,7 +47,7 @@ def reduce(error: BaseException, survives: Check | None = None) -> Any:
 
     kind = type(error)
     base: Any = next(each for each in kind.__mro__ if each.__module__ == "builtins" and issubclass(each, BaseException))
-    attributes = {name: kept(value) for name, value in vars(error).items()}
+    attributes = {name: kept(value) for name, value in attributes_of(error).items()}
     slots = {name: kept(value) for name, value in _slots(error).items()}
     cause = error.__cause__ if survives is None or survives(type(error.__cause__)) else None
     if (own := _own_reduction(error, base, survives)) is not None:
@@ -85,7 +87,8 @@ def _slots(error: BaseException) -> dict[str, Any]:
         if kind in (BaseException, BaseExceptionGroup):
             continue
         for name, member in vars(kind).items():
-            if isinstance(member, MemberDescriptorType) and (kind, name) != (AttributeError, "obj"):
+            is_stored = isinstance(member, MemberDescriptorType) and name not in ("__dict__", "__weakref__")
+            if is_stored and (kind, name) != (AttributeError, "obj"):
                 with suppress(AttributeError):
                     value = member.__get__(error)
                     # Skip the fields of built-in exceptions that are None. If `filename` were set to None explicitly,
@@ -108,7 +111,7 @@ def create(kind: type[BaseException], base: Any, arguments: tuple[Any, ...]) -> 
 
 def restore(error: BaseException, state: tuple[Any, ...]) -> None:
     args, attributes, slots, cause = state
-    vars(error).update(attributes)
+    attributes_of(error).update(attributes)
     for name, value in {"args": args, **slots}.items():
         with suppress(AttributeError, TypeError):  # Read-only attributes were already set by `create`.
             object.__setattr__(error, name, value)
@@ -121,7 +124,7 @@ def restore_reduced(error: BaseException, state: tuple[Any, ...]) -> None:
     if own_state is not None:
         error.__setstate__(own_state)
     for name, value in attributes.items():
-        vars(error).setdefault(name, value)
+        attributes_of(error).setdefault(name, value)
     if cause is not None:
         set_cause(error, cause)
 
