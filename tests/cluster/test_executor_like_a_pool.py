@@ -7,8 +7,11 @@ import sys
 import threading
 import time
 import traceback
+from concurrent.futures import Future, ProcessPoolExecutor
+from pickle import PicklingError
 
 import pytest
+from tests.cluster.running import script
 from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Executor, Pool
@@ -99,3 +102,59 @@ def test_an_interrupted_map_frees_its_workers(tmp_path):
                 assert ex.submit(os.getpid).result(TIMEOUT_S)
     finally:
         signal.signal(signal.SIGINT, before)
+
+
+def watched_map(base, chunksize, is_subclass, context=None):
+    seen = []
+
+    def submit(self, function, *arguments):
+        seen.append(outer := Future())
+        base.submit(self, function, *arguments).add_done_callback(lambda done: outer.set_result(done.result()))
+        return outer
+
+    with (type("Watched", (base,), {"submit": submit}) if is_subclass else base)(1, mp_context=context) as ex:
+        if not is_subclass:  # tqdm's `process_map` counts the calls in this way.
+            ex.submit = submit.__get__(ex)
+        return list(ex.map(pow, range(7), [2] * 7, chunksize=chunksize)), len(seen)
+
+
+@pytest.mark.parametrize(("chunksize", "is_subclass"), [(1, False), (3, True)])
+def test_map_calls_a_submit_that_has_been_replaced(chunksize, is_subclass):
+    expected = watched_map(ProcessPoolExecutor, chunksize, is_subclass, multiprocessing.get_context("spawn"))
+    assert watched_map(Executor, chunksize, is_subclass) == expected
+
+
+def test_a_map_ends_after_the_callbacks_of_a_replaced_submit():
+    counted = []
+
+    def submit(*arguments):
+        (future := Executor.submit(ex, *arguments)).add_done_callback(lambda _: counted.append(time.sleep(0.05)))
+        return future
+
+    with Executor(1) as ex:
+        ex.submit = submit
+        assert len(list(ex.map(abs, range(5)))) == len(counted)
+
+
+def test_leaving_a_map_cancels_the_futures_of_a_replaced_submit():
+    with Executor(1) as ex:
+        futures = [Future(), Future()]
+        ex.submit = lambda function, number: futures[number]
+        with pytest.raises(TimeoutError):
+            next(ex.map(abs, range(2), timeout=0))
+    assert [each.cancelled() for each in futures] == [True, True]
+
+
+def test_the_standard_class_can_be_replaced_by_a_function_before_the_first_use(tmp_path):
+    text = """
+        import concurrent.futures as futures, tasksprint
+        futures.ProcessPoolExecutor = lambda count: tasksprint.Executor(count)
+        with futures.ProcessPoolExecutor(1) as ex:
+            print(ex.submit(abs, -1).result())
+    """
+    assert script(tmp_path, text).stdout == "1\n"
+
+
+def test_an_error_names_the_initializers_argument_that_cannot_be_pickled():
+    with pytest.raises(PicklingError, match="argument 2 of the initializer print, of type generator, cannot"):
+        Executor(1, initializer=print, initargs=[1, (each for each in "ab")])

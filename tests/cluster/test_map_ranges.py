@@ -79,7 +79,7 @@ def ranges(monkeypatch):
 
 def outcomes(executor, function, *iterables):
     """Return the value or the exception of every item, whereas `map` stops at the first exception."""
-    submitter = executor._submitter(function, None, None)
+    submitter = executor._submission.submitter(function, None, None)
     with (
         executor._session.thread.lock
     ):  # This keeps the session from sending the first items before the others are there.

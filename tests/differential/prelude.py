@@ -324,7 +324,7 @@ def in_ranges(executor, function, values):
         mock.patch.object(RangeSizer, "size", side_effect=sizes),
         mock.patch.object(range_calls, "range_request", wraps=range_calls.range_request) as sent,
     ):
-        submitter = executor._submitter(function, Arrays(LARGE_ARRAY_BYTES), None)
+        submitter = executor._submission.submitter(function, Arrays(LARGE_ARRAY_BYTES), None)
         items = [submitter.submit((value,)) for value in values]
         for item in items:
             item.exception()

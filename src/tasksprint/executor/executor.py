@@ -13,8 +13,8 @@ import sys
 import time
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent import futures
 from concurrent.futures import Future
+from concurrent.futures.process import ProcessPoolExecutor  # A script may have replaced the name in the package.
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, Unpack, overload
 
@@ -27,7 +27,7 @@ from tasksprint.executor.caller_code.context import Preparation
 from tasksprint.executor.futures import NO_NESTED_REPORTS, Call, InnerCall
 from tasksprint.executor.libraries import require
 from tasksprint.executor.map import map_iterator
-from tasksprint.executor.map.items import OnDone, Submitter
+from tasksprint.executor.map.items import ReplacedSubmitter
 from tasksprint.executor.map.progress import ItemCounter, bar_for
 from tasksprint.executor.options import CallOptions
 from tasksprint.executor.pickling.pickles import LARGE_ARRAY_BYTES, Arrays
@@ -54,7 +54,7 @@ _P = ParamSpec("_P")
 _T = TypeVar("_T")
 
 
-class Executor(futures.ProcessPoolExecutor):
+class Executor(ProcessPoolExecutor):
     """A `concurrent.futures.Executor` that runs Python functions on a cluster.
 
     It is a `ProcessPoolExecutor` for libraries that accept only those, but shares no code with it.
@@ -241,9 +241,16 @@ class Executor(futures.ProcessPoolExecutor):
         called = fn if chunksize == 1 else map_iterator.Chunk(fn)
         if chunksize > 1:
             arguments = map_iterator.in_chunks(arguments, chunksize)
-        # If many calls share a large array, send the array only once. Doing so keeps the array in memory until the map
-        # ends, so it is not done if the input has no length and may be infinite.
-        submitter = self._submitter(called, Arrays(LARGE_ARRAY_BYTES if count is not None else None), on_done)
+        if getattr(self.submit, "__func__", None) in _OWN_SUBMITS:
+            # If many calls share a large array, send the array only once. Doing so keeps the array in memory until the
+            # map ends, so it is not done if the input has no length and may be infinite.
+            submitter = self._submission.submitter(
+                called, Arrays(None if count is None else LARGE_ARRAY_BYTES), on_done
+            )
+        else:
+            submitter = ReplacedSubmitter(
+                lambda each: self.submit(called, *each), self._submission.cancel_soon, on_done
+            )
         ahead = buffersize or (None if count is not None else map_iterator.AHEAD)
         calls = map_iterator.Map(submitter, arguments, ahead, timeout)
         results = calls.results() if bar is None else bar.around(calls.results())
@@ -284,7 +291,8 @@ class Executor(futures.ProcessPoolExecutor):
             Exception: The exception of the first call that fails, or any exception of `submit`.
         """
         arguments = self._submission.reading(fn, *map_iterator.inputs(iterables))
-        async for result in map_iterator.as_completed(functools.partial(self._submitter, fn, None), arguments):
+        submitter_for = functools.partial(self._submission.submitter, fn, None)
+        async for result in map_iterator.as_completed(submitter_for, arguments):
             yield result
 
     def put(self, data: Any) -> Any:
@@ -507,9 +515,6 @@ class Executor(futures.ProcessPoolExecutor):
     def _before_calls(self) -> None:
         self._submission.check_open()
         self._unread.submit_rest(only_dropped=True)
-
-    def _submitter(self, function: Callable[..., Any], arrays: Arrays | None, on_done: OnDone | None) -> Submitter:
-        return self._submission.submitter(function, arrays, on_done)
 
     # --- Actors and streams ---
 
@@ -809,6 +814,9 @@ class NestedExecutor(Executor):
 
     def __exit__(self, *error: object) -> None:
         self.shutdown()
+
+
+_OWN_SUBMITS = (Executor.submit, NestedExecutor.submit)
 
 
 @functools.cache

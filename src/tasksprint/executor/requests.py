@@ -26,6 +26,7 @@ from tasksprint.executor.pickling.pickles import (
     spooled,
     travelling,
     unchanging,
+    which_argument,
 )
 from tasksprint.executor.pickling.spool import Spool
 from tasksprint.worker.caller_code.script import CHANGES
@@ -68,7 +69,8 @@ class Requests:
     def initialize_with(self, initializer: Callable[..., object], arguments: tuple[Any, ...]) -> None:
         """Register the worker initializer. Raise PicklingError if it or its arguments cannot be pickled."""
         what = f"the initializer {name_of(initializer)}"
-        made = pickled((initializer, arguments), self._owner, lambda: what, pickler=LendingPickler)
+        which = partial(which_argument, arguments, {}, what, self._owner, LendingPickler)
+        made = pickled((initializer, arguments), self._owner, lambda: which() or what, pickler=LendingPickler)
         table = self._script.table([made], {}, initializes=True)
         self.contexts.initializer = travelling(made, self._owner), table
 

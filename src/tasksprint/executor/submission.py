@@ -86,7 +86,7 @@ class Submission:
                     session.ranges, session.submit, self.requests, once, self.options, arrays, on_done, self,
                     _weigh_for(function),
                 )  # fmt: skip
-        return CallSubmitter(self.mapped(function, arrays), self._cancel_soon, on_done)
+        return CallSubmitter(self.mapped(function, arrays), self.cancel_soon, on_done)
 
     def mapped(
         self,
@@ -135,10 +135,14 @@ class Submission:
         request.crash_retries, request.weight = crash_retries, weight
         return self.session.submit(function.name, request)
 
-    def _cancel_soon(self, calls: Sequence[Any], kills: bool) -> None:
-        self.session.runner.cancellation.cancel_soon(calls)
+    def cancel_soon(self, calls: Sequence[Any], kills: bool) -> None:
+        """Cancel futures. A replaced `submit` may have returned some that do not belong to this Executor."""
+        own = {each: None for each in calls if isinstance(each, Call) and each.owner is self.session}
+        self.session.runner.cancellation.cancel_soon(list(own))
+        for future in (each for each in calls if each not in own):
+            future.cancel()
         # The calls of a named Executor outlive the script, and so an interrupt too.
-        for call in calls if kills and not self.session.job.settings.name else ():
+        for call in own if kills and not self.session.job.settings.name else ():
             if not call.done():
                 self.session.kill(call)
 
@@ -172,6 +176,6 @@ class NestedSubmission(Submission):
     def mapped(self, function: Callable[..., Any], arrays: Arrays | None = None, **_: Any) -> SubmitOne:
         return lambda arguments: self._submit_nested(function, *arguments)
 
-    def _cancel_soon(self, calls: Sequence[Any], kills: bool) -> None:
+    def cancel_soon(self, calls: Sequence[Any], kills: bool) -> None:
         for call in calls:
             call.cancel()

@@ -24,6 +24,7 @@ from tasksprint.worker.pickling import blobs
 # An item whose arguments take this many bytes or more is submitted as an ordinary call, and does not share a task with
 # other items.
 ITEM_BYTES = 16 << 10
+CALLBACK_WAIT_S = 1.0  # The wait is limited, because the map itself may run in a callback.
 PENDING: Any = object()
 
 
@@ -169,6 +170,25 @@ class CallSubmitter:
 
     def cancel(self, unread: Sequence[Any], *, kills: bool) -> None:
         self._cancel(unread, kills)
+
+
+class ReplacedSubmitter(CallSubmitter):
+    """Submits through a `submit` that a subclass or tqdm has replaced to see each call, as the standard `map` does."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._count, self._called_back = 0, threading.Semaphore(0)
+
+    def submit(self, arguments: tuple[Any, ...]) -> Outcome:
+        future = _reporting(self._submit(arguments), self._on_done)
+        self._count += 1
+        return _reporting(future, lambda _: self._called_back.release())
+
+    def cancel(self, unread: Sequence[Any], *, kills: bool) -> None:
+        """If the map is complete, wait for its futures' callbacks, which may update a progress bar."""
+        self._cancel(unread, kills)
+        while self._count and not unread and self._called_back.acquire(timeout=CALLBACK_WAIT_S):
+            self._count -= 1
 
 
 class ItemSubmitter:

@@ -14,6 +14,7 @@ import sys
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass, field
+from functools import partial
 from operator import is_
 from pathlib import Path
 from types import BuiltinFunctionType, FunctionType, ModuleType
@@ -406,15 +407,18 @@ def pickled_arguments(
             replaced = {id(value): blobs.out_of_band(value) for value in positional}
             return Pickled(*blobs.dumps_simple((tuple(replaced[id(value)] for value in positional), named)))
         return plain((positional, named))
-    return pickled((positional, named), owner, lambda: _which(positional, named, owner, name), arrays, pickler)
+    which = partial(which_argument, positional, named, name, owner)
+    return pickled((positional, named), owner, lambda: which() or f"the arguments of {name}", arrays, pickler)
 
 
-def _which(positional: tuple[Any, ...], named: dict[str, Any], owner: Owner, name: str) -> str:
-    """Describe the argument that cannot be pickled."""
+def which_argument(
+    positional: tuple[Any, ...], named: dict[str, Any], name: str, owner: Owner, pickler: type[Pickler] = Pickler
+) -> str:
+    """Describe the argument that cannot be pickled, or return "" if each can."""
     for place, value in [*enumerate(positional, 1), *named.items()]:
         try:
-            pickled(value, owner, str)
+            pickled(value, owner, str, pickler=pickler)
         except pickle.PicklingError:
             which = f"argument {place}" if isinstance(place, int) else f"the argument {place!r}"
             return f"{which} of {name}, of type {type(value).__name__},"
-    return f"the arguments of {name}"
+    return ""
