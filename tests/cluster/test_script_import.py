@@ -690,26 +690,32 @@ def test_a_global_that_is_handed_to_compiled_code_is_imported_when_a_call_gets_t
     ("call", "is_used"),
     [
         *((it, True) for it in ["(local := pool, make([1], memory_pool=local))[1]", "TOOL.run()", "MAKE([1])"]),
-        *((it, True) for it in ["helper(1, pool)", "lab.helper(1, given=TOOL.pool)", "in_closure(pool)"]),
-        *((it, False) for it in ["TOOL.skip()", "ignore(pool)", "shadow(None, pool)"]),
+        *((it, True) for it in ["helper(1, pool)", "lab.helper(1, given=TOOL.pool)"]),
+        *((it, True) for it in ["make([1], memory_pool=lab.NOTHING or pool)", "make([1],\n        memory_pool=pool)"]),
+        *(
+            (it, False)
+            for it in ["TOOL.skip()", "ignore(pool)", "shadow(None, pool)", "maybe(pool)", "unless(TOOL.size)"]
+        ),
     ],
 )
 def test_a_compiled_object_is_followed_through_variables_and_arguments(tmp_path, call, is_used):
     helper = "def helper(item, given): return make([item], memory_pool=given)"
-    (tmp_path / "lab.py").write_text(f"from pyarrow import array as make\n{helper}")
+    (tmp_path / "lab.py").write_text(f"from pyarrow import array as make\nNOTHING = None\n{helper}")
     text = f"""
         import functools, lab, tasksprint
         from pyarrow import array as make, system_memory_pool as new
         print("top", flush=True)
         class Tool:
-            def __init__(self): self.pool = new()
-            def run(self, depth=1): return self.run(0) if depth else make([1], memory_pool=self.pool)
+            def __init__(self): self.pool, self.size = new(), 1
+            def run(self): return self.build()
+            def build(self): return make([1], memory_pool=self.pool)
             def skip(self): return make([1])
         pool, TOOL, MAKE = new(), Tool(), functools.partial(make, memory_pool=new())
         {helper}
-        def in_closure(given): return (lambda: make([1], memory_pool=given))()
         def ignore(given): return make([1])
         def shadow(pool, other): return make([1], memory_pool=pool)
+        def maybe(given, is_used=False): return make([1], memory_pool=given) if is_used else make([1])
+        def unless(is_skipped): return make([1]) if is_skipped else make([1], memory_pool=TOOL.pool)
         def call(): return ({call}).to_pylist()
         if __name__ == "__main__":
             with tasksprint.Executor(1) as ex:
@@ -811,31 +817,37 @@ def test_a_late_import_stops_where_it_cannot_spare_a_file(tmp_path, reason):
     assert re.search(f"because line 4 {reason}, which is in use: .* kept", script(tmp_path, text).stdout)
 
 
-DATABASE = """
-import sqlite3, tasksprint
-LINK = sqlite3.connect("data", isolation_level=None)
-LINK.executescript("create table scratch (a); insert into scratch values (1); delete from scratch; drop table scratch")
-LINK.executescript("{reset}")
-def add(link, number): link.execute("insert into results values (?)", [number])
-add(LINK, 0)
-def save(number): add(LINK if number > 1 else sqlite3.connect("data", isolation_level=None), number)
-if __name__ == "__main__":
-    with tasksprint.Executor(1) as ex:
-        errors = [ex.submit(save, number).exception() for number in (1, 2)]
-    print([number for number, in LINK.execute("select * from results")], *getattr(errors[1], "__notes__", ()))
-"""
-
-
 @pytest.mark.warns
-def test_a_late_import_does_not_recreate_a_table_that_earlier_calls_have_filled(tmp_path):
-    done = script(tmp_path, DATABASE.format(reset="drop table if exists Results; create table RESULTS (number)"))
-    assert (done.stdout, done.stderr.count("skips its line 5")) == ("[0, 1, 2]\n", 1)
-
-
-@pytest.mark.warns
-def test_a_late_import_stops_before_it_deletes_rows(tmp_path):
-    done = script(tmp_path, DATABASE.format(reset="create table if not exists results (number); delete from results"))
-    assert re.match(r"\[0, 1\] .*because line 5 deletes rows of the table results, which is in use", done.stdout)
+@pytest.mark.parametrize(
+    ("reset", "is_refused"),
+    [
+        ("LINK.executescript('drop table Results; create table results (number)')", True),
+        ("LINK.execute('delete from results')", True),
+        ("library.run(LINK, 'delete from results')", True),
+        ("LINK.executescript('create table t (a); insert into t values (1); delete from t; drop table t')", False),
+        ("LINK.executescript('drop view if exists numbers; create view numbers as select 1')", False),
+        ("LINK.executescript('create virtual table if not exists t using fts5(a); replace into t values (1)')", False),
+    ],
+)
+def test_a_late_import_stops_before_it_deletes_the_rows_of_earlier_calls(tmp_path, reset, is_refused):
+    (library := tmp_path / "site-packages").mkdir()
+    (library / "library.py").write_text("def run(link, text): link.execute(text)")
+    text = f"""
+        import library, sqlite3, tasksprint
+        LINK = sqlite3.connect("data", isolation_level=None)
+        LINK.execute("create table if not exists results (number)")
+        {reset}
+        def save(number):
+            link = LINK if number > 1 else sqlite3.connect("data", isolation_level=None)
+            link.execute("delete from results where number = ?", [number])
+            link.execute("insert into results values (?)", [number])
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                errors = [ex.submit(save, number).exception() for number in (1, 2)]
+            print([number for number, in LINK.execute("select * from results")], *getattr(errors[1], "__notes__", ()))
+    """
+    expected = r"\[1\] .*because line 5 deletes from the table results, which is in use" if is_refused else r"\[1, 2\]$"
+    assert re.match(expected, script(tmp_path, text, PYTHONPATH=str(library)).stdout)
 
 
 def test_a_late_import_removes_its_own_temporary_files(tmp_path):

@@ -1,16 +1,18 @@
-"""Finds the globals from which the script's functions pass one of a library's compiled objects to that library.
+"""Finds the lines on which the script loads a global to pass one of a library's compiled objects to that library.
 
-Compiled code rejects a placeholder without using it, so a worker must import the script as soon as a call loads such a
-global (`unsendable.ResolvingName`). Nothing else counts, because any other call may work without the import.
+Compiled code rejects a placeholder without using it, so a worker must import the script when a call gets to such a load
+(`unsendable.ResolvingName`). A load counts only if it is certain to lead there. Any other call may work without the
+import, which must then not happen.
 """
 
 from __future__ import annotations
 
 import sys
+from collections import defaultdict
 from collections.abc import Collection, Iterator
 from functools import partial
 from types import CodeType, FunctionType, ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 
 from tasksprint.executor.caller_code.script_code import is_of_user, objects_on
 from tasksprint.worker.pickling import by_value, bytecode, effects, layout
@@ -20,43 +22,54 @@ from tasksprint.worker.pickling.module_locations import is_library
 STEPS_MAX = 6  # A longer path is not followed, because recursion can extend it forever.
 
 
-def globals_passed(script: CodeType, names: Collection[str], reached: Collection[str]) -> list[str]:
-    """Return those of the `names`. Parts of globals, and other functions, count only for the `reached` functions."""
-    main = vars(sys.modules["__main__"])
-    partials = {name: main[name] for name in names if type(main.get(name)) is partial}
-    found = {name for name, it in partials.items() for each in it.keywords.values() if _are_of(it.func, [each])}
-    codes = (each for each in bytecode.nested(script) if each is not script)
-    waiting = [(code, main, dict[str, Path](), code.co_qualname.partition(".")[0] in reached) for code in codes]
-    for code, scope, bound, is_reached in waiting:
-        known = {name: (name,) for name in names if scope is main and name not in effects.local_variables(code)} | bound
-        for each in effects.of(code) if known else ():
-            called, *given = ((*known.get(it[0], [""]), *it[1:]) for it in (each.path, *each.arguments))
-            if each.action == effects.ASSIGNS and len(each.path) == 1 and each.path[0] in effects.local_variables(code):
-                known[each.path[0]] = given[0] if given else ("",)
-            elif each.action in (effects.CALLS, effects.DROPS) and any(it[0] for it in (called, *given)):
-                objects = objects_on(called, None, main) if called[0] else objects_on(each.path, code, scope)
-                paths = (it for it in given if it[0] and (is_reached or len(it) == 1))
-                found.update(it[0] for it in paths if _are_of(objects[1], _parts_at(it)))
-                entered = _entered(objects, [called[:-1], *given], each.keywords) if is_reached else ()
+class _Origin(NamedTuple):
+    """Where a value comes from: a path in the script, or () if that is unknown, and the lines that load its global."""
+
+    path: Path = ()
+    lines: range = range(0)
+
+
+def lines_by_global(script: CodeType, names: Collection[str]) -> dict[str, list[int]]:
+    """Return the lines for those of the `names` that have any."""
+    main, found = vars(sys.modules["__main__"]), defaultdict[str, set[int]](set)
+    waiting = [(code, main, dict[str, _Origin]()) for code in bytecode.nested(script) if code is not script]
+    for code, scope, bound in waiting:
+        known, own = dict(bound), [name for name in code.co_names if name in names and scope is main]
+        for each in effects.of(code) if own or known else ():
+            origins = {name: _Origin((name,), each.lines) for name in own} | known
+            called, *given = (_extended(origins.get(it[0]), it[1:]) for it in (each.path, *each.arguments))
+            if each.action == effects.TESTS:
+                known.clear()
+            elif each.action == effects.ASSIGNS and each.path[0] in effects.local_variables(code) and not each.path[1:]:
+                known[each.path[0]] = given[0] if given else _Origin()
+            elif each.action in (effects.CALLS, effects.DROPS):
+                objects = objects_on(called.path, None, main) if called.path else objects_on(each.path, code, scope)
+                for path, lines in [*given, *(origins[name] for name in own)]:  # As in `parser or PARSER`.
+                    if path and _are_of(objects[1], _parts_at(path)):
+                        found[path[0]].update(lines)
+                keywords = objects[-1].keywords.values() if type(objects[-1]) is partial and called.path else ()
+                if any(_are_of(objects[-1].func, [it]) for it in keywords):
+                    found[called.path[0]].update(called.lines)
+                entered = _entered(objects, [called._replace(path=called.path[:-1]), *given], each.keywords)
                 waiting += [it for it in entered if it not in waiting]
-        inner = (each for each in code.co_consts if type(each) is CodeType and is_reached)
-        waiting += [(it, scope, free, True) for it in inner if (free := _bindings(it.co_freevars, known))]
-    return sorted(found)
+    return {name: sorted(lines) for name, lines in sorted(found.items())}
 
 
-def _entered(objects: list[Any], paths: list[Path], keywords: tuple[str, ...]) -> Iterator[Any]:
-    """Yield the work for a call of the user's function. `paths` lead to its holder, and then to its arguments."""
+def _extended(origin: _Origin | None, steps: Path) -> _Origin:
+    is_known = origin is not None and 0 < len(origin.path) <= STEPS_MAX
+    return _Origin((*origin.path, *steps), origin.lines) if origin and is_known else _Origin()
+
+
+def _entered(objects: list[Any], origins: list[_Origin], keywords: tuple[str, ...]) -> Iterator[Any]:
+    """Yield the work for a call of the user's function. `origins` are those of its holder and of its arguments."""
     *_, holder, function = objects
     if type(function) is FunctionType and is_of_user(function):
         code = function.__code__
-        paths = paths[code.co_qualname == code.co_name or issubclass(type(holder), type | ModuleType) :]
-        parameters = [*code.co_varnames[: code.co_argcount], *[""] * len(paths)][: len(paths) - len(keywords)]
-        if bound := _bindings(code.co_varnames, dict(zip([*parameters, *keywords], paths, strict=False))):
-            yield code, function.__globals__, bound, True
-
-
-def _bindings(variables: Collection[str], paths: dict[str, Path]) -> dict[str, Path]:
-    return {name: it for name, it in paths.items() if name in variables and 0 < len(it) <= STEPS_MAX and it[0]}
+        origins = origins[code.co_qualname == code.co_name or issubclass(type(holder), type | ModuleType) :]
+        parameters = [*code.co_varnames[: code.co_argcount], *[""] * len(origins)][: len(origins) - len(keywords)]
+        pairs = zip([*parameters, *keywords], origins, strict=False)
+        if bound := {name: each for name, each in pairs if name in code.co_varnames and each.path}:
+            yield code, function.__globals__, bound
 
 
 def _parts_at(path: Path) -> Collection[Any]:

@@ -112,7 +112,7 @@ class ScriptGlobals:
         # The parts of the definitions that the table in progress has made. While they are held, their `id` is proof
         # enough, whereas a second pickle may differ from the first, as that of a matplotlib figure does.
         self._new_parts: dict[_Global, Parts] = {}
-        self._passed: tuple[dict[str, bytes], list[str]] = {}, []  # The last result of `globals_passed`, and its key.
+        self._passed: tuple[dict[str, bytes], Any] = {}, {}  # The latest result of `lines_by_global`, after its key.
         self._warned: set[str] = set()
         self._wasted_s: dict[str, float] = defaultdict(float)
 
@@ -163,8 +163,10 @@ class ScriptGlobals:
         states = {name: each.state for name, each in needed.items() if each.state}
         codes = [it.__code__ for it in map(_value_of, needed if initializes else ()) if type(it) is FunctionType]
         changes = source.changes(doubtful, {path for code in codes for path in effects.globals_stored(code)})
-        if self._passed[0] != (key := {name: each.version * (name in doubtful) for name, each in needed.items()}):
-            self._passed = key, compiled_arguments.globals_passed(source.code, doubtful, needed)
+        if self._passed[0] != (
+            key := {name: it.version for name, it in needed.items() if name.partition(".")[0] in doubtful}
+        ):
+            self._passed = key, compiled_arguments.lines_by_global(source.code, doubtful)
         setups, passed = source.setups(doubtful), self._passed[1]
         made = plain((source.marshalled, changes, classes, source.rebound, setups, data, states, passed))
         return self._entry(SOURCE, replace(made, modules=source.modules))

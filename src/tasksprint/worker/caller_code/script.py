@@ -101,10 +101,10 @@ class Script:
                 vars(self.module).pop(name, None)
                 continue
             self._load_whole(name)
-        for name in source.handed if (source := self._source()) else ():
+        for name, lines in source.handed.items() if (source := self._source()) else ():
             if name in vars(self.module) and self._searched.get(name) is not (value := vars(self.module)[name]):
                 key, self._searched[name] = unsendable.ResolvingName(name), value
-                key.value, key.placeholder = value, next(_placeholders(value), None)
+                key.value, key.lines, key.placeholder = value, lines, next(_placeholders(value), None)
                 vars(self.module)[key] = vars(self.module).pop(name)
         for name, definition in self._table.items() if self._imported.has_run else ():
             self._imported.update(name, definition.digest)

@@ -23,9 +23,9 @@ from tasksprint.sdk.import_hook import being_imported
 from tasksprint.worker.pickling import notices
 from tasksprint.worker.pickling.module_locations import is_library
 
-_FILE_MODULES = ("logging.handlers", "os", "pathlib", "pathlib._local", "shutil")
+_FILE_MODULES = ("logging.handlers", "os", "pathlib", "pathlib._local", "shutil", __name__)
 _CHANGES = ("mkdir", "open", "remove", "rename", "replace", "rmdir", "unlink")
-_SCRIPT, _REMEDY = "__mp_main__", 'prepare it under `if __name__ == "__main__":`'
+_SCRIPT, _REMEDY = "__mp_main__", 'do that under `if __name__ == "__main__":`'
 
 
 class SparedFiles:
@@ -47,9 +47,9 @@ class SparedFiles:
         tables = ExitStack()
         try:
             with suppress(ImportError):  # Python can be built without SQLite.
-                from tasksprint.worker.caller_code.spared_tables import SparedTables
+                from tasksprint.worker.caller_code.spared_tables import watching
 
-                tables.enter_context(SparedTables(self._is_importing, self._skip_deletion, self._check_rows).guarding())
+                tables.enter_context(watching(self._is_importing, partial(self._refuse, "deletes from the table")))
             yield
         finally:
             tables.close()
@@ -114,18 +114,14 @@ class SparedFiles:
         if not self._deleted:
             sys.addaudithook(self._check_database)
             notices.warn(
-                f"a worker imports the script but skips its line {_line()}, which would delete data that the script "
-                f"or earlier calls have written, so the next lines see that data: {_REMEDY}"
+                f"a worker imports the script but skips its line {_line()}, which would delete files that the script "
+                f"or earlier calls have written, so the next lines see those files: {_REMEDY}"
             )
         self._deleted.add(inode)
 
     def _check_database(self, event: str, arguments: tuple[Any, ...]) -> None:
         if event == "sqlite3.connect" and self._is_importing() and _inode(arguments[0]) in self._deleted:
             self._refuse("recreates the database", arguments[0])
-
-    def _check_rows(self, table: str) -> None:
-        if _is_for_user():  # A library may delete the expired entries of its own cache.
-            self._refuse("deletes rows of the table", table)
 
     def _refuse(self, verb: str, path: Any) -> None:
         self.refusal = f"line {_line()} {verb} {os.fsdecode(path)}, which is in use: {_REMEDY}"
@@ -144,7 +140,7 @@ def _inode(path: Any, folder: int | None = None) -> tuple[int, int] | None:
 
 def _is_for_user() -> bool:
     modules = (frame.f_globals.get("__name__", "") for frame, _ in walk_stack(sys._getframe()))
-    caller = next(name for name in modules if name not in _FILE_MODULES and not name.startswith(__package__))
+    caller = next(name for name in modules if name not in _FILE_MODULES)
     return caller == _SCRIPT or not is_library(caller)
 
 

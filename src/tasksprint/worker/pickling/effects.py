@@ -27,7 +27,7 @@ READS, ASSIGNS, CALLS, DROPS, DECORATES, TESTS, RETURNS, IMPORTS = range(8)
 class Effect(NamedTuple):
     action: int
     path: Path  # For an import, the full name and the variable.
-    lines: range  # For a test, this includes the block that follows it.
+    lines: range  # For a test, this includes the block that follows it, and for a call its arguments.
     inputs: frozenset[str] = frozenset()  # The variables from which the value or the arguments are computed.
     arguments: tuple[Path, ...] = ()
     keywords: tuple[str, ...] = ()  # The names of the last arguments.
@@ -73,7 +73,8 @@ def of(code: CodeType, package: str = "") -> list[Effect]:
         line = (step.positions and step.positions.lineno) or reader.lines.start
         is_jump = step.opcode in dis.hasjrel
         block = takewhile(partial(_is_before, step.argval), steps[at:]) if is_jump else ()
-        reader.lines = range(line, max([line, *((it.positions and it.positions.lineno) or 0 for it in block)]) + 1)
+        last = (step.opname.startswith("CALL") and step.positions and step.positions.end_lineno) or line
+        reader.lines = range(line, max([last, *((it.positions and it.positions.lineno) or 0 for it in block)]) + 1)
         reader.found += (Effect(IMPORTS, each, reader.lines) for each in imported_at(steps, at, package))
         reader.execute(step, is_dropped=at + 1 < len(steps) and steps[at + 1].opname == "POP_TOP")
         if is_jump:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from tasksprint.worker.pickling import notices
@@ -43,16 +43,17 @@ class ResolvingName(str):
     """The key of a global with a placeholder that is handed to compiled code, which rejects it without using it.
 
     A dict compares this key with the name that is looked up, and only then reads the value. So the real object can take
-    the placeholder's place when the script's code first loads the global, and no earlier.
+    the placeholder's place when the script's code loads the global on one of the `lines`, and no earlier.
     """
 
     __hash__ = str.__hash__
     value: Any = None
+    lines: Sequence[int] = ()
     placeholder: Unsendable | None = None  # The global's `value`, or a part of it.
 
     def __eq__(self, other: object) -> bool:
-        is_equal, namespace = super().__eq__(other), sys._getframe(1).f_globals
-        is_loaded = is_equal is True and namespace is vars(sys.modules["__main__"])
+        is_equal, namespace = super().__eq__(other), (frame := sys._getframe(1)).f_globals
+        is_loaded = is_equal is True and namespace is vars(sys.modules["__main__"]) and frame.f_lineno in self.lines
         if is_loaded and find_original and self.placeholder is not None and namespace.get(self) is self.value:
             find_original(self.placeholder)
             self.placeholder = None
