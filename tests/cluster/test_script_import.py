@@ -941,3 +941,17 @@ def test_a_named_tuple_and_a_partial_can_hold_what_comes_from_the_import(tmp_pat
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("md5 sha1\n", "")
+
+
+def test_a_result_has_the_scripts_class_even_if_only_the_import_has_created_that(tmp_path):
+    text = """
+        import tasksprint
+        class Record: ...
+        RECORDS = (Record() for _ in range(3))
+        def take(): return next(RECORDS)
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                print(type(ex.submit(take).result()) is Record)
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("True\n", "")

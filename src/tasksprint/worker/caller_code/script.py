@@ -250,6 +250,11 @@ class Script:
         top = name.partition(".")[0]
         return top in self._loaded and self._loaded[top][1] is vars(self.module).get(top)
 
+    def has_imported(self, value: Any) -> bool:
+        """Like `has`, for one that no call has brought, but an import of the script has created."""
+        top = name_in(self.module, value).partition(".")[0]
+        return self._imported.has_created(top, vars(self.module).get(top))
+
     def fallback(self, value: Any) -> bytes:
         """Return a copy of one of the script's functions or classes, for a receiver that lacks it."""
         if value.__qualname__ not in self._fallbacks:
@@ -338,11 +343,13 @@ class ResultPickler(by_value.Pickler):
     def reducer_override(self, value: Any) -> Any:
         if isinstance(value, BaseException):
             return exceptions.reduce(value, self._survives)
-        if _current is None or not isinstance(value, by_value.NAMED) or not _current.has(value):
+        if _current is None or not isinstance(value, by_value.NAMED):
+            return super().reducer_override(value)
+        if not ((is_sent := _current.has(value)) or _current.has_imported(value)):
             return super().reducer_override(value)
         # A class needs no fallback copy: a later call that takes this result as an argument also receives the classes
         # that this call used. That is not true of functions.
-        if isinstance(value, type) and not self._outlives_caller:
+        if isinstance(value, type) and is_sent and not self._outlives_caller:
             return NotImplemented
         return named_or, (value.__qualname__, _current.fallback(value))
 
