@@ -159,15 +159,3 @@ def test_what_the_initializer_stores_in_a_tuple_survives_a_change_to_another_ite
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("{'m': 10} {'rate': 0}\n{'m': 10} {'rate': 1}\n", "")
-
-
-def test_a_librarys_partial_that_the_script_only_calls_causes_no_warning(tmp_path):
-    (library := tmp_path / "site-packages").mkdir()
-    (library / "routes.py").write_text("import functools\npath = functools.partial(dict, kind=1)")
-    text = """
-        import tasksprint
-        from routes import path
-        print(tasksprint.Executor(1).submit(lambda: path()).result())
-    """
-    done = script(tmp_path, text, PYTHONPATH=str(library))
-    assert (done.stdout, done.stderr) == ("{'kind': 1}\n", "")

@@ -11,10 +11,10 @@ import sys
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 from functools import partial
-from types import CodeType, FunctionType, ModuleType
+from types import CodeType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.executor.caller_code.script_code import is_of_user, objects_on
+from tasksprint.executor.caller_code.resolved_paths import by_parameter, is_user_function, objects_on
 from tasksprint.worker.pickling import by_value, bytecode, effects, layout
 from tasksprint.worker.pickling.effects import Path
 from tasksprint.worker.pickling.module_locations import is_library
@@ -43,7 +43,7 @@ def lines_by_global(script: CodeType, names: Collection[str]) -> dict[str, list[
             elif each.action == effects.ASSIGNS and each.path[0] in effects.local_variables(code) and not each.path[1:]:
                 known[each.path[0]] = given[0] if given else _Origin()
             elif each.action in (effects.CALLS, effects.DROPS):
-                objects = objects_on(called.path, None, main) if called.path else objects_on(each.path, code, scope)
+                objects = objects_on(called.path, main) if called.path else objects_on(each.path, scope, code)
                 for path, lines in [*given, *(origins[name] for name in own)]:  # As in `parser or PARSER`.
                     if path and _are_of(objects[1], _parts_at(path)):
                         found[path[0]].update(lines)
@@ -63,12 +63,10 @@ def _extended(origin: _Origin | None, steps: Path) -> _Origin:
 def _entered(objects: list[Any], origins: list[_Origin], keywords: tuple[str, ...]) -> Iterator[Any]:
     """Yield the work for a call of the user's function. `origins` are those of its holder and of its arguments."""
     *_, holder, function = objects
-    if type(function) is FunctionType and is_of_user(function):
+    if is_user_function(function):
         code = function.__code__
         origins = origins[code.co_qualname == code.co_name or issubclass(type(holder), type | ModuleType) :]
-        parameters = [*code.co_varnames[: code.co_argcount], *[""] * len(origins)][: len(origins) - len(keywords)]
-        pairs = zip([*parameters, *keywords], origins, strict=False)
-        if bound := {name: each for name, each in pairs if name in code.co_varnames and each.path}:
+        if bound := {name: each for name, each in by_parameter(code, origins, keywords).items() if each.path}:
             yield code, function.__globals__, bound
 
 

@@ -21,7 +21,7 @@ from tasksprint.executor.pickling.pickles import Owner, Pickled, pickled
 from tasksprint.worker.actors import array_views
 from tasksprint.worker.caller_code import script
 from tasksprint.worker.caller_code.script_classes import name_in
-from tasksprint.worker.pickling import blobs, by_value, shared_memory, transient
+from tasksprint.worker.pickling import blobs, by_value, sentinels, shared_memory, transient
 from tasksprint.worker.pickling.layout import SEARCHED_OBJECTS, has_identity, is_array, library_name, path_to, walk
 from tasksprint.worker.pickling.unsendable import Unsendable
 
@@ -260,6 +260,9 @@ class _LinkedPickler(_DefinitionPickler):
             return reduced
         make, (*arguments, _), (attributes, slots), *others = reduced
         return make, (*arguments, value.__closure__), (attributes, {**slots, "__closure__": None}), *others
+
+    def _sentinel(self, value: object) -> Any:
+        return sentinels.reduce(value)
 
     def _explain(self, value: Any, error: Exception) -> str:
         return f"{self._subject.describe(value)} cannot be pickled: {error}"

@@ -13,13 +13,13 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, lru_cache
-from inspect import getattr_static
 from types import BuiltinFunctionType, CodeType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any
 
+from tasksprint.executor.caller_code import library_stores
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
 from tasksprint.executor.caller_code.library_objects import Place, place_of
-from tasksprint.worker import settings
+from tasksprint.executor.caller_code.resolved_paths import is_user_function, objects_on
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
@@ -28,7 +28,6 @@ from tasksprint.worker.pickling.module_locations import is_library, may_be_user_
 
 # The modules of the standard library that have a registry which is not among the known settings.
 REGISTRIES = frozenset(["builtins", "codecs", "copyreg", "encodings", "mimetypes", "sqlite3"])
-_COVERED = frozenset(name.partition(".")[0] for name in settings.LIBRARIES)
 
 
 class ScriptCode:
@@ -108,11 +107,11 @@ class ScriptCode:
         found, seen = set[tuple[int, Any]](), set[tuple[int, int]]()
         for code, scope, bound in waiting:
             for each in (each for each in effects.of(code) if each.action in (ASSIGNS, effects.CALLS, effects.DROPS)):
-                *outer, holder, last = objects_on(each.path, code, scope, **bound)
+                *outer, holder, last = objects_on(each.path, scope, code, bound)
                 if each.action == ASSIGNS:
                     if code in self._own_codes or _uses_arguments(code, each):
                         found |= {(id(holder), each.path[-1]), *((id(it), None) for it in (*outer, holder))}
-                elif type(last) is FunctionType and is_of_user(last):
+                elif is_user_function(last):
                     is_method = not issubclass(type(holder), type | ModuleType)
                     instance = dict.fromkeys(last.__code__.co_varnames[:is_method], holder)
                     waiting += [] if (id(last), id(holder)) in seen else [(last.__code__, last.__globals__, instance)]
@@ -161,6 +160,7 @@ class ScriptCode:
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
                 with suppress(Exception):  # A proxy may raise anything when it is inspected.
                     self._follow(effect, namespace[path[0]] if path[0] in namespace else sys.modules.get(path[0]))
+                    self.places.update(dict.fromkeys(library_stores.attributes_changed(effect, namespace)))
 
     def _follow(self, effect: Effect, value: Any) -> None:
         """Record the parts of libraries, and the modules, that an effect on a variable with this value may change."""
@@ -193,28 +193,11 @@ class ScriptCode:
             # Compiled code that gets only constants, and whose result is dropped, can only act on something outside.
             has_constants = bool(effect.arguments) and all(isinstance(each[0], tuple) for each in effect.arguments)
             is_unseen = top in REGISTRIES - {"builtins"} if is_standard else is_compiled and has_constants
-            if is_unseen and effect.is_for_effect and top not in _COVERED:
+            if is_unseen and effect.is_for_effect and top not in library_stores.COVERED:
                 self.unrepeated.add((top, value.__name__))
             elif not is_compiled:  # The private state of the standard library belongs to the process.
-                places = _changed_by(value, is_for_effect=effect.is_for_effect)
+                places = library_stores.globals_changed(value, is_for_effect=effect.is_for_effect)
                 self.places.update((it, None) for it in places if not (is_standard and it.name.startswith("_")))
-
-
-def is_of_user(function: FunctionType) -> bool:
-    return (home := str(function.__globals__.get("__name__"))) == "__main__" or may_be_user_module(home)
-
-
-def objects_on(path: effects.Path, code: CodeType | None, scope: dict[str, Any], /, **bound: Any) -> list[Any]:
-    """Return the module of a path's variable, and the object after each step. Unknown ones are None."""
-    found: list[Any]
-    if code and path[0] in effects.local_variables(code):  # It may hold a module that the function has imported.
-        found = [None, bound.get(path[0], sys.modules.get(path[0]))]
-    else:
-        found = [sys.modules.get(scope.get("__name__", "")), scope.get(path[0])]
-    for step in path[1:]:
-        is_item = type(step) is tuple and type(found[-1]) is dict
-        found.append(found[-1].get(step[0]) if is_item else getattr_static(found[-1], str(step), None))
-    return found
 
 
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:
@@ -280,21 +263,3 @@ def _compiled(text: str) -> CodeType | None:
         code: CodeType = compile(text, "<cell>", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT, dont_inherit=True)
         return code
     return None
-
-
-@lru_cache(4_096)
-def _changed_by(function: FunctionType, *, is_for_effect: bool) -> list[Place]:
-    """Return the globals of a library's function if it stores what it is given, or only stores constants."""
-    outer, namespace = function.__code__, function.__globals__
-    assigned, used = bytecode.globals_assigned(outer), bytecode.globals_used(function)
-    data = {name for name in used if has_identity(type(namespace.get(name))) and not callable(namespace.get(name))}
-    found = [(it, effects.local_variables(code)) for code in bytecode.nested(outer) for it in effects.of(code)]
-    is_setter = (
-        is_for_effect and bool(assigned) and all(it.action == ASSIGNS for it, _ in found if it.path[0] in assigned)
-    )
-    for each in (each for each, local in found if each.inputs & local and each.action in (ASSIGNS, effects.DROPS)):
-        if len(each.path) == 1 and each.path[0] in assigned:
-            is_setter |= is_for_effect or (outer.co_argcount > 0 and each.arguments == (tuple(each.inputs),))
-        is_setter |= is_for_effect and each.path[0] in data
-    module = namespace.get("__name__", "")
-    return [Place(module, "", name, True) for name in sorted(assigned | data) if is_setter and is_library(module)]

@@ -15,7 +15,7 @@ from itertools import zip_longest
 from types import FunctionType
 from typing import Any
 
-from tasksprint.worker.pickling import blobs, by_value, effects, layout, shared_memory, unpickling
+from tasksprint.worker.pickling import blobs, by_value, effects, layout, sentinels, shared_memory, unpickling
 
 COMPARED_OBJECTS = 1_000_000
 CHECKED_OBJECTS, CHECKED_BYTES = 100, 4 << 20  # The limits of one search for lost state.
@@ -39,7 +39,7 @@ class _Pickler(by_value.Pickler):
             make, arguments, state, *others = value.__reduce_ex__(blobs.PROTOCOL)
             state.pop("_restore_to_pylab", None)  # Loading the copy would make it pyplot's current figure.
             return make, arguments, state, *others
-        reduced = by_value.reduce_lock(value)
+        reduced = sentinels.reduce(value) if type(value) is object else by_value.reduce_lock(value)
         return super().reducer_override(value) if reduced is NotImplemented else reduced
 
 

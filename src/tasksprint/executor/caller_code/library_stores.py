@@ -1,0 +1,73 @@
+"""Finds where a library's function stores what the script gives it. Those places are compared in the workers."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+from types import CodeType, FunctionType, ModuleType
+from typing import Any
+
+from tasksprint.executor.caller_code.library_objects import Place
+from tasksprint.executor.caller_code.resolved_paths import by_parameter, objects_on
+from tasksprint.worker import settings
+from tasksprint.worker.pickling import by_value, bytecode, effects
+from tasksprint.worker.pickling.effects import ASSIGNS, Effect
+from tasksprint.worker.pickling.layout import has_identity
+from tasksprint.worker.pickling.module_locations import is_library
+
+COVERED = frozenset(name.partition(".")[0] for name in settings.LIBRARIES)  # The libraries whose settings are known.
+
+
+@lru_cache(4_096)
+def globals_changed(function: FunctionType, *, is_for_effect: bool) -> list[Place]:
+    """Return the globals of a library's function if it stores what it is given, or only stores constants."""
+    outer, namespace = function.__code__, function.__globals__
+    assigned, used = bytecode.globals_assigned(outer), bytecode.globals_used(function)
+    data = {name for name in used if has_identity(type(namespace.get(name))) and not callable(namespace.get(name))}
+    found = [(it, effects.local_variables(code)) for code in bytecode.nested(outer) for it in effects.of(code)]
+    is_setter = (
+        is_for_effect and bool(assigned) and all(it.action == ASSIGNS for it, _ in found if it.path[0] in assigned)
+    )
+    for each in (each for each, local in found if each.inputs & local and each.action in (ASSIGNS, effects.DROPS)):
+        if len(each.path) == 1 and each.path[0] in assigned:
+            is_setter |= is_for_effect or (outer.co_argcount > 0 and each.arguments == (tuple(each.inputs),))
+        is_setter |= is_for_effect and each.path[0] in data
+    module = namespace.get("__name__", "")
+    return [Place(module, "", name, True) for name in sorted(assigned | data) if is_setter and is_library(module)]
+
+
+def attributes_changed(
+    call: Effect, scope: dict[str, Any], caller: CodeType | None = None, bound: Mapping[str, Any] = {}
+) -> Iterator[Place]:
+    """Yield the attributes of modules and classes in which a call stores its arguments.
+
+    The function may leave that to a classmethod, as PyYAML's `add_representer` does. It is then the `caller`.
+    """
+    if not (call.is_for_effect and call.arguments):
+        return
+    *_, holder, called = objects_on(call.path, scope, caller, bound)
+    is_method = type(called) is classmethod
+    function: Any = called.__func__ if is_method else None if caller else called
+    top = str(function.__module__).partition(".")[0] if type(function) is FunctionType else ""
+    if not is_library(top) or top in COVERED or top in sys.stdlib_module_names:
+        return
+    code, given = function.__code__, [objects_on(each, scope, caller, bound)[-1] for each in call.arguments]
+    parameters = code.co_varnames[: code.co_argcount]
+    known = dict(zip(parameters[::-1], (function.__defaults__ or ())[::-1], strict=False))
+    known |= by_parameter(code, [holder] * is_method + given, call.keywords)
+    for each in effects.of(code):
+        if each.path[1:] and isinstance(each.path[1], str) and not each.inputs.isdisjoint(parameters):
+            yield from _places(each, objects_on(each.path[:1], function.__globals__, code, known)[-1])
+            yield from () if is_method else attributes_changed(each, function.__globals__, code, known)
+
+
+def _places(effect: Effect, start: Any) -> Iterator[Place]:
+    """Yield what an effect changes if its path starts at a library's module or class."""
+    name, is_inside = effect.path[1], len(effect.path) > 2
+    if type(start) is ModuleType and effect.action == ASSIGNS and not is_inside and is_library(start.__name__):
+        yield Place(start.__name__, "", name, True)
+    elif issubclass(type(start), type) and (effect.action == ASSIGNS or (effect.is_for_effect and is_inside)):
+        for kind in (start, next((each for each in start.__mro__ if name in vars(each)), start)):
+            if is_library(kind.__module__) and by_value.is_importable(kind):
+                yield Place(kind.__module__, kind.__qualname__, name, True)

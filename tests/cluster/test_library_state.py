@@ -1,0 +1,62 @@
+"""What the script stores in a library reaches the calls, and the library's own objects stay intact."""
+
+import textwrap
+
+import pytest
+from tests.cluster.running import script
+
+LIBRARY = """
+import functools, sys
+shelf, _MISSING, _LOCALE = sys.modules[__name__], object(), "en"
+path = functools.partial(dict, kind=1)
+def set_locale(name): shelf._LOCALE = name
+def get_locale(): return _LOCALE
+class Option:
+    UNSET = object()
+    def __init__(self): self.value, self.other = Option.UNSET, _MISSING
+    def is_unset(self): return self.value is Option.UNSET and self.other is _MISSING
+OPTIONS = {}
+def define(name): OPTIONS[name] = Option()
+class Base:
+    tags, hooks = {}, []
+    @classmethod
+    def add_tag(cls, tag, function):  # As in PyYAML.
+        if "tags" not in vars(cls):
+            cls.tags = cls.tags.copy()
+        cls.tags[tag] = function
+    @classmethod
+    def add_hook(cls, hook): cls.hooks.append(hook)
+class Loader(Base): ...
+class Safe(Base): ...
+def add_tag(tag, function, kind=Loader): kind.add_tag(tag, function)
+def tags(): return [{tag: function("a") for tag, function in each.tags.items()} for each in (Base, Loader, Safe)]
+def hooks(): return Base.hooks
+def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
+"""
+
+
+@pytest.mark.parametrize(
+    ("line", "call"),
+    [
+        ("from shelf import path", "path()"),
+        ("shelf.set_locale('fr')", "shelf.get_locale()"),
+        ("OPTION = shelf.Option()", "OPTION.is_unset()"),
+        ("shelf._LOCALE = MARK = object()", "type(MARK), type(shelf.get_locale())"),
+        ("shelf.define('scale')", "shelf.are_unset()"),
+        ("shelf.Safe.add_tag('up', str.upper)", "shelf.tags()"),
+        ("shelf.add_tag('twice', lambda text: 2 * text)", "shelf.tags()"),
+        ("shelf.add_tag('up', str.upper, kind=shelf.Safe)", "shelf.tags()"),
+        ("shelf.Safe.add_hook(1)", "shelf.hooks()"),
+    ],
+)
+def test_a_call_sees_the_library_as_the_script_does(tmp_path, line, call):
+    (library := tmp_path / "site-packages").mkdir()
+    (library / "shelf.py").write_text(textwrap.dedent(LIBRARY))
+    text = f"""
+        import shelf, tasksprint
+        {line}
+        def look(): return {call}
+        with tasksprint.Executor(1) as ex:
+            assert (found := ex.submit(look).result()) == look(), found
+    """
+    assert script(tmp_path, text, PYTHONPATH=str(library)).stderr == ""
