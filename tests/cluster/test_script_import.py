@@ -689,8 +689,9 @@ def test_a_global_that_is_handed_to_compiled_code_is_imported_when_a_call_gets_t
 @pytest.mark.parametrize(
     ("call", "is_used"),
     [
+        ("make([1]) if TOOL.size else make([1], memory_pool=TOOL.pool)", False),
         *((it, True) for it in ["(local := pool, make([1], memory_pool=local))[1]", "TOOL.run()", "MAKE([1])"]),
-        *((it, True) for it in ["helper(1, pool)", "lab.helper(1, given=TOOL.pool)"]),
+        *((it, True) for it in ["helper(1, pool)", "lab.helper(1, given=TOOL.pool)", "by_default()"]),
         *((it, True) for it in ["make([1], memory_pool=lab.NOTHING or pool)", "make([1],\n        memory_pool=pool)"]),
         *(
             (it, False)
@@ -710,8 +711,11 @@ def test_a_compiled_object_is_followed_through_variables_and_arguments(tmp_path,
             def run(self): return self.build()
             def build(self): return make([1], memory_pool=self.pool)
             def skip(self): return make([1])
-        pool, TOOL, MAKE = new(), Tool(), functools.partial(make, memory_pool=new())
+        pool, SPARE, TOOL, MAKE = new(), new(), Tool(), functools.partial(make, memory_pool=new())
         {helper}
+        def by_default(given=None):
+            given = given or (pool if lab.NOTHING else SPARE)
+            return make([1], memory_pool=given)
         def ignore(given): return make([1])
         def shadow(pool, other): return make([1], memory_pool=pool)
         def maybe(given, is_used=False): return make([1], memory_pool=given) if is_used else make([1])
@@ -732,12 +736,13 @@ def test_a_part_that_only_the_script_hands_to_compiled_code_is_not_imported_and_
         BOX = types.SimpleNamespace(pool=pyarrow.system_memory_pool(), size=1)
         def in_script(): return pyarrow.array([1], memory_pool=BOX.pool)
         def size(): return BOX.size
-        def through_result(): return pyarrow.array([1], memory_pool=getattr(BOX, "pool"))
+        class Tool: pool = pyarrow.system_memory_pool()
+        def in_instance(): return pyarrow.array([1], memory_pool=Tool().pool)
         if __name__ == "__main__":
             with tasksprint.Executor(1) as ex:
-                print(ex.submit(size).result(), ex.submit(through_result).exception().__notes__[0].split(",")[0])
+                print(ex.submit(size).result(), *ex.submit(in_instance).exception().__notes__)
     """
-    assert script(tmp_path, text).stdout == "top\n1 BOX.pool\n"
+    assert re.match(r"top\n1 BOX\.pool, .*'Tool\.pool'", script(tmp_path, text).stdout)
 
 
 def test_the_guard_is_recognized_under_pdb(tmp_path):

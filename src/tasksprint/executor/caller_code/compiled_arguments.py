@@ -8,9 +8,10 @@ import, which must then not happen.
 from __future__ import annotations
 
 import sys
-from collections import defaultdict
 from collections.abc import Collection, Iterator
 from functools import partial
+from itertools import groupby
+from operator import itemgetter
 from types import CodeType, ModuleType
 from typing import Any, NamedTuple
 
@@ -25,39 +26,49 @@ STEPS_MAX = 6  # A longer path is not followed, because recursion can extend it 
 class _Origin(NamedTuple):
     """Where a value comes from: a path in the script, or () if that is unknown, and the lines that load its global."""
 
-    path: Path = ()
-    lines: range = range(0)
+    path: Path
+    lines: range
+
+    def extended(self, steps: Path) -> _Origin:
+        return self._replace(path=(*self.path, *steps) if 0 < len(self.path) <= STEPS_MAX else ())
 
 
 def lines_by_global(script: CodeType, names: Collection[str]) -> dict[str, list[int]]:
     """Return the lines for those of the `names` that have any."""
-    main, found = vars(sys.modules["__main__"]), defaultdict[str, set[int]](set)
+    main, found, tested = vars(sys.modules["__main__"]), set[tuple[str, int]](), set[tuple[str, int]]()
     waiting = [(code, main, dict[str, _Origin]()) for code in bytecode.nested(script) if code is not script]
     for code, scope, bound in waiting:
         known, own = dict(bound), [name for name in code.co_names if name in names and scope is main]
         for each in effects.of(code) if own or known else ():
             origins = {name: _Origin((name,), each.lines) for name in own} | known
-            called, *given = (_extended(origins.get(it[0]), it[1:]) for it in (each.path, *each.arguments))
+            unknown = _Origin((), each.lines)
+            called, *given = (origins.get(it[0], unknown).extended(it[1:]) for it in (each.path, *each.arguments))
             if each.action == effects.TESTS:
                 known.clear()
+                tested.add((each.path[0], each.lines.start))  # The rest of this line may not run.
             elif each.action == effects.ASSIGNS and each.path[0] in effects.local_variables(code) and not each.path[1:]:
-                known[each.path[0]] = given[0] if given else _Origin()
+                known[each.path[0]] = given[0] if given else unknown
             elif each.action in (effects.CALLS, effects.DROPS):
                 objects = objects_on(called.path, main) if called.path else objects_on(each.path, scope, code)
-                for path, lines in [*given, *(origins[name] for name in own)]:  # As in `parser or PARSER`.
-                    if path and _are_of(objects[1], _parts_at(path)):
-                        found[path[0]].update(lines)
-                keywords = objects[-1].keywords.values() if type(objects[-1]) is partial and called.path else ()
-                if any(_are_of(objects[-1].func, [it]) for it in keywords):
-                    found[called.path[0]].update(called.lines)
+                found.update((it.path[0], line) for it in _passed(objects, called, given, own) for line in it.lines)
                 entered = _entered(objects, [called._replace(path=called.path[:-1]), *given], each.keywords)
                 waiting += [it for it in entered if it not in waiting]
-    return {name: sorted(lines) for name, lines in sorted(found.items())}
+    by_name = groupby(sorted(found - tested), itemgetter(0))
+    return {name: [line for _, line in pairs] for name, pairs in by_name}
 
 
-def _extended(origin: _Origin | None, steps: Path) -> _Origin:
-    is_known = origin is not None and 0 < len(origin.path) <= STEPS_MAX
-    return _Origin((*origin.path, *steps), origin.lines) if origin and is_known else _Origin()
+def _passed(objects: list[Any], called: _Origin, given: list[_Origin], used: list[str]) -> Iterator[_Origin]:
+    """Yield the origins of the compiled objects that a call passes to their library. Its code has `used` globals."""
+    for path, lines in given:
+        paths = filter(None, [path, *((name,) for name in used)])  # The path of `A if flag else B` has only one.
+        yield from (_Origin(each, lines) for each in paths if _are_of(objects[1], _parts_at(each)))
+    function = objects[-1]
+    if (
+        called.path
+        and type(function) is partial
+        and any(_are_of(function.func, [it]) for it in function.keywords.values())
+    ):
+        yield called
 
 
 def _entered(objects: list[Any], origins: list[_Origin], keywords: tuple[str, ...]) -> Iterator[Any]:

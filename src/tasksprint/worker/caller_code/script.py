@@ -364,6 +364,7 @@ def dumps_error(error: BaseException, *, outlives_caller: bool = False) -> bytes
 
     # Compiled code that checks the type of its argument gives a placeholder no chance to explain itself.
     if _current is not None and type(error) is TypeError and Unsendable.__name__ in repr(error):
-        for each in islice(_placeholders([*vars(_current.module).values()]), NOTES_MAX):
-            error.add_note(f"{unsendable.message_of(each)}. {unsendable.REMEDY}")
+        found = (each for value in [*vars(_current.module).values()] for each in _placeholders(value))
+        for message in dict.fromkeys(map(unsendable.message_of, islice(found, NOTES_MAX))):
+            error.add_note(f"{message}. {unsendable.REMEDY}")
     return exceptions.dumps(error, dump)
