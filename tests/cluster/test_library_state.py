@@ -6,7 +6,7 @@ import pytest
 from tests.cluster.running import script
 
 LIBRARY = """
-import functools, sys
+import functools, random, sys
 shelf, _MISSING, _LOCALE = sys.modules[__name__], object(), "en"
 path = functools.partial(dict, kind=1)
 def set_locale(name): shelf._LOCALE = name
@@ -30,6 +30,31 @@ class Loader(Base): ...
 class Safe(Base): ...
 def add_tag(tag, function, kind=Loader): kind.add_tag(tag, function)
 def tags(): return [{tag: function("a") for tag, function in each.tags.items()} for each in (Base, Loader, Safe)]
+generator, _IS_ON = random.Random(), True
+class Provider:  # As in Faker.
+    @classmethod
+    def seed(cls, seed): generator.seed(seed)
+class Facade:
+    @classmethod
+    def seed(cls, seed): Provider.seed(seed)
+    @staticmethod
+    def add_hook(hook): Base.hooks.append(hook)
+    @classmethod
+    def extend(cls):  # As in `tqdm.pandas`.
+        from shelf import Option as Other
+        def label(self): return cls.__name__
+        Other.label = label
+def _switch(value):
+    global _IS_ON
+    _IS_ON = value
+def disable(is_off): _switch(not is_off)
+class Registry:
+    def __init__(self): self.handlers = {}
+    def register(self, name): return lambda function: self.handlers.setdefault(name, function)
+registry = Registry()
+register = registry.register
+def state(): return _IS_ON, list(registry.handlers)
+def draw(): return generator.random()
 def hooks(): return Base.hooks
 def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
 """
@@ -47,6 +72,12 @@ def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
         ("shelf.add_tag('twice', lambda text: 2 * text)", "shelf.tags()"),
         ("shelf.add_tag('up', str.upper, kind=shelf.Safe)", "shelf.tags()"),
         ("shelf.Safe.add_hook(1)", "shelf.hooks()"),
+        ("shelf.Facade.add_hook(1)", "shelf.hooks()"),
+        ("shelf.Safe.tags['up'] = str.upper", "shelf.tags()"),
+        ("shelf.Facade.seed(1)", "shelf.draw()"),
+        ("shelf.Facade.extend()", "shelf.Option().label()"),
+        ("shelf.disable(True)", "shelf.state()"),
+        ("@shelf.register('a')\n        def handle(): ...", "shelf.state()"),
     ],
 )
 def test_a_call_sees_the_library_as_the_script_does(tmp_path, line, call):

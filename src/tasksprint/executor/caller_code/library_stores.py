@@ -13,9 +13,10 @@ from tasksprint.executor.caller_code.resolved_paths import by_parameter, objects
 from tasksprint.worker import settings
 from tasksprint.worker.pickling import by_value, bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
-from tasksprint.worker.pickling.layout import has_identity
+from tasksprint.worker.pickling.layout import global_at, has_identity
 from tasksprint.worker.pickling.module_locations import is_library
 
+DEPTH_MAX = 2  # The number of calls inside a library that are followed.
 COVERED = frozenset(name.partition(".")[0] for name in settings.LIBRARIES)  # The libraries whose settings are known.
 
 
@@ -37,37 +38,53 @@ def globals_changed(function: FunctionType, *, is_for_effect: bool) -> list[Plac
     return [Place(module, "", name, True) for name in sorted(assigned | data) if is_setter and is_library(module)]
 
 
-def attributes_changed(
-    call: Effect, scope: dict[str, Any], caller: CodeType | None = None, bound: Mapping[str, Any] = {}
+def arguments_stored(
+    call: Effect, scope: dict[str, Any], caller: CodeType | None = None, bound: Mapping[str, Any] = {}, depth: int = 0
 ) -> Iterator[Place]:
-    """Yield the attributes of modules and classes in which a call stores its arguments.
+    """Yield the attributes of modules and classes in which a call for an effect stores its arguments.
 
-    The function may leave that to a classmethod, as PyYAML's `add_representer` does. It is then the `caller`.
+    The function may pass them on to another, as PyYAML's `add_representer` does. It is then the `caller`.
     """
-    if not (call.is_for_effect and call.arguments):
-        return
     *_, holder, called = objects_on(call.path, scope, caller, bound)
-    is_method = type(called) is classmethod
-    function: Any = called.__func__ if is_method else None if caller else called
+    function: Any = called.__func__ if type(called) in (classmethod, staticmethod) else called
     top = str(function.__module__).partition(".")[0] if type(function) is FunctionType else ""
-    if not is_library(top) or top in COVERED or top in sys.stdlib_module_names:
+    is_method = function is called and not issubclass(type(holder), type | ModuleType | None)
+    if is_method or not is_library(top) or top in COVERED or top in sys.stdlib_module_names:
         return
     code, given = function.__code__, [objects_on(each, scope, caller, bound)[-1] for each in call.arguments]
-    parameters = code.co_varnames[: code.co_argcount]
+    parameters, local = code.co_varnames[: code.co_argcount], effects.local_variables(code)
     known = dict(zip(parameters[::-1], (function.__defaults__ or ())[::-1], strict=False))
-    known |= by_parameter(code, [holder] * is_method + given, call.keywords)
-    for each in effects.of(code):
-        if each.path[1:] and isinstance(each.path[1], str) and not each.inputs.isdisjoint(parameters):
-            yield from _places(each, objects_on(each.path[:1], function.__globals__, code, known)[-1])
-            yield from () if is_method else attributes_changed(each, function.__globals__, code, known)
+    known |= by_parameter(code, [holder] * (type(called) is classmethod) + given, call.keywords)
+    for each in effects.of(code, function.__globals__.get("__package__") or ""):
+        (variable, *steps), has_argument = each.path, not each.inputs.isdisjoint(parameters)
+        if each.action == effects.IMPORTS and "." in variable:
+            known.setdefault(steps[0], global_at(*variable.rsplit(".", 1)))
+        elif each.action in (ASSIGNS, effects.DROPS) and each.inputs & local:
+            start = objects_on((variable,), function.__globals__, code, known)[-1]
+            if issubclass(type(start), type | ModuleType):
+                yield from _attributes(each, start)
+            elif (
+                has_argument
+                and variable not in local
+                and (has_identity(type(start)) if steps else each.action == ASSIGNS)
+            ):
+                yield Place(function.__globals__["__name__"], "", variable, True)
+            if has_argument and each.action == effects.DROPS and depth < DEPTH_MAX:
+                yield from arguments_stored(each, function.__globals__, code, known, depth + 1)
 
 
-def _places(effect: Effect, start: Any) -> Iterator[Place]:
+def _attributes(effect: Effect, start: Any) -> Iterator[Place]:
     """Yield what an effect changes if its path starts at a library's module or class."""
-    name, is_inside = effect.path[1], len(effect.path) > 2
-    if type(start) is ModuleType and effect.action == ASSIGNS and not is_inside and is_library(start.__name__):
-        yield Place(start.__name__, "", name, True)
-    elif issubclass(type(start), type) and (effect.action == ASSIGNS or (effect.is_for_effect and is_inside)):
-        for kind in (start, next((each for each in start.__mro__ if name in vars(each)), start)):
+    name, is_inside = effect.path[1:] and effect.path[1], len(effect.path) > 2
+    if not isinstance(name, str) or not (effect.action == ASSIGNS or is_inside):
+        return
+    if issubclass(type(start), type):
+        for kind in (start, owner_of(start, name)):  # The call may give a subclass its own copy.
             if is_library(kind.__module__) and by_value.is_importable(kind):
                 yield Place(kind.__module__, kind.__qualname__, name, True)
+    elif not is_inside and is_library(start.__name__):
+        yield Place(start.__name__, "", name, True)
+
+
+def owner_of(kind: type, name: str) -> type:
+    return next((each for each in kind.__mro__ if name in vars(each)), kind)

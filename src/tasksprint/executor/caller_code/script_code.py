@@ -144,6 +144,8 @@ class ScriptCode:
         used, latest = set[str](), -1
         for effect in found:
             action, path = effect[:2]
+            if action == effects.DECORATES and path[-1] == effects.RESULT:  # As in `@register("name")`.
+                effect = effect._replace(path=path[:-1])
             self.changed.update(path if action in (ASSIGNS, effects.DROPS) else ())
             self.computed.update(path if effect.may_compute_name else ())
             if action == IMPORTS:
@@ -160,7 +162,8 @@ class ScriptCode:
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
                 with suppress(Exception):  # A proxy may raise anything when it is inspected.
                     self._follow(effect, namespace[path[0]] if path[0] in namespace else sys.modules.get(path[0]))
-                    self.places.update(dict.fromkeys(library_stores.attributes_changed(effect, namespace)))
+                    stored = library_stores.arguments_stored(effect, namespace) if effect.is_for_effect else ()
+                    self.places.update(dict.fromkeys(stored))
 
     def _follow(self, effect: Effect, value: Any) -> None:
         """Record the parts of libraries, and the modules, that an effect on a variable with this value may change."""
@@ -174,6 +177,8 @@ class ScriptCode:
             if not (is_module or issubclass(type(value), type)) or not name.isidentifier():
                 self.written_into.update([id(value)] if effect.action == ASSIGNS else ())
                 return
+            if not is_module and position < len(effect.path):
+                value = library_stores.owner_of(value, name)
             module, holder = (own_dict(value)["__name__"], "") if is_module else (value.__module__, value.__qualname__)
             place = Place(module, holder, name)
             value = own_dict(value).get(name)  # This does not load a lazily imported module.
