@@ -47,7 +47,7 @@ class Facade:
 def _switch(value):
     global _IS_ON
     _IS_ON = value
-def disable(is_off): _switch(not is_off)
+def disable(is_off): return _switch(not is_off)
 class Registry:
     def __init__(self): self.handlers = {}
     def register(self, name): return lambda function: self.handlers.setdefault(name, function)

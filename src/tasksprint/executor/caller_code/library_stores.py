@@ -55,27 +55,27 @@ def arguments_stored(
     parameters, local = code.co_varnames[: code.co_argcount], effects.local_variables(code)
     known = dict(zip(parameters[::-1], (function.__defaults__ or ())[::-1], strict=False))
     known |= by_parameter(code, [holder] * (type(called) is classmethod) + given, call.keywords)
-    for each in effects.of(code, function.__globals__.get("__package__") or ""):
-        (variable, *steps), has_argument = each.path, not each.inputs.isdisjoint(parameters)
-        if each.action == effects.IMPORTS and "." in variable:
-            known.setdefault(steps[0], global_at(*variable.rsplit(".", 1)))
-        elif each.action in (ASSIGNS, effects.DROPS) and each.inputs & local:
-            start = objects_on((variable,), function.__globals__, code, known)[-1]
-            if issubclass(type(start), type | ModuleType):
+    found = effects.of(code, function.__globals__.get("__package__") or "")
+    returned = {each.path[:-1] for each in found if each.action == effects.RETURNS}  # The caller drops these results.
+    for each in found:
+        is_dropped = each.action == effects.DROPS or (each.action == effects.CALLS and each.path in returned)
+        if each.action == effects.IMPORTS and "." in each.path[0]:
+            known.setdefault(each.path[1], global_at(*each.path[0].rsplit(".", 1)))
+        elif (is_dropped or each.action == ASSIGNS) and each.inputs & local:
+            start = objects_on(each.path[:1], function.__globals__, code, known)[-1]
+            if each.path[1:] and issubclass(type(start), type | ModuleType):
                 yield from _attributes(each, start)
-            elif (
-                has_argument
-                and variable not in local
-                and (has_identity(type(start)) if steps else each.action == ASSIGNS)
-            ):
-                yield Place(function.__globals__["__name__"], "", variable, True)
-            if has_argument and each.action == effects.DROPS and depth < DEPTH_MAX:
+            if each.inputs.isdisjoint(parameters):
+                continue
+            if each.path[0] not in local and (has_identity(type(start)) if each.path[1:] else not is_dropped):
+                yield Place(function.__globals__["__name__"], "", each.path[0], True)
+            if is_dropped and depth < DEPTH_MAX:
                 yield from arguments_stored(each, function.__globals__, code, known, depth + 1)
 
 
 def _attributes(effect: Effect, start: Any) -> Iterator[Place]:
     """Yield what an effect changes if its path starts at a library's module or class."""
-    name, is_inside = effect.path[1:] and effect.path[1], len(effect.path) > 2
+    name, is_inside = effect.path[1], len(effect.path) > 2
     if not isinstance(name, str) or not (effect.action == ASSIGNS or is_inside):
         return
     if issubclass(type(start), type):
