@@ -960,3 +960,17 @@ def test_a_result_has_the_scripts_class_even_if_only_the_import_has_created_that
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+def test_what_an_initializer_sets_on_an_imported_object_stays(tmp_path):
+    text = """
+        import sqlite3, tasksprint
+        LINK = sqlite3.connect(":memory:")
+        def prepare(): LINK.row_factory = sqlite3.Row
+        def look(): return dict(LINK.execute("select 1 as one").fetchone())
+        if __name__ == "__main__":
+            with tasksprint.Executor(1, initializer=prepare) as ex:
+                print(ex.submit(look).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("{'one': 1}\n", "")

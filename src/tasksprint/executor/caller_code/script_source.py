@@ -35,7 +35,10 @@ class GuardedScript(NamedTuple):
     flagged: list[tuple[CodeType, set[Path], set[Path]]]
 
     def changes(self, names: Collection[str], replaced: Collection[Path] = ()) -> dict[str, Any]:
-        """Return the later changes to these globals, except in the `replaced` paths. Other changed globals get None."""
+        """Return the later changes to these globals. Any other that may have been changed gets None.
+
+        No change in the `replaced` paths prevents the import.
+        """
         return {name: _changes(name, found, replaced) if name in names else None for name, found in self.later.items()}
 
     def setups(self, names: Collection[str]) -> list[tuple[str, Route]]:
@@ -64,8 +67,8 @@ def can_import(name: str) -> bool:
 def _changes(name: str, found: list[Effect], replaced: Collection[Path]) -> tuple[list[Any], list[str]] | None:
     """Return the parts of a global to set, and the methods whose calls cannot be repeated. None prevents the import."""
     value, parts, methods = vars(sys.modules["__main__"]).get(name), {}, []
-    for action, (_, *steps), *_ in (it for it in found if all(it.path[: len(path)] != path for path in replaced)):
-        is_call = action == effects.DROPS
+    for action, path, *_ in found:
+        is_call, steps = action == effects.DROPS, path[1:]
         # A method or a computed key stands for the whole container.
         route = tuple(takewhile(lambda it: it not in (effects.COMPUTED_KEY, effects.RESULT), steps[: -is_call or None]))
         try:
@@ -74,6 +77,8 @@ def _changes(name: str, found: list[Effect], replaced: Collection[Path]) -> tupl
             continue
         if data := route and (not is_call or type(part) in CONTAINERS) and by_value.small_pickle(part, MIB):
             parts[route, is_call] = data
+        elif any(path[: len(each)] == each for each in replaced):
+            continue
         elif not is_call:
             return None
         elif not (route and issubclass(type(value), type)):  # A library keeps its own records in a generated class.
