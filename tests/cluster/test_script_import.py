@@ -974,3 +974,18 @@ def test_what_an_initializer_sets_on_an_imported_object_stays(tmp_path):
     """
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("{'one': 1}\n", "")
+
+
+def test_a_decorated_function_whose_pickle_looks_it_up_in_the_script_comes_from_the_import(tmp_path):
+    pytest.importorskip("toolz")
+    text = """
+        import tasksprint, toolz
+        @toolz.curry
+        def times(a, b): return a * b
+        def work(number): return times(3)(number)
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                print(ex.submit(work, 2).result())
+    """
+    done = script(tmp_path, text)
+    assert (done.stdout, done.stderr) == ("6\n", "")

@@ -376,6 +376,8 @@ class ScriptGlobals:
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
         # A class that was made at run time, as ctypes makes one for each shared library, may fail to load.
         found.is_doubtful |= by_value.tracked_class.__name__.encode() in whole.data
+        # So may a wrapper of the script's function, such as `toolz.curry`, whose pickle looks that up by name.
+        found.is_doubtful |= not is_named and str(layout.own_dict(value).get("__module__")) == "__main__"
         self._check_copy(subject, own, found)
         self._check_stability(self._subject(subject.name, value), own, found, len(whole.data))
 
