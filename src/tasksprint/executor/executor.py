@@ -244,13 +244,11 @@ class Executor(ProcessPoolExecutor):
         if getattr(self.submit, "__func__", None) in _OWN_SUBMITS:
             # If many calls share a large array, send the array only once. Doing so keeps the array in memory until the
             # map ends, so it is not done if the input has no length and may be infinite.
-            submitter = self._submission.submitter(
-                called, Arrays(None if count is None else LARGE_ARRAY_BYTES), on_done
-            )
+            arrays = Arrays(LARGE_ARRAY_BYTES if count is not None else None)
+            submitter = self._submission.submitter(called, arrays, on_done)
         else:
-            submitter = ReplacedSubmitter(
-                lambda each: self.submit(called, *each), self._submission.cancel_soon, on_done
-            )
+            cancel = self._submission.cancel_soon
+            submitter = ReplacedSubmitter(lambda each: self.submit(called, *each), cancel, on_done)
         ahead = buffersize or (None if count is not None else map_iterator.AHEAD)
         calls = map_iterator.Map(submitter, arguments, ahead, timeout)
         results = calls.results() if bar is None else bar.around(calls.results())

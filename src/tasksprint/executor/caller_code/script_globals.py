@@ -163,9 +163,8 @@ class ScriptGlobals:
         states = {name: each.state for name, each in needed.items() if each.state}
         codes = [it.__code__ for it in map(_value_of, needed if initializes else ()) if type(it) is FunctionType]
         changes = source.changes(doubtful, {path for code in codes for path in effects.globals_stored(code)})
-        if self._passed[0] != (
-            key := {name: it.version for name, it in needed.items() if name.partition(".")[0] in doubtful}
-        ):
+        key = {name: each.version for name, each in needed.items() if name.partition(".")[0] in doubtful}
+        if self._passed[0] != key:
             self._passed = key, compiled_arguments.lines_by_global(source.code, doubtful)
         setups, passed = source.setups(doubtful), self._passed[1]
         made = plain((source.marshalled, changes, classes, source.rebound, setups, data, states, passed))
@@ -376,8 +375,9 @@ class ScriptGlobals:
             found.parts, self._new_parts[found] = {key: place for key, (place, _) in own.items()}, own
         # A class that was made at run time, as ctypes makes one for each shared library, may fail to load.
         found.is_doubtful |= by_value.tracked_class.__name__.encode() in whole.data
-        # So may a wrapper of the script's function, such as `toolz.curry`, whose pickle looks that up by name.
-        found.is_doubtful |= not is_named and str(layout.own_dict(value).get("__module__")) == "__main__"
+        # So may a wrapper of the script's function, such as `toolz.curry`, whose pickle lacks that function.
+        is_wrapper = not is_named and str(layout.own_dict(value).get("__module__")) == "__main__"
+        found.is_doubtful |= is_wrapper and b"_make_function" not in whole.data
         self._check_copy(subject, own, found)
         self._check_stability(self._subject(subject.name, value), own, found, len(whole.data))
 

@@ -120,9 +120,9 @@ def _read(main: ModuleType) -> GuardedScript | None:
                 modules.add(module_of(name))
     needed = set(filter(may_be_user_module, modules))
     rebound = [name for name, found in later.items() if any(len(each.path) == 1 for each in found)]
-    return (
-        GuardedScript(code, marshal.dumps(code), needed, guarded, later, rebound, _flagged(code)) if guarded else None
-    )
+    if not guarded:
+        return None
+    return GuardedScript(code, marshal.dumps(code), needed, guarded, later, rebound, _flagged(code))
 
 
 def _flagged(script: CodeType) -> list[tuple[CodeType, set[Path], set[Path]]]:

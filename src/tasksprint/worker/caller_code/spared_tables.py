@@ -1,4 +1,4 @@
-"""Sees an import of the script delete from the tables of SQLite databases, which may hold the results of calls."""
+"""Detects when an import of the script deletes rows from a SQLite database, which may hold the results of calls."""
 
 from __future__ import annotations
 
@@ -19,11 +19,8 @@ def watching(is_importing: Callable[[], bool], on_delete: Callable[[str], None])
     real, old = sqlite3.connect, dict[str, set[str]]()
 
     def authorize(file: str, action: int, table: Any, _: Any, database: Any, trigger: Any) -> int:
-        if (
-            (action, database, trigger) == (sqlite3.SQLITE_DELETE, "main", None)
-            and table in old[file]
-            and is_importing()
-        ):
+        is_deletion = (action, database, trigger) == (sqlite3.SQLITE_DELETE, "main", None)  # DROP TABLE is one too.
+        if is_deletion and table in old[file] and is_importing():
             on_delete(table)
         return sqlite3.SQLITE_OK
 
@@ -32,8 +29,9 @@ def watching(is_importing: Callable[[], bool], on_delete: Callable[[str], None])
         with suppress(sqlite3.Error):  # The script gets the same error when it uses the connection.
             (_, _, file), *_ = sqlite3.Cursor(connection).execute("PRAGMA database_list")
             if file and is_importing():
-                with closing(real(file)) as other:  # A read could leave a lock on the script's connection.
-                    old[file] = old[file] if file in old else {name for (name,) in other.execute(_TABLES)}
+                if file not in old:
+                    with closing(real(file)) as other:  # A read could leave a lock on the script's connection.
+                        old[file] = {name for (name,) in other.execute(_TABLES)}
                 connection.set_authorizer(partial(authorize, file))
         return connection
 
