@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from tests.programs.fake_cgroups import FakeCgroups
@@ -18,6 +19,7 @@ from tasksprint.programs.child import StartError, clean_environment
 from tasksprint.programs.private import remember, remembered
 from tasksprint.programs.processes import SystemProcesses
 from tasksprint.programs.sandbox import BWRAP, KEYS, NoSandbox, Sandbox
+from tasksprint.programs.scheduler_process import SchedulerProcess
 
 pytestmark = pytest.mark.integration
 
@@ -107,6 +109,32 @@ def test_a_hidden_path_that_is_deleted_during_the_check_does_not_disable_the_san
     assert str(private) not in Sandbox(tmp_path / "temporary", lambda: [private]).around(["true"], tmp_path, {})
 
 
+@pytest.mark.parametrize("is_deleted", [True, False])
+def test_a_start_that_fails_because_a_hidden_path_has_just_been_deleted_is_repeated(tmp_path, monkeypatch, is_deleted):
+    (private := tmp_path / "private").mkdir()
+    (work := tmp_path / "temporary" / "jobs" / "one" / "work").mkdir(parents=True)
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "temporary"))
+    try:
+        sandbox = Sandbox(tmp_path / "temporary", lambda: [private])
+    except NoSandbox as error:
+        pytest.skip(str(error))
+
+    def around_and_delete(*arguments):
+        return (Sandbox.around(sandbox, *arguments), is_deleted and private.rmdir())[0]
+
+    async def scenario():
+        ended, processes = asyncio.get_running_loop().create_future(), SystemProcesses(sandbox)
+        owner = SimpleNamespace(scheduler_failed=lambda _, kind, error: ended.set_result(error))
+        owner.scheduler_log = lambda *_: None
+        scheduler = SchedulerProcess(["false"], job="j", seed=7, folder=work, owner=owner, processes=processes)
+        scheduler.start()
+        assert ("bwrap" in await ended, scheduler.was_killed_at_start) == (is_deleted, is_deleted)
+        processes.close()
+
+    monkeypatch.setattr(sandbox, "around", around_and_delete)
+    asyncio.run(scenario())
+
+
 def test_missing_bubblewrap_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(NoSandbox, match="install bubblewrap"):
@@ -121,6 +149,7 @@ def test_the_environment_of_a_program_does_not_reveal_the_secret_file(monkeypatc
 AS_NOBODY = """
 import os, subprocess, sys
 from pathlib import Path
+from types import SimpleNamespace
 from tasksprint.programs.cgroup import Cgroup
 from tasksprint.programs.other_user import become, found
 sys.executable = "/bin/true"  # the tests' own may be where nobody can read it

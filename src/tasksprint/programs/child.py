@@ -32,7 +32,7 @@ from tasksprint.programs.cgroup import with_children
 from tasksprint.programs.cgroup_tree import read_text
 from tasksprint.programs.deadlines import Deadlines
 from tasksprint.programs.reaper import Reaper
-from tasksprint.programs.sandbox import Sandbox, exit_code
+from tasksprint.programs.sandbox import Sandbox, exit_code, hidden_paths
 from tasksprint.sdk import inheritance
 
 # The maximum number of bytes to read from a pipe at once. That is up to a thousand short replies, which take about 20
@@ -153,7 +153,7 @@ class ChildProcess:
         sandbox: Sandbox | None = None,
     ) -> None:
         """Start the program, or raise StartError. If `on_output` is None, its stdout is discarded."""
-        self._sandbox = sandbox
+        self._sandbox, self._hidden = sandbox, list[str]()
         self._loop = asyncio.get_running_loop()
         self._reaper, self._deadlines = reaper, deadlines
         self._on_output, self._on_stderr, self._on_exit = on_output, on_stderr, on_exit
@@ -221,6 +221,7 @@ class ChildProcess:
             if _which(argv[0], where, variables["PATH"]) is None:
                 raise StartError(f"cannot start {argv[0]!r}: no such program")
             argv = self._sandbox.around(argv, folder, variables)
+            self._hidden = hidden_paths(argv)
         try:
             with no_core_dumps(), forks.postponed:
                 return subprocess.Popen(
@@ -422,6 +423,10 @@ class ChildProcess:
             self._stdin = -1
 
     # --- Reading ---
+
+    @property
+    def has_lost_mount(self) -> bool:
+        return not all(map(os.path.exists, self._hidden))
 
     @property
     def tail(self) -> str:

@@ -32,6 +32,10 @@ class Child(Protocol):
         """Why this process killed the program (misuse of its pipes, or lack of memory), or "" if it did not."""
 
     @property
+    def has_lost_mount(self) -> bool:
+        """Whether a path that its sandbox hides has been deleted, as when another local cluster stops."""
+
+    @property
     def tail(self) -> str:
         """The last part of the program's stderr."""
 

@@ -17,6 +17,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import pairwise
 from pathlib import Path
 
 from tasksprint.programs.cgroup import Cgroup
@@ -117,6 +118,11 @@ def _file_system(kind: str) -> list[str]:
         arguments += ["--dev-bind", device, device]
     temporary = tempfile.gettempdir()
     return [*arguments, "--bind", temporary, temporary]
+
+
+def hidden_paths(argv: Sequence[str]) -> list[str]:
+    """Return the paths that a command from `Sandbox.around` hides. Bubblewrap fails if one has been deleted since."""
+    return [path for word, path in pairwise(argv[: argv.index("--")]) if word in ("--tmpfs", "/dev/null")]
 
 
 def exit_code(code: int) -> int:

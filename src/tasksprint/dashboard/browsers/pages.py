@@ -33,6 +33,7 @@ class WebWorker:
 
     pid = 0
     trouble = ""
+    has_lost_mount = False
     backlog = 0
     has_output = True  # Output may be on its way from the browser at any time.
 

@@ -225,7 +225,7 @@ class VirtualChild:
     ) -> None:
         self.pid = pid
         self.exit_code: int | None = None
-        self.trouble = ""
+        self.trouble, self.has_lost_mount = "", False
         self.unread = 0  # The number of bytes on the program's stdout that the parent has not read yet.
         self._process = process
         process.child = self
