@@ -124,6 +124,15 @@ def test_map_calls_a_submit_that_has_been_replaced(chunksize, is_subclass):
     assert watched_map(Executor, chunksize, is_subclass) == expected
 
 
+def test_map_does_not_call_the_submit_of_a_subclass_if_that_needs_other_arguments():
+    class Ranked(Executor):
+        def submit(self, priority, function, *arguments):
+            return super().submit(function, *arguments)
+
+    with Ranked(1) as ex:
+        assert list(ex.map(abs, [-1, -2])) == [1, 2]
+
+
 def test_a_map_ends_after_the_callbacks_of_a_replaced_submit():
     counted = []
 

@@ -6,6 +6,7 @@ import asyncio
 import atexit
 import copy
 import functools
+import inspect
 import math
 import os
 import secrets
@@ -241,7 +242,7 @@ class Executor(ProcessPoolExecutor):
         called = fn if chunksize == 1 else map_iterator.Chunk(fn)
         if chunksize > 1:
             arguments = map_iterator.in_chunks(arguments, chunksize)
-        if getattr(self.submit, "__func__", None) in _OWN_SUBMITS:
+        if not _has_replaced_submit(self):
             # If many calls share a large array, send the array only once. Doing so keeps the array in memory until the
             # map ends, so it is not done if the input has no length and may be infinite.
             arrays = Arrays(LARGE_ARRAY_BYTES if count is not None else None)
@@ -815,6 +816,18 @@ class NestedExecutor(Executor):
 
 
 _OWN_SUBMITS = (Executor.submit, NestedExecutor.submit)
+
+
+def _has_replaced_submit(executor: Executor) -> bool:
+    """Return whether `submit` has been replaced by a function that `map` can call in its place."""
+    if getattr(executor.submit, "__func__", None) in _OWN_SUBMITS:
+        return False
+    if "submit" not in vars(executor):
+        try:
+            inspect.signature(executor.submit).bind(print)
+        except TypeError:  # A subclass may require further arguments, such as a priority.
+            return False
+    return True
 
 
 @functools.cache
