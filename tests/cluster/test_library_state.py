@@ -54,10 +54,25 @@ class Registry:
 registry = Registry()
 register = registry.register
 def state(): return _IS_ON, list(registry.handlers)
+class Holder:
+    def __init__(self): self.source = generator
 def draw(): return generator.random()
 def hooks(): return Base.hooks
 def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
 """
+
+
+def compare(tmp_path, line, call):
+    (library := tmp_path / "site-packages").mkdir()
+    (library / "shelf.py").write_text(textwrap.dedent(LIBRARY))
+    text = f"""
+        import shelf, tasksprint
+        {line}
+        def look(): return {call}
+        with tasksprint.Executor(1) as ex:
+            assert (found := ex.submit(look).result()) == look(), found
+    """
+    assert script(tmp_path, text, PYTHONPATH=str(library)).stderr == ""
 
 
 @pytest.mark.parametrize(
@@ -81,13 +96,36 @@ def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
     ],
 )
 def test_a_call_sees_the_library_as_the_script_does(tmp_path, line, call):
-    (library := tmp_path / "site-packages").mkdir()
-    (library / "shelf.py").write_text(textwrap.dedent(LIBRARY))
-    text = f"""
-        import shelf, tasksprint
-        {line}
-        def look(): return {call}
-        with tasksprint.Executor(1) as ex:
-            assert (found := ex.submit(look).result()) == look(), found
-    """
-    assert script(tmp_path, text, PYTHONPATH=str(library)).stderr == ""
+    compare(tmp_path, line, call)
+
+
+@pytest.mark.parametrize(
+    ("setup", "call"),
+    [
+        ("from shelf import Facade as Short; Short.seed(1)", "draw()"),
+        ("import shelf as short; short.set_locale('fr')", "get_locale()"),
+        ("import shelf as short; short._LOCALE = 'fr'", "get_locale()"),
+        ("from shelf import Base; Base.hooks.append(1)", "hooks()"),
+        ("import shelf; kind = shelf.Safe; kind.add_tag('up', str.upper)", "tags()"),
+    ],
+)
+@pytest.mark.parametrize("line", ["setup()", "own.setup()", "own.App().start()"])
+def test_the_setup_may_be_in_any_function_that_the_script_calls(tmp_path, setup, call, line):
+    definition = f"def setup(): {setup}"
+    (tmp_path / "own.py").write_text(
+        f"{definition}\nclass App:\n    def start(self): self.go()\n    go = lambda _: setup()"
+    )
+    compare(tmp_path, f"import own\n        {definition * (line == 'setup()')}\n        {line}", f"shelf.{call}")
+
+
+def test_a_global_takes_along_the_plain_data_of_a_library_that_it_holds(tmp_path):
+    compare(tmp_path, "HOLDER = shelf.Holder(); getattr(shelf.Facade, 'seed')(1)", "HOLDER.source.random()")
+
+
+def test_the_setup_may_get_the_library_as_an_argument_or_from_a_closure(tmp_path):
+    lines = """def setup(kind):
+            from shelf import set_locale
+            def inner(): set_locale('fr'); kind.add_tag('up', str.upper)
+            inner()
+        setup(shelf.Safe)"""
+    compare(tmp_path, lines, "shelf.get_locale(), shelf.tags()")

@@ -1,8 +1,8 @@
 """Finds the lines on which the script loads a global to pass one of a library's compiled objects to that library.
 
 Compiled code rejects a placeholder without using it, so a worker must import the script when a call gets to such a load
-(`unsendable.ResolvingName`). A load counts only if it is certain to lead there. Any other call may work without the
-import, which must then not happen.
+(`unsendable.ResolvingName`). A load counts if it is on the lines of such a call, or leads to one before any condition.
+Any other call may work without the import, which must then not happen.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from collections.abc import Collection, Iterator
 from functools import partial
 from itertools import groupby
 from operator import itemgetter
-from types import CodeType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.executor.caller_code.resolved_paths import by_parameter, is_user_function, objects_on
+from tasksprint.executor.caller_code.resolved_paths import Code, by_parameter, is_user_scope, objects_on
 from tasksprint.worker.pickling import by_value, bytecode, effects, layout
 from tasksprint.worker.pickling.effects import Path
 from tasksprint.worker.pickling.module_locations import is_library
@@ -49,7 +49,7 @@ def lines_by_global(script: CodeType, names: Collection[str]) -> dict[str, list[
             elif each.action == effects.ASSIGNS and each.path[0] in effects.local_variables(code) and not each.path[1:]:
                 known[each.path[0]] = given[0] if given else unknown
             elif each.action in (effects.CALLS, effects.DROPS):
-                objects = objects_on(called.path, main) if called.path else objects_on(each.path, scope, code)
+                objects = objects_on(called.path, main) if called.path else Code(code, scope).objects_on(each.path)
                 found.update((it.path[0], line) for it in _passed(objects, called, given, own) for line in it.lines)
                 entered = _entered(objects, [called._replace(path=called.path[:-1]), *given], each.keywords)
                 waiting += [it for it in entered if it not in waiting]
@@ -74,7 +74,7 @@ def _passed(objects: list[Any], called: _Origin, given: list[_Origin], used: lis
 def _entered(objects: list[Any], origins: list[_Origin], keywords: tuple[str, ...]) -> Iterator[Any]:
     """Yield the work for a call of the user's function. `origins` are those of its holder and of its arguments."""
     *_, holder, function = objects
-    if is_user_function(function):
+    if type(function) is FunctionType and is_user_scope(function.__globals__):
         code = function.__code__
         origins = origins[code.co_qualname == code.co_name or issubclass(type(holder), type | ModuleType) :]
         if bound := {name: each for name, each in by_parameter(code, origins, keywords).items() if each.path}:

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from functools import lru_cache
-from types import CodeType, FunctionType, ModuleType
+from types import FunctionType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code.library_objects import Place
-from tasksprint.executor.caller_code.resolved_paths import by_parameter, objects_on
+from tasksprint.executor.caller_code.resolved_paths import Code, is_instance
 from tasksprint.worker import settings
 from tasksprint.worker.pickling import by_value, bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
-from tasksprint.worker.pickling.layout import global_at, has_identity
+from tasksprint.worker.pickling.layout import has_identity
 from tasksprint.worker.pickling.module_locations import is_library
 
 DEPTH_MAX = 2  # The number of calls inside a library that are followed.
@@ -38,39 +38,33 @@ def globals_changed(function: FunctionType, *, is_for_effect: bool) -> list[Plac
     return [Place(module, "", name, True) for name in sorted(assigned | data) if is_setter and is_library(module)]
 
 
-def arguments_stored(
-    call: Effect, scope: dict[str, Any], caller: CodeType | None = None, bound: Mapping[str, Any] = {}, depth: int = 0
-) -> Iterator[Place]:
+def arguments_stored(call: Effect, caller: Code, depth: int = 0) -> Iterator[Place]:
     """Yield the attributes of modules and classes in which a call for an effect stores its arguments.
 
-    The function may pass them on to another, as PyYAML's `add_representer` does. It is then the `caller`.
+    The function may pass them on to another, as PyYAML's `add_representer` does.
     """
-    *_, holder, called = objects_on(call.path, scope, caller, bound)
-    function: Any = called.__func__ if type(called) in (classmethod, staticmethod) else called
-    top = str(function.__module__).partition(".")[0] if type(function) is FunctionType else ""
-    is_method = function is called and not issubclass(type(holder), type | ModuleType | None)
-    if is_method or not is_library(top) or top in COVERED or top in sys.stdlib_module_names:
+    *_, holder, called = caller.objects_on(call.path)
+    is_method = issubclass(type(called), type) or (type(called) is FunctionType and is_instance(holder))
+    if is_method or (callee := caller.callee(call)) is None:
         return
-    code, given = function.__code__, [objects_on(each, scope, caller, bound)[-1] for each in call.arguments]
+    module = str(callee.scope.get("__name__"))
+    if not is_library(top := module.partition(".")[0]) or top in COVERED or top in sys.stdlib_module_names:
+        return
+    code, found = callee.code, callee.effects
     parameters, local = code.co_varnames[: code.co_argcount], effects.local_variables(code)
-    known = dict(zip(parameters[::-1], (function.__defaults__ or ())[::-1], strict=False))
-    known |= by_parameter(code, [holder] * (type(called) is classmethod) + given, call.keywords)
-    found = effects.of(code, function.__globals__.get("__package__") or "")
     returned = {each.path[:-1] for each in found if each.action == effects.RETURNS}  # The caller drops these results.
     for each in found:
         is_dropped = each.action == effects.DROPS or (each.action == effects.CALLS and each.path in returned)
-        if each.action == effects.IMPORTS and "." in each.path[0]:
-            known.setdefault(each.path[1], global_at(*each.path[0].rsplit(".", 1)))
-        elif (is_dropped or each.action == ASSIGNS) and each.inputs & local:
-            start = objects_on(each.path[:1], function.__globals__, code, known)[-1]
+        if (is_dropped or each.action == ASSIGNS) and each.inputs & local:
+            start = callee.value_of(each.path[:1])
             if each.path[1:] and issubclass(type(start), type | ModuleType):
                 yield from _attributes(each, start)
             if each.inputs.isdisjoint(parameters):
                 continue
             if each.path[0] not in local and (has_identity(type(start)) if each.path[1:] else not is_dropped):
-                yield Place(function.__globals__["__name__"], "", each.path[0], True)
+                yield Place(module, "", each.path[0], True)
             if is_dropped and depth < DEPTH_MAX:
-                yield from arguments_stored(each, function.__globals__, code, known, depth + 1)
+                yield from arguments_stored(each, callee, depth + 1)
 
 
 def _attributes(effect: Effect, start: Any) -> Iterator[Place]:

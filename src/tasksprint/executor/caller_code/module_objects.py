@@ -130,12 +130,14 @@ class ModuleObjects:
     def number_in_library(self, value: Any, *, has_state: bool) -> int | None:
         """Return the number of an object that is a global of a library, or None.
 
-        Without `has_state`, its record is a mere reference, and the worker's object stays as it is.
+        Without `has_state`, an instance of the library's own class gets a mere reference, and the worker's object stays
+        as it is. Plain data, such as a dict or Faker's random generator, is changed through the objects that hold it.
         """
         if type(value) is FunctionType or (place := place_of(value)) is None:
             return None
-        if has_state:
-            return None if (root := self.root_at(place)) is None else self._number(value, root, place.name)
+        if has_state or str(type(value).__module__).partition(".")[0] != place.module.partition(".")[0]:
+            root = self.root_at(place._replace(is_internal=not has_state and place not in self.script.places))
+            return None if root is None else self._number(value, root, place.name)
         if (key := (id(value), _REFERENCE)) not in self.numbers:
             self._add(NumberedObject(value, graph.NAMED, -1, "", self._next, True, key=key, name=place))
         return self.numbers[key]

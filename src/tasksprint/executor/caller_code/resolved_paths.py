@@ -3,33 +3,118 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping, Sequence
-from inspect import getattr_static
-from types import CodeType, FunctionType
-from typing import Any, TypeVar
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from inspect import CO_OPTIMIZED, getattr_static
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, NamedTuple, TypeVar
 
 from tasksprint.worker.pickling import effects
+from tasksprint.worker.pickling.effects import Effect, Path
+from tasksprint.worker.pickling.layout import MISSING, global_at
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 _T = TypeVar("_T")
 
 
-def objects_on(
-    path: effects.Path, scope: dict[str, Any], code: CodeType | None = None, bound: Mapping[str, Any] = {}
-) -> list[Any]:
-    """Return the module of a path's variable, and the object after each step. Unknown ones are None.
+class Code(NamedTuple):
+    """A code object with its globals, and with the values of some of its local variables."""
 
-    `scope` has the globals, and `bound` has the values of some local variables of `code`.
-    """
-    found: list[Any]
-    if code and path[0] in effects.local_variables(code):  # It may hold a module that the function has imported.
-        found = [None, bound.get(path[0], sys.modules.get(path[0]))]
-    else:
-        found = [sys.modules.get(scope.get("__name__", "")), scope.get(path[0])]
+    code: CodeType
+    scope: dict[str, Any]
+    bound: Mapping[str, Any] = {}
+
+    @property
+    def effects(self) -> list[Effect]:
+        return effects.of(self.code, self.scope.get("__package__") or "")
+
+    def objects_on(self, path: Path) -> list[Any]:
+        """Return the module of a path's variable, and the object after each step. Unknown ones are None."""
+        if path[0] not in effects.local_variables(self.code):
+            return objects_on(path, self.scope)
+        value = self.bound.get(path[0])
+        if value is None and (first := _definitions(self.code, self.scope.get("__package__") or "").get(path[0])):
+            value = _imported(*first.path) if first.action == effects.IMPORTS else self.value_of(first.arguments[0])
+        return _along(path, [None, value])
+
+    def value_of(self, path: Path) -> Any:
+        return self.objects_on(path)[-1]
+
+    def callee(self, call: Effect) -> Code | None:
+        """Return the function that a call runs, with its arguments. For a class, that is `__init__`."""
+        *_, holder, called = self.objects_on(call.path)
+        if issubclass(type(called), type):
+            holder, called = _Instance(called), getattr_static(called, "__init__")
+        function = called.__func__ if type(called) in (classmethod, staticmethod) else called
+        if type(function) is not FunctionType:
+            return None
+        has_self = type(called) is classmethod or (function is called and is_instance(holder))
+        given, code = [holder] * has_self + list(map(self.value_of, call.arguments)), function.__code__
+        defaults = zip(code.co_varnames[: code.co_argcount][::-1], (function.__defaults__ or ())[::-1], strict=False)
+        return Code(code, function.__globals__, dict(defaults) | by_parameter(code, given, call.keywords))
+
+
+class _Instance(NamedTuple):
+    """The result of calling a class."""
+
+    kind: type
+
+
+def objects_on(path: Path, scope: dict[str, Any]) -> list[Any]:
+    """Like `Code.objects_on`, for a path that starts at a global."""
+    return _along(path, [sys.modules.get(scope.get("__name__", "")), scope.get(path[0])])
+
+
+def _along(path: Path, found: list[Any]) -> list[Any]:
     for step in path[1:]:
-        is_item = type(step) is tuple and type(found[-1]) is dict
-        found.append(found[-1].get(step[0]) if is_item else getattr_static(found[-1], str(step), None))
+        last = found[-1]
+        if step == effects.RESULT and issubclass(type(last), type):
+            found.append(_Instance(last))
+        elif type(step) is tuple and type(last) is dict:
+            found.append(last.get(step[0]))
+        else:
+            found.append(None if last is None else getattr_static(_class_or(last), str(step), None))
     return found
+
+
+def _class_or(value: Any) -> Any:
+    return value.kind if type(value) is _Instance else value
+
+
+@lru_cache(4_096)
+def _definitions(code: CodeType, package: str) -> dict[str, Effect]:
+    """Return the first import or assignment of each variable. None of them depends on itself."""
+    found, used = dict[str, Effect](), set[Any]()
+    for each in effects.of(code, package):
+        if each.action == effects.IMPORTS:
+            found.setdefault(each.path[1], each)
+        elif each.action == effects.ASSIGNS and each.arguments and not each.path[1:] and each.path[0] not in found:
+            used.add(each.arguments[0][0])
+            if each.path[0] not in used and isinstance(each.arguments[0][0], str):
+                found[each.path[0]] = each
+    return found
+
+
+def _imported(name: str, variable: str) -> Any:
+    module, _, last = name.rpartition(".")
+    if name.startswith(f"{variable}.") and last != variable and name in sys.modules:  # As in `import os.path`.
+        return sys.modules.get(variable)
+    return sys.modules.get(name) if (value := global_at(module, last)) is MISSING else value
+
+
+def called_from(starts: Iterable[Code]) -> Iterator[Code]:
+    """Yield some code, and then the user's functions that it may call, the nearest ones first."""
+    waiting, seen = list(starts), set[tuple[Any, ...]]()
+    for code in waiting:
+        yield code
+        calls = (each for each in code.effects if each.action == effects.CALLS or each.is_for_effect)
+        found = [each for each in map(code.callee, calls) if each and is_user_scope(each.scope)]
+        inner = (each for each in code.code.co_consts if type(each) is CodeType and code.code.co_flags & CO_OPTIMIZED)
+        found += (Code(it, code.scope, {name: code.value_of((name,)) for name in it.co_freevars}) for it in inner)
+        for each in found:
+            if (key := (each.code, *(id(_class_or(it)) for it in each.bound.values()))) not in seen:
+                seen.add(key)
+                waiting.append(each)
 
 
 def by_parameter(code: CodeType, arguments: Sequence[_T], keywords: Sequence[str]) -> dict[str, _T]:
@@ -39,6 +124,11 @@ def by_parameter(code: CodeType, arguments: Sequence[_T], keywords: Sequence[str
     return {**dict(positional), **dict(zip(keywords, arguments[count:], strict=False))}
 
 
-def is_user_function(value: Any) -> bool:
-    home = str(value.__globals__.get("__name__")) if type(value) is FunctionType else ""
-    return home == "__main__" or (bool(home) and may_be_user_module(home))
+def is_instance(holder: Any) -> bool:
+    """Return whether a function that is found on this object gets it as `self`."""
+    return not issubclass(type(holder), type | ModuleType | dict | None)
+
+
+def is_user_scope(scope: dict[str, Any]) -> bool:
+    home = str(scope.get("__name__"))
+    return home == "__main__" or (home in sys.modules and may_be_user_module(home))

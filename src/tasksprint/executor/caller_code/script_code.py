@@ -1,7 +1,8 @@
 """Reads the script's own code for the facts that its objects cannot tell: what it imports, and what it assigns.
 
 The script's code is that of `__main__`, the cells of a notebook, and the user's functions that are running now. It is
-needed for libraries, which are too large to be compared as a whole. Only the parts that this code names are compared.
+needed for libraries, which are too large to be compared as a whole. Only the parts that this code names are compared,
+and those that the user's functions which it calls may change.
 """
 
 from __future__ import annotations
@@ -13,13 +14,14 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, lru_cache
+from itertools import islice
 from types import BuiltinFunctionType, CodeType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code import library_stores
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
 from tasksprint.executor.caller_code.library_objects import Place, place_of
-from tasksprint.executor.caller_code.resolved_paths import is_user_function, objects_on
+from tasksprint.executor.caller_code.resolved_paths import Code, called_from
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
@@ -28,6 +30,8 @@ from tasksprint.worker.pickling.module_locations import is_library, may_be_user_
 
 # The modules of the standard library that have a registry which is not among the known settings.
 REGISTRIES = frozenset(["builtins", "codecs", "copyreg", "encodings", "mimetypes", "sqlite3"])
+# The number of the user's functions that are read: always, and only if a module has something that cannot be sent.
+CALLED_MAX, CALLED_FOR_WARNINGS_MAX = 200, 2_000
 
 
 class ScriptCode:
@@ -55,7 +59,8 @@ class ScriptCode:
         for code, (namespace, has_run) in self._own_codes.items():
             self.mentioned.update(code.co_names)
             self.in_functions.update(() if has_run else code.co_names)
-            self._read(effects.of(code, namespace.get("__package__") or ""), namespace)
+            self._read(Code(code, namespace))
+        self.places |= _places_changed(self._called(CALLED_MAX)) if version else {}
         # A function that is not running may be an initializer or a call.
         self.unrepeated = {each for each in self.unrepeated if each[1] not in self.in_functions}
 
@@ -103,20 +108,17 @@ class ScriptCode:
 
         An object that it only assigns something inside has the field None.
         """
-        waiting = [(code, scope, dict[str, Any]()) for code, (scope, has_run) in self._own_codes.items() if has_run]
-        found, seen = set[tuple[int, Any]](), set[tuple[int, int]]()
-        for code, scope, bound in waiting:
-            for each in (each for each in effects.of(code) if each.action in (ASSIGNS, effects.CALLS, effects.DROPS)):
-                *outer, holder, last = objects_on(each.path, scope, code, bound)
-                if each.action == ASSIGNS:
-                    if code in self._own_codes or _uses_arguments(code, each):
-                        found |= {(id(holder), each.path[-1]), *((id(it), None) for it in (*outer, holder))}
-                elif is_user_function(last):
-                    is_method = not issubclass(type(holder), type | ModuleType)
-                    instance = dict.fromkeys(last.__code__.co_varnames[:is_method], holder)
-                    waiting += [] if (id(last), id(holder)) in seen else [(last.__code__, last.__globals__, instance)]
-                    seen.add((id(last), id(holder)))
+        found = set[tuple[int, Any]]()
+        for code in self._called(CALLED_FOR_WARNINGS_MAX):
+            for each in (each for each in code.effects if each.action == ASSIGNS):
+                if code.code in self._own_codes or _uses_arguments(code.code, each):
+                    *outer, holder, _ = code.objects_on(each.path)
+                    found |= {(id(holder), each.path[-1]), *((id(it), None) for it in (*outer, holder))}
         return found
+
+    def _called(self, count: int) -> Iterator[Code]:
+        running = [Code(code, scope) for code, (scope, has_run) in self._own_codes.items() if has_run]
+        return islice(called_from(running), len(self._own_codes) + count)
 
     @cached_property
     def strings(self) -> set[str]:
@@ -140,12 +142,10 @@ class ScriptCode:
         )
         return set(filter(may_be_user_module, found))
 
-    def _read(self, found: list[Effect], namespace: dict[str, Any]) -> None:
+    def _read(self, code: Code) -> None:
         used, latest = set[str](), -1
-        for effect in found:
+        for effect in code.effects:
             action, path = effect[:2]
-            if action == effects.DECORATES and path[-1] == effects.RESULT:  # As in `@register("name")`.
-                effect = effect._replace(path=path[:-1])
             self.changed.update(path if action in (ASSIGNS, effects.DROPS) else ())
             self.computed.update(path if effect.may_compute_name else ())
             if action == IMPORTS:
@@ -160,13 +160,20 @@ class ScriptCode:
                 self.written.update([effects.name_of(path[-1])] if action == ASSIGNS else ())
                 self.read.add(path[0])
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
-                with suppress(Exception):  # A proxy may raise anything when it is inspected.
-                    self._follow(effect, namespace[path[0]] if path[0] in namespace else sys.modules.get(path[0]))
-                    stored = library_stores.arguments_stored(effect, namespace) if effect.is_for_effect else ()
-                    self.places.update(dict.fromkeys(stored))
+                self.add(effect, code)
+
+    def add(self, effect: Effect, code: Code) -> None:
+        """Record the parts of libraries, and the modules, that an effect may change."""
+        if effect.action == effects.DECORATES and effect.path[-1] == effects.RESULT:  # As in `@register("name")`.
+            effect = effect._replace(path=effect.path[:-1])
+        with suppress(Exception):  # A proxy may raise anything when it is inspected.
+            value = code.value_of(effect.path[:1])
+            self._follow(effect, code.scope.get(effect.path[0]) if value is None else value)
+            stored = library_stores.arguments_stored(effect, code) if effect.is_for_effect else ()
+            self.places.update(dict.fromkeys(stored))
 
     def _follow(self, effect: Effect, value: Any) -> None:
-        """Record the parts of libraries, and the modules, that an effect on a variable with this value may change."""
+        """Follow the path of an effect, whose variable has this value."""
         if has_identity(type(value)) and type(value) is not FunctionType and (owner := place_of(value)):
             self.places[owner] = None
         place = Place("", "", "")
@@ -203,6 +210,16 @@ class ScriptCode:
             elif not is_compiled:  # The private state of the standard library belongs to the process.
                 places = library_stores.globals_changed(value, is_for_effect=effect.is_for_effect)
                 self.places.update((it, None) for it in places if not (is_standard and it.name.startswith("_")))
+
+
+def _places_changed(codes: Iterable[Code]) -> dict[Place, None]:
+    """Return the parts of libraries that functions may change. What they only read is not their concern."""
+    found = ScriptCode()
+    for code in codes:
+        for each in code.effects:
+            if each.is_for_effect or (each.action == ASSIGNS and each.path[1:]):
+                found.add(each, code)
+    return found.places
 
 
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:
