@@ -25,6 +25,7 @@ import pytest
 
 from tasksprint.worker.pickling import by_value
 from tasksprint.worker.pickling.copy_check import compare, is_interchangeable, lost_state
+from tasksprint.worker.pickling.trial_copies import first_loss
 
 
 def copy_of(value):
@@ -310,3 +311,25 @@ def test_a_copy_is_faithful_and_another_value_is_not_interchangeable(text):
     one, other = (eval(text, {**globals(), "n": n, "need": pytest.importorskip}) for n in (1, 2))
     assert lost(one) == []
     assert not is_interchangeable(one, copy_of(other), budget=10**6)
+
+
+class Progress:
+    """Another thread counts in it while it is being checked. Pickling stands in for that thread."""
+
+    def __init__(self, dropped):
+        self.counts, self.dropped = {"done": 0}, dropped
+
+    def __getstate__(self):
+        self.counts["done"] += 1
+        return {"counts": {"done": self.counts["done"] - 1}, "dropped": self.dropped and Drawn()}
+
+
+class Drawn:
+    def __reduce__(self):
+        return uuid.uuid4, ()
+
+
+@pytest.mark.parametrize(("dropped", "path"), [(None, None), (7, ".dropped")])
+def test_a_field_that_changes_during_the_check_is_not_lost(dropped, path):
+    value = Progress(dropped)
+    assert first_loss(value, [value]) == path

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from copy import deepcopy
 from functools import partial
-from itertools import zip_longest
+from itertools import islice, zip_longest
 from types import FunctionType
 from typing import Any
 
@@ -110,6 +110,7 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
     Raise UnpicklingError if a part can be pickled, but not loaded.
     """
     kept: list[Any] = []  # A copy for this process has the same functions and classes.
+    left_bytes, covered = CHECKED_BYTES, set[int]()
 
     def number_of(value: Any) -> int | None:
         kind = type(value)
@@ -123,28 +124,38 @@ def first_loss(root: Any, parts: Iterable[Any]) -> str | None:
         kept.append(value)
         return len(kept) - 1
 
-    left_bytes, covered = CHECKED_BYTES, set[int]()
-    doubtful = (it for it in parts if _may_lose(type(it)) and id(it) not in covered and not shared_memory.is_mapped(it))
-    for _, part in zip(range(CHECKED_OBJECTS), doubtful, strict=False):
-        from tasksprint.worker.pickling.copy_check import lost_state
-
-        stream = by_value.BoundedStream(left_bytes)
-        pickler = _Pickler(stream, root=None, number_of=number_of)
+    def dump(part: Any) -> bytes:
+        nonlocal left_bytes
+        pickler = _Pickler(stream := by_value.BoundedStream(left_bytes), root=None, number_of=number_of)
+        kept.clear()
         try:
             pickler.dump(part)
         except Exception:  # Its smaller parts are tried next.
-            continue
+            return b""
         finally:
             left_bytes -= stream.tell()
+        covered.update(pickler.memo.copy())
+        return stream.getvalue()
+
+    def load(data: bytes) -> Any:
         # Python 3.13.0 does not let the base class's `persistent_load` be assigned.
-        unpickler = unpickling.Unpickler(io.BytesIO(stream.getvalue()))
+        unpickler = unpickling.Unpickler(io.BytesIO(data))
         unpickler.persistent_load = kept.__getitem__  # type: ignore[method-assign]
         try:
-            copy = unpickler.load()
+            return unpickler.load()
         except Exception as error:
             raise pickle.UnpicklingError from error
-        covered.update(pickler.memo.copy())
-        if lost := lost_state(part, copy):
+
+    doubtful = (it for it in parts if _may_lose(type(it)) and id(it) not in covered and not shared_memory.is_mapped(it))
+    for data, part in ((dump(it), it) for it in islice(doubtful, CHECKED_OBJECTS)):
+        from tasksprint.worker.pickling.copy_check import lost_state
+
+        lost = lost_state(part, copy := load(data)) if data else []
+        if lost and (again := dump(part)) not in (b"", data):  # Another thread may be changing it.
+            later, same = (set(lost_state(load(each), copy)) for each in (again, data))
+            changed = tuple(later - same)  # What differs in each load, such as a new random generator, is lost.
+            lost = [each for each in lost if not each.startswith(changed)]
+        if lost:
             return layout.path_to(root, part) + lost[0]
     return None
 
