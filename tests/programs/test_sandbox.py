@@ -128,7 +128,7 @@ def test_a_start_that_fails_because_a_hidden_path_has_just_been_deleted_is_repea
         owner.scheduler_log = lambda *_: None
         scheduler = SchedulerProcess(["false"], job="j", seed=7, folder=work, owner=owner, processes=processes)
         scheduler.start()
-        assert ("bwrap" in await ended, scheduler.was_killed_at_start) == (is_deleted, is_deleted)
+        assert ("bwrap" in await ended, scheduler.was_start_disturbed) == (is_deleted, is_deleted)
         processes.close()
 
     monkeypatch.setattr(sandbox, "around", around_and_delete)

@@ -568,7 +568,7 @@ class Agent:
     def node_ended(self, node: NodeProcess, kind: str, error: str, unstarted: list[Run]) -> None:
         if self._nodes.pop(node.number, None) is not None:
             self._log_node_exit(self._node_jobs.get(node.number, 0), kind, error)
-            if node.was_killed_at_start:
+            if node.was_start_disturbed:
                 self.core.slots.node_killed_at_start(node.number)
             self.core.node_gone(node.number, error, self.now_ms())
             self._node_jobs.pop(node.number, None)

@@ -65,7 +65,7 @@ class UserProcess(ABC):
         self.ended = False
         self.closing = False
         self.start_ms = START_MS  # The time in which the program must become ready. The owner may lengthen it.
-        self.was_killed_at_start = False  # Whether a signal or its sandbox ended the program before it was ready.
+        self.was_start_disturbed = False  # Whether a signal or its sandbox ended the program before it was ready.
         self._command, self._folder = command, str(folder)
         self._processes, self._environment = processes, environment
         self._lines = Lines()
@@ -220,7 +220,7 @@ class UserProcess(ABC):
         if child.trouble:
             what = f"{self.NOUN} was killed: {child.trouble}"
         if self.protocol.ready is None:
-            self.was_killed_at_start = not child.trouble and (machine_faults.is_killed(code) or child.has_lost_mount)
+            self.was_start_disturbed = not child.trouble and (machine_faults.is_killed(code) or child.has_lost_mount)
             return "start", f"{what} before it sent 'ready'"
         if self._lines.pending and not child.trouble:
             what += f" in the middle of the line {quoted(self._lines.pending)}"

@@ -557,7 +557,7 @@ class CoordinatorServer:
         self._schedulers.pop(instance, None)
         self._starts.finish(instance)
         self._log_scheduler_failure(job, kind, error)
-        permanent = kind in ("protocol", "start") and not scheduler.was_killed_at_start
+        permanent = kind in ("protocol", "start") and not scheduler.was_start_disturbed
         self.core.scheduler_failed(job, instance, error, permanent=permanent, now_ms=self.now_ms())
         self._soon()
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from tasksprint.executor.outcomes import CallKilled, RemoteTraceback
 from tasksprint.worker.integrations.pool_functions import FROM_FUNCTION
-from tasksprint.worker.pickling.exceptions import set_cause
+from tasksprint.worker.pickling.exceptions import attributes_of, set_cause
 
 _standard: Any = multiprocessing.pool  # Typed as Any because the type stub lacks its exception classes.
 
@@ -17,7 +17,7 @@ _standard: Any = multiprocessing.pool  # Typed as Any because the type stub lack
 def converted(error: BaseException, name: str) -> BaseException:
     """Return the exception that the standard pool raises in place of `error`. `name` is the function's name."""
     is_remote = _convert_traceback(error)
-    if not isinstance(error, PicklingError) or vars(error).pop(FROM_FUNCTION, False):
+    if not isinstance(error, PicklingError) or attributes_of(error).pop(FROM_FUNCTION, False):
         return error
     if is_remote:
         unsent: BaseException = _standard.MaybeEncodingError(error, None)

@@ -101,7 +101,7 @@ class Script:
                 vars(self.module).pop(name, None)
                 continue
             self._load_whole(name)
-        for name, lines in source.handed.items() if (source := self._source()) else ():
+        for name, lines in source.passed.items() if (source := self._source()) else ():
             if name in vars(self.module) and self._searched.get(name) is not (value := vars(self.module)[name]):
                 key, self._searched[name] = unsendable.ResolvingName(name), value
                 key.value, key.lines, key.placeholder = value, lines, next(_placeholders(value), None)

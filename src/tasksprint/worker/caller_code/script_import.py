@@ -40,7 +40,7 @@ class Source(NamedTuple):
     setups: Sequence[tuple[str, Route]]  # See `report_setups`.
     class_data: Sequence[str]  # The attributes of the script's classes that are not a library's own.
     states: Mapping[str, str]  # See `state_of`.
-    handed: Mapping[str, Sequence[int]]  # The globals that need an `unsendable.ResolvingName`, and its lines.
+    passed: Mapping[str, Sequence[int]]  # The globals that need an `unsendable.ResolvingName`, and its lines.
 
 
 class _Namespace(dict[str, Any]):

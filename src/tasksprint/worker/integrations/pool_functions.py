@@ -7,6 +7,7 @@ from pickle import PicklingError
 from typing import Any
 
 from tasksprint.worker import running
+from tasksprint.worker.pickling.exceptions import attributes_of
 
 # The attribute that marks a `PicklingError` as raised by the user's function. A `PicklingError` that comes from a
 # worker without this mark means that the function's result could not be pickled.
@@ -24,7 +25,7 @@ class Plain:
         try:
             return self.run(*args, **kwargs)
         except PicklingError as error:
-            vars(error)[FROM_FUNCTION] = True
+            attributes_of(error)[FROM_FUNCTION] = True
             raise
 
     def run(self, /, *args: Any, **kwargs: Any) -> Any:

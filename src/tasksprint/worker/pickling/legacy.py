@@ -14,6 +14,7 @@ from typing import Any
 import cloudpickle
 
 from tasksprint.worker.pickling import blobs, by_value
+from tasksprint.worker.pickling.exceptions import attributes_of
 
 _set_by_initializer: dict[str, dict[str, Any]] = {}  # Module name → the globals that the initializer has changed.
 _globals: dict[str, dict[str, Any]] = {}  # Module name → the globals of the functions that were loaded last.
@@ -61,7 +62,7 @@ def rebuilt(kind: type[BaseException], arguments: tuple[Any, ...], state: dict[s
     """Create an exception without calling its `__init__`."""
     error = kind.__new__(kind, *arguments)
     error.args = arguments
-    vars(error).update(state)
+    attributes_of(error).update(state)
     return error
 
 
