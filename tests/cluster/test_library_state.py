@@ -56,15 +56,36 @@ register = registry.register
 def state(): return _IS_ON, list(registry.handlers)
 class Holder:
     def __init__(self): self.source = generator
+class Token(tuple): ...  # As in Pygments.
+Name = Token(["name"])
+def tokens(): return [Name]
+class Flags:  # As in absl.
+    level = 0
+    def __call__(self): ...
+    def __getstate__(self): raise TypeError("no")
+FLAGS = Flags()
+def set_level(text):
+    level = int(text)
+    FLAGS.level = level
+def listens_for(target):  # As in SQLAlchemy.
+    def decorate(function):
+        vars(sys.modules[__name__]).setdefault("_listeners", []).append(function)
+        return function
+    return decorate
+def listeners(): return len(globals().get("_listeners", ()))
 def draw(): return generator.random()
 def hooks(): return Base.hooks
 def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
 """
 
 
-def compare(tmp_path, line, call):
+def run(tmp_path, text):
     (library := tmp_path / "site-packages").mkdir()
     (library / "shelf.py").write_text(textwrap.dedent(LIBRARY))
+    return script(tmp_path, text, PYTHONPATH=str(library))
+
+
+def compare(tmp_path, line, call):
     text = f"""
         import shelf, tasksprint
         {line}
@@ -72,13 +93,15 @@ def compare(tmp_path, line, call):
         with tasksprint.Executor(1) as ex:
             assert (found := ex.submit(look).result()) == look(), found
     """
-    assert script(tmp_path, text, PYTHONPATH=str(library)).stderr == ""
+    assert run(tmp_path, text).stderr == ""
 
 
 @pytest.mark.parametrize(
     ("line", "call"),
     [
         ("from shelf import path", "path()"),
+        ("from shelf import Name", "shelf.tokens()[0] is Name"),
+        ("from shelf import Name; Name.colour = 1", "Name.colour"),
         ("shelf.set_locale('fr')", "shelf.get_locale()"),
         ("OPTION = shelf.Option()", "OPTION.is_unset()"),
         ("shelf._LOCALE = MARK = object()", "type(MARK), type(shelf.get_locale())"),
@@ -129,3 +152,29 @@ def test_the_setup_may_get_the_library_as_an_argument_or_from_a_closure(tmp_path
             inner()
         setup(shelf.Safe)"""
     compare(tmp_path, lines, "shelf.get_locale(), shelf.tags()")
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("line", "call", "named"),
+    [
+        ("shelf.set_level('2')", "shelf.FLAGS.level", "shelf.set_level"),
+        ("@shelf.listens_for(shelf.Base)\n        def hook(): ...", "shelf.listeners()", "@shelf.listens_for"),
+        ("@shelf.listens_for('a')\n        def hook(): ...", "abs(1)", None),
+        ("@shelf.listens_for('a')\n        def hook(): ...", "link.total_changes + shelf.listeners()", None),
+        ("@shelf.listens_for('a')\n        def hook(): return 1", "shelf.draw() * 0 + hook()", None),
+    ],
+)
+def test_a_setup_that_does_not_arrive_causes_a_warning(tmp_path, line, call, named):
+    text = f"""
+        import shelf, sqlite3, tasksprint
+        link = sqlite3.connect(":memory:")
+        {line}
+        def look(): return {call}
+        if __name__ == "__main__":
+            with tasksprint.Executor(1) as ex:
+                print(ex.submit(look).result() == look())
+    """
+    done = run(tmp_path, text)
+    assert done.stdout == f"{not named}\n"
+    assert f"use of {named} does not reach" in done.stderr if named else done.stderr == ""

@@ -1,9 +1,9 @@
-"""Finds where a library's function stores what the script gives it. Those places are compared in the workers."""
+"""Finds where a library's function stores what the script gives it, so that a worker can compare that, or warn."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from functools import lru_cache
 from types import FunctionType, ModuleType
 from typing import Any
@@ -13,8 +13,9 @@ from tasksprint.executor.caller_code.resolved_paths import Code, is_instance
 from tasksprint.worker import settings
 from tasksprint.worker.pickling import by_value, bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
-from tasksprint.worker.pickling.layout import has_identity
+from tasksprint.worker.pickling.layout import has_identity, has_own_pickling
 from tasksprint.worker.pickling.module_locations import is_library
+from tasksprint.worker.pickling.trial_copies import digest
 
 DEPTH_MAX = 2  # The number of calls inside a library that are followed.
 COVERED = frozenset(name.partition(".")[0] for name in settings.LIBRARIES)  # The libraries whose settings are known.
@@ -43,12 +44,7 @@ def arguments_stored(call: Effect, caller: Code, depth: int = 0) -> Iterator[Pla
 
     The function may pass them on to another, as PyYAML's `add_representer` does.
     """
-    *_, holder, called = caller.objects_on(call.path)
-    is_method = issubclass(type(called), type) or (type(called) is FunctionType and is_instance(holder))
-    if is_method or (callee := caller.callee(call)) is None:
-        return
-    module = str(callee.scope.get("__name__"))
-    if not is_library(top := module.partition(".")[0]) or top in COVERED or top in sys.stdlib_module_names:
+    if not _library_at(call, caller) or (callee := caller.callee(call)) is None:
         return
     code, found = callee.code, callee.effects
     parameters, local = code.co_varnames[: code.co_argcount], effects.local_variables(code)
@@ -62,9 +58,49 @@ def arguments_stored(call: Effect, caller: Code, depth: int = 0) -> Iterator[Pla
             if each.inputs.isdisjoint(parameters):
                 continue
             if each.path[0] not in local and (has_identity(type(start)) if each.path[1:] else not is_dropped):
-                yield Place(module, "", each.path[0], True)
+                yield Place(callee.scope["__name__"], "", each.path[0], True)
             if is_dropped and depth < DEPTH_MAX:
                 yield from arguments_stored(each, callee, depth + 1)
+
+
+@lru_cache(4_096)
+def assigns_in_unsendable(function: FunctionType) -> bool:
+    """Return whether a function assigns a computed value inside a global that refuses to be pickled, as absl's do."""
+    found, local = effects.of(function.__code__), effects.local_variables(function.__code__)
+    paths = (each.path for each in found if each.action == ASSIGNS and each.path[1:] and each.inputs & local)
+    holders = (function.__globals__.get(path[0]) for path in paths if path[0] not in local)
+    return any(has_own_pickling(type(each)) and not digest(each) for each in holders)
+
+
+def unseen_registrations(script: Code, used: Collection[str]) -> Iterator[tuple[str, str]]:
+    """Yield the library and the name of each decorator that keeps a function in a place which cannot be found.
+
+    The evidence is that it has returned the function unchanged, and that the script never uses that.
+    """
+    calls, decorator = dict[Any, Effect](), None
+    for each in script.effects:
+        if each.action == effects.CALLS:
+            calls[*each.path, effects.RESULT] = each
+        elif each.action == effects.DECORATES:
+            decorator = calls.get(each.path, each._replace(arguments=()))
+        elif each.action == ASSIGNS and decorator:
+            function, call, decorator = script.value_of(each.path), decorator, None
+            if type(function) is not FunctionType or vars(function) or each.path[0] in used:
+                continue
+            named = [script.value_of(it) for it in (call.path, *call.arguments) if type(it[0]) is str]
+            # The function arrives with an object of the script that keeps it.
+            is_of_library = all(issubclass(type(it), by_value.NAMED) and is_library(str(it.__module__)) for it in named)
+            if is_of_library and _library_at(call, script) and not any(arguments_stored(call, script)):
+                yield _library_at(call, script), f"@{named[0].__name__}"
+
+
+def _library_at(call: Effect, caller: Code) -> str:
+    """Return the library of a called function, or "" for a method, or if its settings or its state are not sent."""
+    *_, holder, called = caller.objects_on(call.path)
+    is_method = issubclass(type(called), type) or (type(called) is FunctionType and is_instance(holder))
+    callee = None if is_method else caller.callee(call)
+    top = str(callee.scope.get("__name__")).partition(".")[0] if callee else ""
+    return top if is_library(top) and top not in COVERED and top not in sys.stdlib_module_names else ""
 
 
 def _attributes(effect: Effect, start: Any) -> Iterator[Place]:

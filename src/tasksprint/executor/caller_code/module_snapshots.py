@@ -20,6 +20,7 @@ from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Intent, Record, Snapshot
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import blobs, layout
+from tasksprint.worker.pickling.by_value import NAMED
 from tasksprint.worker.pickling.module_locations import may_be_user_module
 
 # Most leaves are the same in the worker, so it does not need their pickles. Beyond this total, only their digests are
@@ -61,7 +62,14 @@ class ModuleSnapshots:
         is_instance = bool(type(whole).__dictoffset__) and layout.is_open(type(whole))
         self._cover(has_modules=bool(parts) or is_instance)
         objects, found = self._objects, {}
-        if is_instance and (number := objects.number_of_value(whole)) is not None:
+        number = objects.number_of_value(whole) if is_instance else None
+        is_constant = not (
+            issubclass(type(whole), NAMED) or id(whole) in parts or id(whole) in self.script.written_into
+        )
+        is_imported = type(whole).__dictoffset__ and any(name == variable for _, variable in self.script.imports)
+        if number is None and is_constant and is_imported:  # Such as a token type of Pygments.
+            number = objects.number_in_library(whole, has_state=False)
+        if number is not None:
             found[id(whole)] = number
         for key, part in parts.items():
             if part is os.environ and not (self._owner and self._owner.is_local):  # A worker has other variables.

@@ -21,6 +21,7 @@ from typing import Any
 from tasksprint.executor.caller_code import library_stores
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
 from tasksprint.executor.caller_code.library_objects import Place, place_of
+from tasksprint.executor.caller_code.library_stores import assigns_in_unsendable
 from tasksprint.executor.caller_code.resolved_paths import Code, called_from
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.pickling import bytecode, effects
@@ -61,8 +62,11 @@ class ScriptCode:
             self.in_functions.update(() if has_run else code.co_names)
             self._read(Code(code, namespace))
         self.places |= _places_changed(self._called(CALLED_MAX)) if version else {}
+        for code, (namespace, _) in self._own_codes.items():
+            if code.co_name == "<module>" and namespace.get("__name__") == "__main__":
+                self.unrepeated.update(library_stores.unseen_registrations(Code(code, namespace), self.read))
         # A function that is not running may be an initializer or a call.
-        self.unrepeated = {each for each in self.unrepeated if each[1] not in self.in_functions}
+        self.unrepeated = {each for each in self.unrepeated if each[1].lstrip("@") not in self.in_functions}
 
     def is_assigned_by_user(self, name: str) -> bool:
         """Return whether the script or one of the user's modules assigns a variable or attribute with this name."""
@@ -205,6 +209,7 @@ class ScriptCode:
             # Compiled code that gets only constants, and whose result is dropped, can only act on something outside.
             has_constants = bool(effect.arguments) and all(isinstance(each[0], tuple) for each in effect.arguments)
             is_unseen = top in REGISTRIES - {"builtins"} if is_standard else is_compiled and has_constants
+            is_unseen |= not (is_standard or is_compiled) and effect.is_for_effect and assigns_in_unsendable(value)
             if is_unseen and effect.is_for_effect and top not in library_stores.COVERED:
                 self.unrepeated.add((top, value.__name__))
             elif not is_compiled:  # The private state of the standard library belongs to the process.

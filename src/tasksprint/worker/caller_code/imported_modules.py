@@ -27,6 +27,7 @@ from tasksprint.worker.pickling.module_locations import is_library
 
 # The entry of `Imports.late` that has the packages which the script has imported, apart from the standard library.
 PACKAGES = "$packages"
+UNREPEATED = "the script's use of {} does not reach the workers: repeat it in an initializer"
 
 
 class Imports(NamedTuple):
@@ -40,7 +41,7 @@ class Imports(NamedTuple):
     # For each module that the script imported after other statements: its earlier imports, and the names used so far.
     late: Mapping[str, tuple[Sequence[str], frozenset[str]]]
     settings: Mapping[str, bytes]  # The pickled settings of each library.
-    # For each library, the functions with which the script may have changed it.
+    # For each library, the functions with which the script may have changed it. A decorator starts with "@".
     unrepeated: Mapping[str, Sequence[str]]
     reports_draws: bool  # Whether the script wants to know which calls draw random numbers.
 
@@ -119,7 +120,7 @@ class ImportedModules:
                     self._state.compare(name)
         for name in filter(is_ready, self.imports.unrepeated):
             for function in self.imports.unrepeated[name]:
-                notices.warn(f"the script's use of {function} does not reach the workers: repeat it in an initializer")
+                notices.warn(UNREPEATED.format(function))
 
     def initializing(self) -> AbstractContextManager[None]:
         """Return the context in which to run the initializer. See `ModuleState.initializing`."""
@@ -131,6 +132,8 @@ class ImportedModules:
         with self._working(), self._keeping_state(rewinds=True):
             yield
         self._state.end_rewinding()
+        for function in (it for each in self.imports.unrepeated.values() for it in each if it.startswith("@")):
+            notices.withdraw(UNREPEATED.format(function))
         self.catch_up()
 
     @contextmanager

@@ -40,6 +40,13 @@ def warn(text: str) -> None:
             issue_here()
 
 
+def withdraw(text: str) -> None:
+    """Drop a warning that is no longer true, unless it has been sent, and ignore it from now on."""
+    _known.add(text)
+    if text in _pending:
+        _pending.remove(text)
+
+
 def warn_unless_raised(text: str) -> None:
     """Like `warn`, but only if the running call returns a value."""
     if text not in _known and text not in _unless_raised:
