@@ -126,6 +126,7 @@ def test_an_attribute_that_the_user_gives_a_librarys_object_is_state_whatever_it
     ("body", "is_lost"),
     [
         ("if key not in self.{0}: self.{0}[key] = 2 * key", False),
+        ("if key not in self.{0}: self.{0}[key] = 2 * key\n    self.total += self.{0}[key]", False),
         ("self.{0}[key] = key", True),
         ("if key not in self.{0}: self.{0}[key] = len(self.{0})", True),
         ("if key in self.{0}: self.{0}[key] += 1", True),

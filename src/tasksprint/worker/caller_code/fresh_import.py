@@ -60,10 +60,11 @@ def read(
     folder: str | None = None,
     is_worker: bool = False,
     inputs: ImportInputs | None = None,
+    hash_seed: int = 0,
 ) -> Imported:
     """Import the modules at which the routes start, and return the fields of the objects to which they lead."""
-    command, variables = [sys.executable, "-P", "-c", _PROGRAM], {**environment, "PYTHONHASHSEED": "0"}
-    # With that seed, equal sets have equal pickles. The child keeps the time, since a simulator's clock is virtual.
+    command, variables = [sys.executable, "-P", "-c", _PROGRAM], {**environment, "PYTHONHASHSEED": str(hash_seed)}
+    # With one seed, equal sets have equal pickles. The child keeps the time, since a simulator's clock is virtual.
     with (
         suppress(Exception),
         Popen(command, stdin=PIPE, stdout=PIPE, stderr=DEVNULL, env=variables, cwd=folder) as child,

@@ -25,6 +25,7 @@ from typing import Any
 
 from tasksprint.worker.caller_code import initializer_stores, one_time_setups, script
 from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.memo_dicts import is_memo
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.own_values import OwnValues
 from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
@@ -376,7 +377,8 @@ class ModuleState:
                 raise
             # A class that compiled code has made, such as `ctypes.c_int * 3`, is described by its name.
             is_made = is_first and type in type(own).__mro__[1:] and layout.is_native(type(own))
-            if not (is_made or self._keeps_own(record.parent, record.step, own, record, is_first=is_first)):
+            is_kept = is_made or self._is_memo(number)
+            if not (is_kept or self._keeps_own(record.parent, record.step, own, record, is_first=is_first)):
                 self._records.report(number, None, f"it cannot be sent, because {error}")
             return own
         if own is MISSING:
@@ -445,6 +447,8 @@ class ModuleState:
         if record.kind != graph.FUNCTION and (own or record.parent >= 0) and number not in self._originals:
             self._originals[number] = own
             self._remember(number, own)
+        if old is None and self._is_original(number) and (keys := self._own_values.own_keys(number, own)):
+            record = record._replace(fields={keys.get(step, step): item for step, item in record.fields.items()})
         left = self._left_to_worker(number) if old is None else set()
         wanted = {step: item for step, item in record.fields.items() if step not in left}
         if old is not None:
@@ -475,16 +479,16 @@ class ModuleState:
         for step in new.keys() & self._initialized.get(number, ()) if old is not None else ():
             if not initializer_stores.are_alike(own.get(step, MISSING), new[step]):
                 initializer_stores.report(self._records.describe(number) + layout.step_text(step))
-        self._set(number, own, new, reorders=old is None)
+        self._set(number, own, new, order=record.fields if old is None else None)
         if record.kind == graph.ROOT and self._records.postponed is not None:
             self._initialized[number] = layout.fields_of(value)
 
-    def _set(self, number: int, own: dict[Step, Any], new: dict[Step, Any], *, reorders: bool = False) -> None:
+    def _set(self, number: int, own: dict[Step, Any], new: dict[Step, Any], *, order: Any = None) -> None:
         value = self._objects[number]
         changed = {step: each for step, each in new.items() if each is not own.get(step, MISSING)}
         keys, own_keys = ([step for step in each if isinstance(step, tuple)] for each in (new, own))
-        if any(isinstance(step, int) for step in changed) or (reorders and keys != own_keys):
-            order = {**dict.fromkeys(self._applied[number].fields), **own, **new}
+        if any(isinstance(step, int) for step in changed) or (order is not None and keys != own_keys):
+            order = {**dict.fromkeys(order or self._applied[number].fields), **own, **new}
             layout.set_items(
                 value, {step: it for step in order if (it := new.get(step, own.get(step, MISSING))) is not MISSING}
             )
@@ -540,11 +544,16 @@ class ModuleState:
             # A library computes a cached property again, unless the script may have changed it.
             kind: type = type(self._objects[holder])
             is_cache = own is MISSING and record.is_internal and step in transient.derived(kind)
+            is_cache |= own is MISSING and not isinstance(step, str) and self._is_memo(holder)
             if not is_cache or step in self._records.snapshot.intent.mentioned:
                 self._records.report(holder, step, f"the script's value cannot be sent, because {error}")
             return own
 
     # --- Values that belong to this process ---
+
+    def _is_memo(self, number: int) -> bool:
+        name, is_dict = self._records[number].step, issubclass(type(self._objects[number]), dict)
+        return is_dict and name not in self._records.snapshot.intent.mentioned and is_memo(self._own_values.code, name)
 
     def _left_to_worker(self, number: int) -> set[str]:
         def is_sendable(part: int) -> bool:

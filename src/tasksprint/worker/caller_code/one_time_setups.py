@@ -22,7 +22,7 @@ from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import effects, layout, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, IMPORTS, RETURNS, TESTS, Effect
 
-_METHODS = vars(list).keys() | vars(dict).keys() | vars(set).keys()  # They change nothing but their container.
+CONTAINER_METHODS = vars(list).keys() | vars(dict).keys() | vars(set).keys()  # They change nothing else.
 
 
 class _Setup:
@@ -51,7 +51,7 @@ class _Setup:
                     self._entered.add(code)
                     self._read(code, effects.of(code))
             elif action == IMPORTS or path[0] in local:  # A new object becomes a result only by an assignment.
-                self.has_others |= action == IMPORTS or (action == DROPS and path[-1] not in _METHODS)
+                self.has_others |= action == IMPORTS or (action == DROPS and path[-1] not in CONTAINER_METHODS)
             elif action == ASSIGNS or (action == DROPS and not is_output):
                 is_global = is_module and (path[0] in namespace or action == ASSIGNS)
                 is_rebound = action == ASSIGNS and len(path) == 1
@@ -96,6 +96,7 @@ def left_to_worker(
         data = {it for it in setup.inputs - results if not callable(own.get(it, id))}
         is_local = setup.asks_library and all(_is_module(own[it]) for it in data)
         is_local = is_local and all(_is_of_process(records[it].signature) for it in parts)
+        is_local |= name == "__hash__"  # The hash of a string differs in each process.
         has_others = setup.has_others or not all(map(is_sendable, parts))
         if flag != name and not (flag in results and (has_others or is_local)):
             continue
@@ -140,5 +141,7 @@ def _guarded(function: CodeType, *, is_module: bool) -> Iterator[tuple[str, list
         yield function.co_name, found
     for at, test in enumerate(found):
         if test.action == TESTS and test.path[:-1] == (() if is_module else function.co_varnames[:1]):
-            block = [each for each in found[at:] if each.lines.start in test.lines]
+            # In `if link is None or pid != os.getpid():`, the block belongs to the last test.
+            end = max(it.lines.stop for it in found[at:] if it.action == TESTS and it.lines.start == test.lines.start)
+            block = [each for each in found[at:] if test.lines.start <= each.lines.start < end]
             yield test.path[-1], found[at:] if block[-1].action == RETURNS else block

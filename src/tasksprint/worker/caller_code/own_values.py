@@ -11,6 +11,10 @@ evidence is two fresh imports (`fresh_import`), one under the script's condition
    by name, or by a computed name if the script's value is on its command line or looks unlike the worker's. If a
    computed name may have given it a value that looks alike, the user gets a warning.
 
+Related values must stay in agreement. A global that is computed from one of the third kind is the worker's own too. A
+random name that is also a key comes from the script, as its dict does. A large integer may be an `id` or a `hash`,
+which is valid in only one process, so the worker keeps its own even as a key.
+
 A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
 remote cluster if a module asks about the machine, unless it is of release 0.4. Neither import may start a program or
 open a connection (`import_inputs`). If one fails for that reason, a field for which the module asks the machine is the
@@ -19,10 +23,12 @@ worker's own unless some code may assign it.
 
 from __future__ import annotations
 
+import marshal
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from inspect import CO_VARKEYWORDS
+from itertools import islice
 from pathlib import PurePath
 from types import CodeType
 from typing import Any, NamedTuple
@@ -35,6 +41,8 @@ from tasksprint.worker.pickling.layout import Route, Step
 
 # It returns the variables of this process without those that the Executor sets, and whether the script is local.
 Environment = Callable[[], tuple[Mapping[str, str], bool]]
+
+_LARGE_BITS = 32
 
 
 class _Difference(NamedTuple):
@@ -59,7 +67,9 @@ class _Difference(NamedTuple):
 class OwnValues:
     def __init__(self, records: Records, code: UserCode, environment: Environment) -> None:
         self.records, self.code, self._environment = records, code, environment
-        self._imports: dict[tuple[int, bool], Fingerprints] = {}  # By the snapshot's size, and whether as a worker.
+        self._imports: dict[tuple[int, bool, int], Fingerprints] = {}  # By the snapshot's size and the conditions.
+        self._varying: set[Route] = set()  # The fields that differ in each import, and have the worker's value.
+        self._keys: tuple[int, set[Any]] = 0, set()  # Those in the user's modules, after the number of all modules.
         self._queries: Any = None
         self._first_folder: str | None = None
         self._first_variables: dict[str, str] = {}
@@ -80,7 +90,36 @@ class OwnValues:
         field = _Difference(holder, (module, *steps), step, own, other)
         if field.name in intent.written or field.top in intent.written or records.part(root, field.top) in intent.taken:
             return False
-        return self._is_own_by_imports(field)
+        if self._follows_from_own(field):
+            self._varying.add((module, step))
+            return True
+        if not (is_own := self._is_own_by_imports(field)):
+            self._varying.discard((*field.route, step))
+        return is_own
+
+    def own_keys(self, holder: int, own: Mapping[Step, Any]) -> dict[Step, Step]:
+        """Return the worker's key for each key of a dict that is another large integer in each process."""
+        records, (root, steps) = self.records, self.records.path(holder)
+        pairs = (it for it in zip(records[holder].fields, own, strict=False) if it[1] not in records[holder].fields)
+        found = {it: key for it, key in pairs if all(_is_large(effects.name_of(each)) for each in (it, key))}
+        if not found or records[root].kind != graph.ROOT or records[root].content[0] not in self.code.modules:
+            return {}
+        if records.part(root, steps[0]) in records.snapshot.intent.taken:  # Its items keep the script's numbers.
+            stored = {
+                it for each in records.snapshot.records.values() for it in filter(_is_large, each.fields.values())
+            }
+            found = {it: key for it, key in found.items() if effects.name_of(it) not in stored}
+        fresh = self._imported(None, hash_seed=1).get((records[root].content[0], *steps), own)
+        return {it: key for it, key in found.items() if key not in fresh}
+
+    def _follows_from_own(self, field: _Difference) -> bool:
+        """Return whether a constant is computed from a varying global. Two imports may agree on it by chance."""
+        module, kind = str(field.route[0]), type(field.own)
+        if field.route[1:] or not self._varying or kind is not type(field.other) or layout.has_identity(kind):
+            return False
+        found = effects.of(marshal.loads(self.code.modules[module].code)) if self.code.modules[module].code else []
+        inputs = {(module, it) for each in found if each[:2] == (effects.ASSIGNS, (field.step,)) for it in each.inputs}
+        return not self._varying.isdisjoint(inputs) and not self._may_be_changed(field)
 
     def _is_own_by_imports(self, field: _Difference) -> bool:
         from tasksprint.worker.caller_code.fresh_import import fingerprint
@@ -92,6 +131,9 @@ class OwnValues:
         is_blank = own is layout.MISSING or (own is None and self._may_assign(field.top, field.name))
         if is_blank and is_unaltered and not is_asked:  # An import is not worth its time for what has been filled in.
             return False
+        if self._is_unsteady(field, is_local=is_local):
+            is_as_long = type(own) is type(other) is set and len(own) == len(other) and any(map(_is_large, own))
+            return is_as_long or self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.imported_by_script, route, step)
         if there == present:
             return False
@@ -114,9 +156,21 @@ class OwnValues:
         is_added = other is layout.MISSING and len(route) == 1 and graph.LISTS_ALL in self.records[field.holder].fields
         return not self._may_be_changed(field) and (is_added or not self._is_within_reach(field))
 
+    def _is_unsteady(self, field: _Difference, *, is_local: bool) -> bool:
+        """Return whether one import shows that a field differs in each. It is made only if that is likely."""
+        from tasksprint.worker.caller_code.fresh_import import fingerprint
+
+        is_large = any(map(_is_large, field.own if type(field.own) is set else [field.own]))
+        if not is_large and (not is_local or self._may_be_changed(field) or self._is_within_reach(field)):
+            return False
+        imported = self._imported(None, hash_seed=int(is_large))
+        is_different = _field(imported, field.route, field.step) not in (None, fingerprint(field.own))
+        return is_different and graph.REFUSED not in imported
+
     def _is_of_process(self, field: _Difference, *, is_local: bool) -> bool:
         """Return whether a field that differs in each import still has the value of the script's import."""
         intent, own, other = self.records.snapshot.intent, field.own, field.other
+        self._varying.add((*field.route, field.step))
         may_be_changed = self._may_be_changed(field)
         is_named = f".{field.name}" in intent.qualified or self._may_assign(field.top, field.name, by_name=True)
         if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
@@ -126,6 +180,8 @@ class OwnValues:
                 )
             return True
         if type(own) is not type(other) or layout.has_identity(type(own)):
+            return False
+        if layout.is_atom(own) and not _is_large(own) and self._is_key(own, other):
             return False
         if not (may_be_changed or self._is_within_reach(field)):
             return True
@@ -141,6 +197,18 @@ class OwnValues:
             reason = "it differs in each import, and the script may or may not have assigned it by a computed name"
             self.records.report(field.holder, field.step, reason, "Assign it by its name, or in an initializer")
         return True
+
+    def _is_key(self, own: Any, other: Any) -> bool:
+        """Return whether a dict or a set has just one of two values as a key. It may already have the script's."""
+        if self._keys[0] != len(sys.modules):
+            modules = [layout.own_dict(sys.modules.get(name)) for name in self.code.modules]
+            tops = [it for each in modules for name, it in each.items() if name not in graph.SET_BY_PYTHON]
+            tops += [dict(vars(it)) for it in tops if issubclass(type(it), type) and it.__module__ in self.code.modules]
+            parts = (it for *_, it in islice(layout.walk(tops), layout.SEARCHED_OBJECTS))
+            holders = (it for it in parts if issubclass(type(it), dict) or type(it) is set)
+            keys = (it for each in holders for it in (each.copy() if type(each) is set else dict.copy(each)))
+            self._keys = len(sys.modules), set(filter(layout.is_atom, keys))
+        return (own in self._keys[1]) != (other in self._keys[1])
 
     def _may_compute_name(self, field: _Difference) -> bool:
         intent = self.records.snapshot.intent
@@ -188,16 +256,15 @@ class OwnValues:
             self.records.report(holder, step, reason, "Pass it with Executor(environment=...)")
         return True
 
-    def _imported(self, variables: Mapping[str, str] | None) -> Fingerprints:
+    def _imported(self, variables: Mapping[str, str] | None, hash_seed: int = 0) -> Fingerprints:
         """Return the fields after a fresh import with these variables, or with None as in this process."""
         from tasksprint.worker.caller_code import fresh_import
 
         records, is_worker = self.records.snapshot.records, variables is None
-        if (key := (len(records), is_worker)) not in self._imports:
+        if (key := (len(records), is_worker, hash_seed)) not in self._imports:
             variables = {**self._first_variables, **os.environ} if variables is None else variables
-            self._imports[key] = fresh_import.read(
-                graph.routes(records), self.code, variables, folder=self._first_folder, is_worker=is_worker
-            ).fields
+            options: Any = {"folder": self._first_folder, "is_worker": is_worker, "hash_seed": hash_seed}
+            self._imports[key] = fresh_import.read(graph.routes(records), self.code, variables, **options).fields
         return self._imports[key]
 
     def _may_assign(self, top: Step, name: object, *, by_name: bool = False) -> bool:
@@ -218,6 +285,10 @@ class OwnValues:
             for effect in effects.of(each)
             if _assigns(effect, top, name, by_name) and effect.path[0] not in (effects.local_variables(each) & {top})
         )
+
+
+def _is_large(value: Any) -> bool:
+    return type(value) is int and value.bit_length() > _LARGE_BITS
 
 
 def _field(fields: Fingerprints, route: Route, step: Step, absent: int | None = 0) -> int | None:

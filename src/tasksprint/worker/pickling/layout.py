@@ -18,6 +18,7 @@ from types import (
     BuiltinFunctionType,
     CellType,
     FunctionType,
+    GeneratorType,
     MemberDescriptorType,
     MethodDescriptorType,
     ModuleType,
@@ -136,6 +137,8 @@ def signature(value: Any) -> str:
         return f"function {value.__globals__.get('__name__')}.{code.co_qualname} {code.co_firstlineno}"
     if issubclass(kind, type) or kind is by_value.CachedFunction:
         return f"{kind.__name__} {getattr(value, '__module__', '')}.{getattr(value, '__qualname__', '')}"
+    if kind is GeneratorType and value.gi_suspended:  # A new one cannot stand for it.
+        return "started generator"
     return f"module {own_dict(value).get('__name__')}" if issubclass(kind, ModuleType) else _name_of(kind)
 
 

@@ -39,11 +39,12 @@ _TYPES = frozenset(
 # Clients of databases and services, by convention. A class that drops one opens it again.
 _is_client = re.compile(r"(Connection|ConnectionPool|PoolManager|Cursor|Lock)$").search
 _is_cache = re.compile(r"cache|memo(?!r)|(^|_)lazy|^_*hash(_?(value|code))?_*$|^_mhash$|^_warned", re.IGNORECASE).search
-# The bytecode in which a method tests an attribute for a missing value, stores one, returns one, or empties it.
+# The bytecode in which a method tests an attribute for a missing value, stores one, returns one or computes with
+# it, or empties the attribute.
 _USES = (
     r"it (?:CONTAINS_OP POP_JUMP|POP_JUMP\w*NONE)",
     r"it LOAD_FAST\w* STORE_SUBSCR|store",
-    r"it (?:LOAD_FAST\w* BINARY_\w+ )?RETURN_VALUE",
+    r"it (?:LOAD_FAST\w* BINARY_\w+ (?:RETURN_VALUE|BINARY_OP)|RETURN_VALUE)",
     r"it clear|blank LOAD_FAST\w* store",
 )
 # The descriptors of extension types that give an address, or that build an interface when they are read.

@@ -1,0 +1,52 @@
+"""Recognizes a dict in which a function keeps its results. A worker computes an item again if it cannot be sent."""
+
+from __future__ import annotations
+
+from inspect import CO_VARARGS, CO_VARKEYWORDS
+from itertools import pairwise
+from types import CodeType
+from typing import Any
+
+from tasksprint.worker.caller_code.one_time_setups import CONTAINER_METHODS
+from tasksprint.worker.caller_code.user_code import UserCode
+from tasksprint.worker.pickling import effects
+from tasksprint.worker.pickling.effects import ASSIGNS, Effect
+
+
+def is_memo(code: UserCode, name: object) -> bool:
+    """Return whether the functions that use a global or an attribute only memoize in it, or empty it."""
+    users = (each for module in code.modules for each in code.functions(module) if name in each.co_names)
+    fillers = [each for each in users if not all(_empties(it, name) for it in effects.of(each) if name in it.path)]
+    return bool(fillers) and all(_memoizes(each, name) for each in fillers)
+
+
+def _empties(effect: Effect, name: object) -> bool:
+    is_literal = (effect.action, effect.path[-1]) == (ASSIGNS, name) and not effect.inputs
+    return is_literal or (name, "clear") in pairwise(effect.path)
+
+
+def _memoizes(function: CodeType, name: object) -> bool:
+    """Return whether a function looks up a key, and otherwise stores a value that follows from that key alone."""
+    count = function.co_argcount + function.co_kwonlyargcount
+    count += (function.co_flags & (CO_VARARGS | CO_VARKEYWORDS)).bit_count()
+    found, stores = effects.of(function), list[bool]()
+    origins: dict[Any, set[str]] = {each: {each} for each in function.co_varnames[:count]}
+    keys = dict(origins)  # The same for the variables that hold a parameter whole, as `key = (a, b)` does.
+    for each in found:
+        used = {it for variable in each.inputs for it in origins.get(variable, ())}
+        if each.action == ASSIGNS and not each.path[1:]:
+            origins[each.path[0]] = origins.get(each.path[0], set()) | used
+            keys[each.path[0]] = used if each.arguments and not each.arguments[0][1:] else set()
+        elif each.path[-2:-1] == (name,) and each.arguments and (each.action == ASSIGNS or "setdefault" in each.path):
+            key = each.arguments[-1 if each.action == ASSIGNS else 0]
+            stores.append(used - {each.path[0]} <= (set() if key[1:] else keys.get(key[0], set())))
+        elif each.path[1:] and name not in each.path and used - {each.path[0]} and _changes_container(each):
+            return False  # That container would have the key, although the dict lacks it.
+    is_read = any(name in each.path and each.action not in (ASSIGNS, effects.DROPS) for each in found)
+    returns = any(each.action == effects.RETURNS and each.path != ((None,),) for each in found)
+    return stores == [True] and is_read and returns
+
+
+def _changes_container(effect: Effect) -> bool:
+    is_item = effect.action == ASSIGNS and type(effect.path[-1]) is tuple
+    return is_item or (effect.action == effects.DROPS and effect.path[-1] in CONTAINER_METHODS)

@@ -1,0 +1,109 @@
+"""The values of a module that differ in each process still agree with each other in a worker, as in any pool."""
+
+import pytest
+from tests.cluster.running import script
+
+IMPORTS = "import dataclasses, datetime, os, sqlite3, struct, time, uuid, weakref\n"
+SCRIPT = """
+    import lab, tasksprint
+    {line}
+    with tasksprint.Executor(1) as ex:
+        assert (found := ex.submit(lab.look).result()) == lab.look(), found
+"""
+PRODUCTS = """
+@dataclasses.dataclass
+class Product:
+    price: int
+    key: object = dataclasses.field(default_factory=lambda: {key})
+ALL = [Product(1), Product(2)]
+BY_KEY = {{each.key: each for each in ALL}}
+def look(): return [BY_KEY[each.key].price for each in ALL], len(BY_KEY)
+"""
+HASHED = """
+class Key:
+    def __init__(self, text): self.text, self.number = text, {first}
+    def __eq__(self, other): return self.text == other.text
+    def __hash__(self):
+        if self.number is None: self.number = hash(self.text)
+        return self.number
+A = Key("a")
+def look(): return A in {{Key("a")}}
+"""
+RAISE_PRICES = "for each in lab.BY_KEY.values(): each.price += 1"
+AGREEING = {
+    "text as a key": (PRODUCTS.format(key="uuid.uuid4().hex"), RAISE_PRICES),
+    "object as a key": (PRODUCTS.format(key="uuid.uuid4()"), RAISE_PRICES),
+    "number as a key": (PRODUCTS.format(key="uuid.uuid4().int"), RAISE_PRICES),
+    "imported dict": (PRODUCTS.format(key="uuid.uuid4().int"), "from lab import ALL, BY_KEY"),
+    "member of a set": ("TOKEN = uuid.uuid4().hex; VALID = {TOKEN}\ndef look(): return TOKEN in VALID", ""),
+    "process id": ("PID = os.getpid(); COUNTS = {PID: 0}\ndef look(): return COUNTS[PID], len(COUNTS)", ""),
+    "address": (
+        "A = []; NAMES = {id(A): 'a', 1: 'b'}\ndef look(): return NAMES[id(A)], len(NAMES)",
+        "lab.NAMES[2]=0",
+    ),
+    "set of addresses": ("A = []; PURE = {id(A)}\ndef look(): return id(A) in PURE", ""),
+    "hash": ("NUMBER = hash('a')\ndef look(): return NUMBER == hash('a')", ""),
+    "hash as a key": ("SIZES = {hash(it): 1 for it in 'ab'}\ndef look(): return SIZES[hash('b')], len(SIZES)", ""),
+    "stored hash": (HASHED.format(first="hash(text)"), ""),
+    "hash on first use": (HASHED.format(first="None"), "lab.look()"),
+    "guard of a fork": (
+        "PID, LINK = os.getpid(), None\ndef look():\n global PID, LINK\n if LINK is None or PID != os.getpid():\n"
+        "  PID, LINK = os.getpid(), sqlite3.connect(':memory:')\n return LINK.total_changes",
+        "lab.look()",
+    ),
+    "started generator": ("STEPS = (it for it in range(9)); next(STEPS)\ndef look(): return next(STEPS)", ""),
+    "large setting": ("LIMIT = 1 << 40\ndef look(): return LIMIT", "exec('lab.LIMIT *= 2')"),
+    # The flag is the same in the worker and in its fresh imports, as the second of a clock often is.
+    "derived": (
+        "NOW = time.time(); LATE = NOW > float(os.environ.get('AFTER', 'inf'))\n"
+        "def look(): return LATE == (NOW > float(os.environ['AFTER']))",
+        "import os, time; os.environ['AFTER'] = str(time.time())",
+    ),
+}
+
+
+def run(tmp_path, module, line):
+    (tmp_path / "lab.py").write_text(IMPORTS + module)
+    return script(tmp_path, SCRIPT.format(line=line), PYTHONHASHSEED="random")
+
+
+@pytest.mark.parametrize("name", AGREEING)
+def test_related_values_agree(tmp_path, name):
+    assert run(tmp_path, *AGREEING[name]).stderr == ""
+
+
+MEMOS = {
+    "test": "def get(key):\n if key not in KEPT: KEPT[key] = struct.Struct(key)\n return KEPT[key]",
+    "except": "def get(key):\n try: return KEPT[key]\n except KeyError:\n"
+    "  made = KEPT[key] = struct.Struct(key); return made",
+    "setdefault": "def get(key): return KEPT.setdefault(key, struct.Struct(key))\ndef reset(): KEPT.clear()",
+    "tuple": "def get(a, b=''):\n key = a, b\n if key not in KEPT: KEPT[key] = struct.Struct(a + b)\n return KEPT[key]",
+    "class": "class Store:\n ALL = {}\n @classmethod\n def get(cls, key):\n"
+    "  if key not in cls.ALL: cls.ALL[key] = struct.Struct(key)\n  return cls.ALL[key]\nget = Store.get",
+}
+REGISTRIES = {
+    "other argument": "def get(key, to='b'):\n if key not in KEPT: KEPT[key] = struct.Struct(to)\n return KEPT[key]",
+    "other reader": MEMOS["test"] + "\ndef keys(): return list(KEPT)",
+    "rebound": MEMOS["test"] + "\ndef load(items):\n global KEPT; KEPT = items",
+    "companion": "ORDER = []\n" + MEMOS["test"].replace("Struct(key)", "Struct(key); ORDER.append(key)"),
+    "no test": "def get(key): KEPT[key] = made = struct.Struct(key); return made",
+}
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("name", [*MEMOS, *REGISTRIES])
+def test_a_worker_fills_a_memo_again_without_a_warning(tmp_path, name):
+    module = f"KEPT = {{}}\n{(MEMOS | REGISTRIES)[name]}\ndef look(): return get('b').size"
+    errors = run(tmp_path, module, "lab.look()").stderr
+    assert errors == "" if name in MEMOS else "lab.KEPT['b'] is not the same" in errors
+
+
+@pytest.mark.warns
+def test_a_generator_that_only_the_script_has_started_causes_a_warning(tmp_path):
+    module = "STEPS = (it for it in range(9))\ndef look(): return next(STEPS) < 9"
+    assert "lab.STEPS is not the same" in run(tmp_path, module, "lab.look()").stderr
+
+
+def test_a_memo_that_is_too_large_to_send_causes_no_warning(tmp_path):
+    module = "KEPT = {}\ndef look(n=1):\n if n not in KEPT: KEPT[n] = bytes(2_000 + n)\n return KEPT[n]"
+    assert run(tmp_path, module, "[*map(lab.look, range(2_500))]").stderr == ""
