@@ -3,7 +3,7 @@
 import pytest
 from tests.cluster.running import script
 
-IMPORTS = "import dataclasses, datetime, os, sqlite3, struct, time, uuid, weakref\n"
+IMPORTS = "import dataclasses, datetime, itertools, os, random, sqlite3, struct, time, uuid, weakref\n"
 SCRIPT = """
     import lab, tasksprint
     {line}
@@ -35,6 +35,19 @@ AGREEING = {
     "object as a key": (PRODUCTS.format(key="uuid.uuid4()"), RAISE_PRICES),
     "number as a key": (PRODUCTS.format(key="uuid.uuid4().int"), RAISE_PRICES),
     "imported dict": (PRODUCTS.format(key="uuid.uuid4().int"), "from lab import ALL, BY_KEY"),
+    "copies of a key": (
+        "ADMIN = uuid.uuid4().hex; ROLES = {ADMIN: 0}; ROWS = [(ADMIN, [])]\nURL = '/' + ADMIN\n"
+        "def look(user=ADMIN):\n ROLES[user] += 1\n return ROLES[ROWS[0][0]], ROLES[URL[1:]]",
+        "",
+    ),
+    "length": ("X = [it for it in range(900) if random.random() < 0.5]\nN = len(X)\ndef look(): return N - len(X)", ""),
+    "dice": ("X = [random.randint(1, 6) for _ in range(60)]\nSUM = sum(X)\ndef look(): return SUM - sum(X)", ""),
+    "inverse": (
+        "CODE = random.sample(range(40), 40)\ndef invert(): return {it: at for at, it in enumerate(CODE)}\n"
+        "BACK = invert()\ndef look(): return [BACK[it] for it in CODE]",
+        "",
+    ),
+    "counter": ("START = time.time_ns()\nIDS = itertools.count(START)\ndef look(): return next(IDS) - START", ""),
     "member of a set": ("TOKEN = uuid.uuid4().hex; VALID = {TOKEN}\ndef look(): return TOKEN in VALID", ""),
     "process id": ("PID = os.getpid(); COUNTS = {PID: 0}\ndef look(): return COUNTS[PID], len(COUNTS)", ""),
     "address": (
@@ -107,3 +120,22 @@ def test_a_generator_that_only_the_script_has_started_causes_a_warning(tmp_path)
 def test_a_memo_that_is_too_large_to_send_causes_no_warning(tmp_path):
     module = "KEPT = {}\ndef look(n=1):\n if n not in KEPT: KEPT[n] = bytes(2_000 + n)\n return KEPT[n]"
     assert run(tmp_path, module, "[*map(lab.look, range(2_500))]").stderr == ""
+
+
+def test_values_agree_across_modules_and_an_unrelated_one_stays_the_workers(tmp_path):
+    (tmp_path / "keys.py").write_text("import os, uuid\nPID = os.getpid()\nADMIN = uuid.uuid4().hex")
+    module = """import keys
+from keys import PID, ADMIN as FIRST
+ROLES = {keys.ADMIN: 0}
+def look(): return ROLES[FIRST], ROLES[keys.ADMIN], PID == keys.PID == os.getpid()"""
+    assert run(tmp_path, module, "").stderr == ""
+
+
+@pytest.mark.parametrize("line", ["lab.LOG.lines.append(1)", "lab.LOG.add(1)", "print(lab.LOG.add(1))"])
+def test_a_change_of_the_script_leaves_the_process_id_beside_it_alone(tmp_path, line):
+    module = """class Log:
+    def __init__(self): self.pid, self.lines = os.getpid(), []
+    def add(self, line): self.lines.append(line)
+LOG = Log()
+def look(): return LOG.lines, LOG.pid == os.getpid()"""
+    assert run(tmp_path, module, f"{line}; (lambda: lab.LOG)").stderr == ""

@@ -107,6 +107,7 @@ class ModuleSnapshots:
         script, only = self.script, frozenset[Any](steps | graph.DYNAMIC_ACCESS).intersection
         qualified = frozenset(name for name in script.qualified if name.rpartition(".")[2] in steps)
         qualified |= {f".{name}" for name in only(script.own_strings)} | {f"{name}.*" for name in only(script.computed)}
+        qualified |= {f"{name}()" for name in only(script.called)}
         names = only(script.written), only(script.mentioned), qualified, only(script.in_functions)
         snapshot = Snapshot(records, Intent(*names, frozenset(script.passed), taken))
         data = pickle.dumps(snapshot, blobs.PROTOCOL)

@@ -43,6 +43,7 @@ class ScriptCode:
         self.written: set[Any] = set()  # The attributes and keys that the code assigns.
         self.changed: set[Any] = set()  # All names on the way to something that it assigns, or calls for an effect.
         self.computed: set[Any] = set()  # All names in the statements that may assign a computed name.
+        self.called: set[Any] = set()  # All names on the way to a method that is called now, or for an effect.
         self.written_into: set[int] = set()  # The `id` of each object inside which it assigns something.
         self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
         self.mentioned: set[str] = set()
@@ -151,6 +152,8 @@ class ScriptCode:
         for effect in code.effects:
             action, path = effect[:2]
             self.changed.update(path if action in (ASSIGNS, effects.DROPS) else ())
+            is_called = action == effects.DROPS or (action == effects.CALLS and self._own_codes[code.code][1])
+            self.called.update(path[:-1] if is_called else ())
             self.computed.update(path if effect.may_compute_name else ())
             if action == IMPORTS:
                 self.imports.append((path[0], path[1]))

@@ -54,13 +54,10 @@ class MachineQueries:
         if module in self._found or module not in sys.modules:
             return self._found.get(module, set())
         found = self._found[module] = set()
-        namespace = layout.own_dict(sys.modules[module])
-        try:
-            tree = ast.parse(Path(file).read_bytes() if (file := namespace.get("__file__")) else "")
-        except (OSError, SyntaxError, ValueError):
-            found.update(namespace)
+        tree, origins = parsed(module)
+        if tree is None:
+            found.update(layout.own_dict(sys.modules[module]))
             return found
-        origins = dict(_origins(tree, namespace.get("__package__")))
         for variable, (origin, name) in origins.items():
             exported = self.globals_of(origin) if origin in self._code.modules else set()
             found.update(exported if name == "*" else [variable] if name in exported else ())
@@ -119,6 +116,15 @@ def _needs_no_argument(function: Any) -> bool:
     except (TypeError, ValueError) as error:
         return isinstance(error, ValueError)  # A compiled function need not have a signature.
     return True
+
+
+def parsed(module: str) -> tuple[ast.Module | None, Origins]:
+    """Return the source of a module, or None if that cannot be read, and what it imports."""
+    namespace = layout.own_dict(sys.modules.get(module))
+    with suppress(OSError, SyntaxError, ValueError):
+        tree = ast.parse(Path(file).read_bytes() if (file := namespace.get("__file__")) else "")
+        return tree, dict(_origins(tree, namespace.get("__package__")))
+    return None, {}
 
 
 def _origins(tree: ast.Module, package: str | None) -> Iterator[tuple[str, tuple[str, str]]]:

@@ -96,6 +96,18 @@ class ModuleState:
                     self._locate(root)
                 except Exception as error:  # A call may not need the part that has failed.
                     self._records.warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
+        for holder, step, kept in self._own_values.overruled():
+            if layout.follow(self._objects.get(holder), [step]) is kept:  # Otherwise a call has replaced it.
+                self._take_again(holder, step)
+
+    def _take_again(self, holder: int, step: Step) -> None:
+        """Give a field the script's value, although the comparison has left it alone."""
+        record, own = self._records[holder], layout.fields_of(self._objects[holder])
+        self._applied.pop(self._records.part(holder, step) or -1, None)
+        if record.kind == graph.TUPLE:
+            self._take_again(record.parent, record.step)
+        elif step in record.fields and step in own:
+            self._set(holder, own, {step: self._chosen(holder, step, record.fields[step], own[step], is_first=False)})
 
     def assign_early(self, name: str, steps: set[Step]) -> None:
         """Set some globals of a module for an import that is about to read them.
@@ -573,7 +585,7 @@ class ModuleState:
             layout.is_atom(other) and layout.is_same_atom(other, each)
             for each in self._originals.get(holder, {}).values()
         )
-        return not has_moved and self._own_values.is_own(holder, step, own, other)
+        return self._own_values.is_own(holder, step, own, other, has_moved=has_moved)
 
     def _is_original(self, number: int) -> bool:
         """Return whether an object was made by this process's import, and not built from its record."""

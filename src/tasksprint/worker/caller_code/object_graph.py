@@ -69,7 +69,8 @@ class Intent(NamedTuple):
     written: frozenset[str] = frozenset()  # The attributes and keys that it assigns.
     mentioned: frozenset[str] = frozenset()
     # The globals of modules that it names, as "module.name". A worker of release 0.4 cannot load further fields, so
-    # this also has ".name" for each string or keyword, and "name.*" if it assigns a computed name inside that global.
+    # this also has ".name" for each string or keyword, "name.*" if it assigns a computed name inside that global, and
+    # "name()" if its running code calls a method inside it.
     qualified: frozenset[str] = frozenset()
     in_functions: frozenset[str] = frozenset()  # The names in those of its functions that may run in a worker.
     passed: frozenset[str] = frozenset()  # The modules that it hands to a function, such as `setattr`.

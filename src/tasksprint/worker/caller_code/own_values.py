@@ -11,9 +11,8 @@ evidence is two fresh imports (`fresh_import`), one under the script's condition
    by name, or by a computed name if the script's value is on its command line or looks unlike the worker's. If a
    computed name may have given it a value that looks alike, the user gets a warning.
 
-Related values must stay in agreement. A global that is computed from one of the third kind is the worker's own too. A
-random name that is also a key comes from the script, as its dict does. A large integer may be an `id` or a `hash`,
-which is valid in only one process, so the worker keeps its own even as a key.
+A constant that is computed from a field of the third kind is the worker's own too. A large integer may be an `id` or a
+`hash`, which is valid in only one process, so the worker keeps it even as a key. See also `related_values`.
 
 A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
 remote cluster if a module asks about the machine, unless it is of release 0.4. Neither import may start a program or
@@ -28,13 +27,13 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from inspect import CO_VARKEYWORDS
-from itertools import islice
 from pathlib import PurePath
 from types import CodeType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records
+from tasksprint.worker.caller_code.related_values import Kept, RelatedValues
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import effects, layout, trial_copies
 from tasksprint.worker.pickling.layout import Route, Step
@@ -68,8 +67,8 @@ class OwnValues:
     def __init__(self, records: Records, code: UserCode, environment: Environment) -> None:
         self.records, self.code, self._environment = records, code, environment
         self._imports: dict[tuple[int, bool, int], Fingerprints] = {}  # By the snapshot's size and the conditions.
-        self._varying: set[Route] = set()  # The fields that differ in each import, and have the worker's value.
-        self._keys: tuple[int, set[Any]] = 0, set()  # Those in the user's modules, after the number of all modules.
+        self._varying: set[Route] = set()  # The fields that differ in each import, except for random generators.
+        self.related = RelatedValues(code)
         self._queries: Any = None
         self._first_folder: str | None = None
         self._first_variables: dict[str, str] = {}
@@ -79,23 +78,40 @@ class OwnValues:
         if self._first_folder is None:
             self._first_folder, self._first_variables = os.getcwd(), dict(os.environ)
 
-    def is_own(self, holder: int, step: Step, own: Any, other: Any) -> bool:
+    def is_own(self, holder: int, step: Step, own: Any, other: Any, *, has_moved: bool) -> bool:
         """Return whether the worker keeps `own` in a field of an object that its import has made."""
-        if self.code.is_moved_path(own, other):
+        if not has_moved and self.code.is_moved_path(own, other):
             return True
         records, intent = self.records, self.records.snapshot.intent
         root, steps = records.path(holder)
         if records[root].kind != graph.ROOT or (module := records[root].content[0]) not in self.code.modules:
             return False
         field = _Difference(holder, (module, *steps), step, own, other)
-        if field.name in intent.written or field.top in intent.written or records.part(root, field.top) in intent.taken:
+        route, related = (*field.route, step), self.related
+        if field.name in intent.written or field.top in intent.written or route in related.overruled:
             return False
-        if self._follows_from_own(field):
-            self._varying.add((module, step))
-            return True
-        if not (is_own := self._is_own_by_imports(field)):
-            self._varying.discard((*field.route, step))
+        is_taken = has_moved or records.part(root, field.top) in intent.taken
+        is_own = not is_taken and (self._follows_from_own(field) or self._is_own_by_imports(field))
+        related.unexplained.discard(route)
+        if is_own and route in self._varying:
+            related.kept[route] = Kept(holder, step, own)
+        elif not (is_own or self._is_explained(field)):
+            related.unexplained.add(route)
         return is_own
+
+    def overruled(self) -> list[Kept]:
+        return self.related.overrule(is_local=self._environment()[1]) if self.related.unexplained else []
+
+    def _is_explained(self, field: _Difference) -> bool:
+        """Return whether the script's value is more likely due to a change, or to its machine, than to chance."""
+        if (*field.route, field.step) in self._varying:
+            return self._is_named(field)
+        is_called = f"{field.top}()" in self.records.snapshot.intent.qualified
+        return is_called or not self._environment()[1] or self._is_named(field) or self._may_be_changed(field)
+
+    def _is_named(self, field: _Difference) -> bool:
+        is_string = f".{field.name}" in self.records.snapshot.intent.qualified
+        return is_string or self._may_assign(field.top, field.name, by_name=True)
 
     def own_keys(self, holder: int, own: Mapping[Step, Any]) -> dict[Step, Step]:
         """Return the worker's key for each key of a dict that is another large integer in each process."""
@@ -115,11 +131,14 @@ class OwnValues:
     def _follows_from_own(self, field: _Difference) -> bool:
         """Return whether a constant is computed from a varying global. Two imports may agree on it by chance."""
         module, kind = str(field.route[0]), type(field.own)
-        if field.route[1:] or not self._varying or kind is not type(field.other) or layout.has_identity(kind):
+        if field.route[1:] or not self.related.kept or kind is not type(field.other) or layout.has_identity(kind):
             return False
         found = effects.of(marshal.loads(self.code.modules[module].code)) if self.code.modules[module].code else []
         inputs = {(module, it) for each in found if each[:2] == (effects.ASSIGNS, (field.step,)) for it in each.inputs}
-        return not self._varying.isdisjoint(inputs) and not self._may_be_changed(field)
+        if inputs.isdisjoint(self.related.kept) or self._may_be_changed(field):
+            return False
+        self._varying.add((module, field.step))
+        return True
 
     def _is_own_by_imports(self, field: _Difference) -> bool:
         from tasksprint.worker.caller_code.fresh_import import fingerprint
@@ -144,6 +163,7 @@ class OwnValues:
             if here in (None, there) and not trial_copies.is_generator(own):
                 here, there = present, there if is_unchanged and not is_local else None
         elif here == there:
+            self._varying.add((*route, step))
             return False
         if here != present:  # It may be a matter of chance only here, for lack of a file with a seed.
             return (is_local or not is_unchanged) and self._is_of_process(field, is_local=is_local)
@@ -170,18 +190,15 @@ class OwnValues:
     def _is_of_process(self, field: _Difference, *, is_local: bool) -> bool:
         """Return whether a field that differs in each import still has the value of the script's import."""
         intent, own, other = self.records.snapshot.intent, field.own, field.other
-        self._varying.add((*field.route, field.step))
-        may_be_changed = self._may_be_changed(field)
-        is_named = f".{field.name}" in intent.qualified or self._may_assign(field.top, field.name, by_name=True)
+        may_be_changed, is_named = self._may_be_changed(field), self._is_named(field)
         if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
             if (may_be_changed and is_named) or field.top in intent.mentioned - intent.in_functions:
                 self.records.report(
                     field.holder, field.step, "it is created without a seed, so each worker keeps its own"
                 )
             return True
+        self._varying.add((*field.route, field.step))
         if type(own) is not type(other) or layout.has_identity(type(own)):
-            return False
-        if layout.is_atom(own) and not _is_large(own) and self._is_key(own, other):
             return False
         if not (may_be_changed or self._is_within_reach(field)):
             return True
@@ -193,22 +210,12 @@ class OwnValues:
             return False
         name = field.step if isinstance(field.step, str) else field.top
         is_used = name in intent.in_functions or self.code.is_used_by_a_function(str(name))
-        if is_used and (f"{field.top}.*" in intent.qualified or (may_be_changed and self._may_compute_name(field))):
+        is_computed = f"{field.top}.*" in intent.qualified or (may_be_changed and self._may_compute_name(field))
+        is_computed |= f"{field.top}()" in intent.qualified and self.code.is_used_by_a_function("setattr")
+        if is_used and is_computed:
             reason = "it differs in each import, and the script may or may not have assigned it by a computed name"
             self.records.report(field.holder, field.step, reason, "Assign it by its name, or in an initializer")
         return True
-
-    def _is_key(self, own: Any, other: Any) -> bool:
-        """Return whether a dict or a set has just one of two values as a key. It may already have the script's."""
-        if self._keys[0] != len(sys.modules):
-            modules = [layout.own_dict(sys.modules.get(name)) for name in self.code.modules]
-            tops = [it for each in modules for name, it in each.items() if name not in graph.SET_BY_PYTHON]
-            tops += [dict(vars(it)) for it in tops if issubclass(type(it), type) and it.__module__ in self.code.modules]
-            parts = (it for *_, it in islice(layout.walk(tops), layout.SEARCHED_OBJECTS))
-            holders = (it for it in parts if issubclass(type(it), dict) or type(it) is set)
-            keys = (it for each in holders for it in (each.copy() if type(each) is set else dict.copy(each)))
-            self._keys = len(sys.modules), set(filter(layout.is_atom, keys))
-        return (own in self._keys[1]) != (other in self._keys[1])
 
     def _may_compute_name(self, field: _Difference) -> bool:
         intent = self.records.snapshot.intent
