@@ -107,4 +107,7 @@ def _fields(routes: Sequence[Route], modules: dict[Any, Any]) -> Fingerprints:
     for route in routes:
         if route[-1] in objects.get(route[:-1], ()):
             objects[route] = layout.fields_of(objects[route[:-1]][route[-1]])
-    return {route: {step: fingerprint(it) for step, it in each.items()} for route, each in objects.items() if route}
+    del objects[()]
+    distinct = {id(it): it for each in objects.values() for it in each.values()}  # A leaf may have many holders.
+    known = {key: fingerprint(it) for key, it in distinct.items()}
+    return {route: {step: known[id(it)] for step, it in each.items()} for route, each in objects.items()}

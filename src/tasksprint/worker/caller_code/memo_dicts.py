@@ -15,7 +15,7 @@ from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 
 def is_memo(code: UserCode, name: object) -> bool:
     """Return whether the functions that use a global or an attribute only memoize in it, or empty it."""
-    users = (each for module in code.modules for each in code.functions(module) if name in each.co_names)
+    users = (each for _, each in code.functions_with(name) if name in each.co_names)
     fillers = [each for each in users if not all(_empties(it, name) for it in effects.of(each) if name in it.path)]
     return bool(fillers) and all(_memoizes(each, name) for each in fillers)
 

@@ -150,7 +150,7 @@ class OwnValues:
         is_blank = own is layout.MISSING or (own is None and self._may_assign(field.top, field.name))
         if is_blank and is_unaltered and not is_asked:  # An import is not worth its time for what has been filled in.
             return False
-        if self._is_unsteady(field, is_local=is_local):
+        if self._is_unsteady(field, present, is_local=is_local):
             is_as_long = type(own) is type(other) is set and len(own) == len(other) and any(map(_is_large, own))
             return is_as_long or self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.imported_by_script, route, step)
@@ -176,15 +176,13 @@ class OwnValues:
         is_added = other is layout.MISSING and len(route) == 1 and graph.LISTS_ALL in self.records[field.holder].fields
         return not self._may_be_changed(field) and (is_added or not self._is_within_reach(field))
 
-    def _is_unsteady(self, field: _Difference, *, is_local: bool) -> bool:
+    def _is_unsteady(self, field: _Difference, present: int, *, is_local: bool) -> bool:
         """Return whether one import shows that a field differs in each. It is made only if that is likely."""
-        from tasksprint.worker.caller_code.fresh_import import fingerprint
-
         is_large = any(map(_is_large, field.own if type(field.own) is set else [field.own]))
         if not is_large and (not is_local or self._may_be_changed(field) or self._is_within_reach(field)):
             return False
         imported = self._imported(None, hash_seed=int(is_large))
-        is_different = _field(imported, field.route, field.step) not in (None, fingerprint(field.own))
+        is_different = _field(imported, field.route, field.step) not in (None, present)
         return is_different and graph.REFUSED not in imported
 
     def _is_of_process(self, field: _Difference, *, is_local: bool) -> bool:
@@ -282,11 +280,11 @@ class OwnValues:
     ) -> Iterator[tuple[CodeType, effects.Effect]]:
         """Yield the functions in use, other than special methods, that may assign a field in a global, and how."""
         code, mentioned = self.code, self.records.snapshot.intent.mentioned
-        functions = (each for module in code.modules.keys() & sys.modules.keys() for each in code.functions(module))
+        users = (each for word in (top, name, "globals") for each in code.functions_with(word))
         return (
             (each, effect)
-            for each in functions
-            if {top, name, "globals"} & {*each.co_names, *each.co_consts}
+            for module, each in users
+            if module in sys.modules
             if not (each.co_name.endswith("__") and each.co_qualname != each.co_name)
             if each.co_name in mentioned or code.is_used_by_a_function(each.co_name)
             for effect in effects.of(each)

@@ -80,6 +80,7 @@ class UserCode:
         """Unpack archives below `folder`, which the job's other nodes on this machine share."""
         self._folder = os.path.join(folder, UNPACKED)
         self.modules: Mapping[str, Module] = {}
+        self._users: tuple[object, dict[object, list[tuple[str, CodeType]]]] = None, {}  # `modules`, and a cache.
         # Module name → version, for every module whose code the caller has ever sent to this process.
         self._versions: dict[str, str] = {}
         self._moved: dict[str, str] = {}  # Path on the caller's machine → local path.
@@ -98,8 +99,22 @@ class UserCode:
 
     def is_used_by_a_function(self, name: str) -> bool:
         """Return whether a function in one of the modules has this name in it."""
-        modules = (module for module, each in self.modules.items() if name.encode() in each.code)
-        return any(name in each.co_names for module in modules for each in self.functions(module))
+        return any(name in each.co_names for _, each in self.functions_with(name))
+
+    def functions_with(self, name: object) -> list[tuple[str, CodeType]]:
+        """Return the functions that have a name or a string in them, each after its module."""
+        if self._users[0] is not self.modules:
+            self._users = self.modules, {}
+        if not isinstance(name, str):
+            return []
+        if name not in self._users[1]:
+            text = name.encode(errors="ignore")
+            codes = ((module, each.code) for module, each in self.modules.items() if text in each.code)
+            self._users[1][name] = [(module, it) for module, code in codes for it in _users_in(code).get(name, ())]
+        return self._users[1][name]
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | {"_users": (None, {})}  # A fresh import gets a pickle, which cannot have code objects.
 
     def is_moved_path(self, own: Any, original: Any) -> bool:
         """Return whether a value is a path among the unpacked files, and the script's value is the same path there."""
@@ -226,6 +241,15 @@ class UserCode:
 @cache
 def _functions_in(code: bytes) -> list[CodeType]:
     return [each for each in bytecode.nested(marshal.loads(code)) if each.co_flags & CO_OPTIMIZED] if code else []
+
+
+@cache
+def _users_in(code: bytes) -> dict[object, list[CodeType]]:
+    found: dict[object, list[CodeType]] = {}
+    for function in _functions_in(code):
+        for name in {*function.co_names, *(each for each in function.co_consts if type(each) is str)}:
+            found.setdefault(name, []).append(function)
+    return found
 
 
 def install(modules: Mapping[str, Module], archives: Sequence[Archive]) -> UserCode | None:
