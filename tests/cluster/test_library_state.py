@@ -50,7 +50,8 @@ def _switch(value):
 def disable(is_off): return _switch(not is_off)
 class Registry:
     def __init__(self): self.handlers = {}
-    def register(self, name): return lambda function: self.handlers.setdefault(name, function)
+    def register(self, name, function=None):
+        return self.handlers.setdefault(name, function) if function else functools.partial(self.register, name)
 registry = Registry()
 register = registry.register
 def state(): return _IS_ON, list(registry.handlers)
@@ -73,6 +74,14 @@ def listens_for(target):  # As in SQLAlchemy.
         return function
     return decorate
 def listeners(): return len(globals().get("_listeners", ()))
+class Parser:  # As in Tornado. Its pickle cannot be loaded.
+    def __init__(self): self.known = {}
+    def __getattr__(self, name): return self.known[name] if name in self.known else object.__getattribute__(self, name)
+    def add(self, name): self.known[name] = 1
+parser = Parser()
+def add_option(name): return parser.add(name)
+def register_all():  # As in jsonpickle.
+    for name in "ab": register(name, len)
 def draw(): return generator.random()
 def hooks(): return Base.hooks
 def are_unset(): return [each.is_unset() for each in OPTIONS.values()]
@@ -102,6 +111,11 @@ def compare(tmp_path, line, call):
         ("from shelf import path", "path()"),
         ("from shelf import Name", "shelf.tokens()[0] is Name"),
         ("from shelf import Name; Name.colour = 1", "Name.colour"),
+        ("from shelf import parser; shelf.add_option('k')", "parser.k"),
+        ("shelf.register_all()", "shelf.state()"),
+        ("import xml.etree.ElementTree as E; E.register_namespace('a', 'urn:a')", "E.tostring(E.Element('{urn:a}x'))"),
+        ("import shutil; shutil.register_unpack_format('a', ['.a'], print)", "shutil.get_unpack_formats()"),
+        ("import gettext; gettext.textdomain('a')", "gettext.textdomain()"),
         ("shelf.set_locale('fr')", "shelf.get_locale()"),
         ("OPTION = shelf.Option()", "OPTION.is_unset()"),
         ("shelf._LOCALE = MARK = object()", "type(MARK), type(shelf.get_locale())"),
@@ -178,3 +192,16 @@ def test_a_setup_that_does_not_arrive_causes_a_warning(tmp_path, line, call, nam
     done = run(tmp_path, text)
     assert done.stdout == f"{not named}\n"
     assert f"use of {named} does not reach" in done.stderr if named else done.stderr == ""
+
+
+@pytest.mark.warns
+def test_a_setup_in_a_function_that_cython_has_compiled_causes_a_warning(tmp_path):
+    pytest.importorskip("lxml")
+    text = """
+        import tasksprint
+        from lxml import etree
+        etree.register_namespace("a", "urn:a")
+        with tasksprint.Executor(1) as ex:
+            ex.submit(lambda: etree.Element("x").tag).result()
+    """
+    assert "use of lxml.register_namespace does not reach" in script(tmp_path, text).stderr

@@ -5,13 +5,13 @@ from __future__ import annotations
 import sys
 from collections.abc import Collection, Iterator
 from functools import lru_cache
-from types import FunctionType, ModuleType
+from types import FunctionType, MethodType, ModuleType
 from typing import Any
 
-from tasksprint.executor.caller_code.library_objects import Place
+from tasksprint.executor.caller_code.library_objects import Place, place_of
 from tasksprint.executor.caller_code.resolved_paths import Code, is_instance
 from tasksprint.worker import settings
-from tasksprint.worker.pickling import by_value, bytecode, effects
+from tasksprint.worker.pickling import by_value, bytecode, effects, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 from tasksprint.worker.pickling.layout import has_identity, has_own_pickling
 from tasksprint.worker.pickling.module_locations import is_library
@@ -19,10 +19,31 @@ from tasksprint.worker.pickling.trial_copies import digest
 
 DEPTH_MAX = 2  # The number of calls inside a library that are followed.
 COVERED = frozenset(name.partition(".")[0] for name in settings.LIBRARIES)  # The libraries whose settings are known.
+# The modules of the standard library that have a registry which is not among the known settings.
+REGISTRIES = frozenset(["builtins", "codecs", "copyreg", "encodings", "mimetypes", "sqlite3"])
+_OF_PROCESS = frozenset(name.partition(".")[0] for name in transient.HANDLE_MODULES)
+
+
+def is_unseen(call: Effect, function: Any, top: str) -> bool:
+    """Return whether a call of a function of the library `top` changes something that cannot be compared."""
+    if not call.is_for_effect or top in COVERED:
+        return False
+    if top in sys.stdlib_module_names:
+        return top in REGISTRIES - {"builtins"}
+    # Compiled code that gets only constants, and whose result is dropped, can only act on something outside.
+    has_constants = bool(call.arguments) and all(isinstance(each[0], tuple) for each in call.arguments)
+    return _assigns_in_unsendable(function) if type(function) is FunctionType else has_constants
+
+
+def globals_changed(call: Effect, function: FunctionType, top: str) -> list[Place]:
+    """Return the globals that a call may change. The standard library's private ones mostly belong to the process."""
+    is_setup = call.is_for_effect and bool(call.arguments) and top not in _OF_PROCESS
+    places = _globals_set(function, is_for_effect=call.is_for_effect)
+    return [each for each in places if is_setup or top not in sys.stdlib_module_names or not each.name.startswith("_")]
 
 
 @lru_cache(4_096)
-def globals_changed(function: FunctionType, *, is_for_effect: bool) -> list[Place]:
+def _globals_set(function: FunctionType, *, is_for_effect: bool) -> list[Place]:
     """Return the globals of a library's function if it stores what it is given, or only stores constants."""
     outer, namespace = function.__code__, function.__globals__
     assigned, used = bytecode.globals_assigned(outer), bytecode.globals_used(function)
@@ -55,6 +76,8 @@ def arguments_stored(call: Effect, caller: Code, depth: int = 0) -> Iterator[Pla
             start = callee.value_of(each.path[:1])
             if each.path[1:] and issubclass(type(start), type | ModuleType):
                 yield from _attributes(each, start)
+            elif type(start) is MethodType and (owner := place_of(start.__self__)):
+                yield owner._replace(is_internal=True)
             if each.inputs.isdisjoint(parameters):
                 continue
             if each.path[0] not in local and (has_identity(type(start)) if each.path[1:] else not is_dropped):
@@ -64,7 +87,7 @@ def arguments_stored(call: Effect, caller: Code, depth: int = 0) -> Iterator[Pla
 
 
 @lru_cache(4_096)
-def assigns_in_unsendable(function: FunctionType) -> bool:
+def _assigns_in_unsendable(function: FunctionType) -> bool:
     """Return whether a function assigns a computed value inside a global that refuses to be pickled, as absl's do."""
     found, local = effects.of(function.__code__), effects.local_variables(function.__code__)
     paths = (each.path for each in found if each.action == ASSIGNS and each.path[1:] and each.inputs & local)

@@ -99,7 +99,8 @@ class ModuleObjects:
             holder = layout.follow(sys.modules[place.module], filter(None, place.holder.split(".")))
             if holder is layout.MISSING:
                 return None
-            node = NumberedObject(holder, graph.ROOT, -1, "", self._next, place.is_internal, place)
+            is_internal = place.is_internal and Place(*place[:3]) not in self.script.places
+            node = NumberedObject(holder, graph.ROOT, -1, "", self._next, is_internal, place)
             self._roots[place[:3]] = self._add(node)
         return self._roots[place[:3]]
 
@@ -136,7 +137,7 @@ class ModuleObjects:
         if type(value) is FunctionType or (place := place_of(value)) is None:
             return None
         if has_state or str(type(value).__module__).partition(".")[0] != place.module.partition(".")[0]:
-            root = self.root_at(place._replace(is_internal=not has_state and place not in self.script.places))
+            root = self.root_at(place._replace(is_internal=not has_state))
             return None if root is None else self._number(value, root, place.name)
         if (key := (id(value), _REFERENCE)) not in self.numbers:
             self._add(NumberedObject(value, graph.NAMED, -1, "", self._next, True, key=key, name=place))
@@ -172,6 +173,8 @@ class ModuleObjects:
             node.kind = self._kind(node, holder)
         # Unrelated modules may hold the same constant or function of a library. Neither must depend on the other.
         is_owned = is_at_top or (layout.has_identity(kind) and node.kind not in (graph.NAMED, graph.SCRIPT))
+        # A tuple with attributes, such as a token type of Pygments, may lead to a large graph. One record is enough.
+        is_owned |= issubclass(kind, tuple) and bool(layout.own_dict(value)) and not is_library(kind.__module__)
         node.key = id(value) if is_owned else key
         number = self._add(node)
         if node.kind == graph.LEAF and issubclass(kind, dict | list | tuple) and _length(value) <= INDEXED_ITEMS:

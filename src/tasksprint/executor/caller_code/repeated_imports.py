@@ -13,7 +13,8 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code.imported_code import code_on_disk
-from tasksprint.executor.caller_code.script_code import REGISTRIES, ScriptCode, module_of
+from tasksprint.executor.caller_code.library_stores import REGISTRIES
+from tasksprint.executor.caller_code.script_code import ScriptCode, module_of
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.worker.pickling import bytecode, effects, layout
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module

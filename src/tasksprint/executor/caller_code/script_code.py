@@ -15,13 +15,12 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, lru_cache
 from itertools import islice
-from types import BuiltinFunctionType, CodeType, FrameType, FunctionType, MethodType, ModuleType
+from types import CodeType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code import library_stores
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
 from tasksprint.executor.caller_code.library_objects import Place, place_of
-from tasksprint.executor.caller_code.library_stores import assigns_in_unsendable
 from tasksprint.executor.caller_code.resolved_paths import Code, called_from
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.pickling import bytecode, effects
@@ -29,8 +28,7 @@ from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
 from tasksprint.worker.pickling.layout import global_at, has_identity, own_dict
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
-# The modules of the standard library that have a registry which is not among the known settings.
-REGISTRIES = frozenset(["builtins", "codecs", "copyreg", "encodings", "mimetypes", "sqlite3"])
+_FUNCTIONS = ("function", "builtin_function_or_method", "cython_function_or_method")
 # The number of the user's functions that are read: always, and only if a module has something that cannot be sent.
 CALLED_MAX, CALLED_FOR_WARNINGS_MAX = 200, 2_000
 
@@ -206,18 +204,12 @@ class ScriptCode:
             self.passed.add(value.__name__)
         elif type(value) is MethodType and effect.is_for_effect and (owner := place_of(value.__self__)):
             self.places[owner] = None
-        elif type(value) in (FunctionType, BuiltinFunctionType) and is_library(value.__module__ or place.module):
-            top = (value.__module__ or place.module).partition(".")[0].lstrip("_")
-            is_standard, is_compiled = top in sys.stdlib_module_names, type(value) is BuiltinFunctionType
-            # Compiled code that gets only constants, and whose result is dropped, can only act on something outside.
-            has_constants = bool(effect.arguments) and all(isinstance(each[0], tuple) for each in effect.arguments)
-            is_unseen = top in REGISTRIES - {"builtins"} if is_standard else is_compiled and has_constants
-            is_unseen |= not (is_standard or is_compiled) and effect.is_for_effect and assigns_in_unsendable(value)
-            if is_unseen and effect.is_for_effect and top not in library_stores.COVERED:
+        elif type(value).__name__ in _FUNCTIONS and is_library(module := value.__module__ or place.module):
+            top = module.partition(".")[0].lstrip("_")
+            if library_stores.is_unseen(effect, value, top):
                 self.unrepeated.add((top, value.__name__))
-            elif not is_compiled:  # The private state of the standard library belongs to the process.
-                places = library_stores.globals_changed(value, is_for_effect=effect.is_for_effect)
-                self.places.update((it, None) for it in places if not (is_standard and it.name.startswith("_")))
+            elif type(value) is FunctionType:
+                self.places.update(dict.fromkeys(library_stores.globals_changed(effect, value, top)))
 
 
 def _places_changed(codes: Iterable[Code]) -> dict[Place, None]:
