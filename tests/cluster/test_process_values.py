@@ -47,6 +47,16 @@ AGREEING = {
         "BACK = invert()\ndef look(): return [BACK[it] for it in CODE]",
         "",
     ),
+    "keys of two kinds": (
+        "A = uuid.uuid4(); B, C, D = {str(A): 1}, {A.int: 2}, {(A, 1): 3}\n"
+        "def look(): return B[str(A)], C[A.int], D[A, 1]",
+        "",
+    ),
+    "small dicts": (
+        "ALL = [{random.randint(1, 2): 0} for _ in range(40)]\nKEYS = [[*it] for it in ALL]\n"
+        "def look(): return KEYS == [[*it] for it in ALL]",
+        "",
+    ),
     "counter": ("START = time.time_ns()\nIDS = itertools.count(START)\ndef look(): return next(IDS) - START", ""),
     "member of a set": ("TOKEN = uuid.uuid4().hex; VALID = {TOKEN}\ndef look(): return TOKEN in VALID", ""),
     "process id": ("PID = os.getpid(); COUNTS = {PID: 0}\ndef look(): return COUNTS[PID], len(COUNTS)", ""),
@@ -77,7 +87,7 @@ AGREEING = {
 
 def run(tmp_path, module, line):
     (tmp_path / "lab.py").write_text(IMPORTS + module)
-    return script(tmp_path, SCRIPT.format(line=line), PYTHONHASHSEED="random")
+    return script(tmp_path, SCRIPT.format(line=line))
 
 
 @pytest.mark.parametrize("name", AGREEING)
@@ -139,3 +149,14 @@ def test_a_change_of_the_script_leaves_the_process_id_beside_it_alone(tmp_path, 
 LOG = Log()
 def look(): return LOG.lines, LOG.pid == os.getpid()"""
     assert run(tmp_path, module, f"{line}; (lambda: lab.LOG)").stderr == ""
+
+
+@pytest.mark.warns
+def test_a_method_that_may_have_assigned_a_random_value_causes_a_warning(tmp_path):
+    module = """class Config:
+    def __init__(self): self.run = uuid.uuid4().hex
+    def load(self, values):
+        for name, value in values.items(): setattr(self, name, value)
+CONFIG = Config()
+def look(): return len(vars(CONFIG))"""
+    assert "may or may not" in run(tmp_path, module, "lab.CONFIG.load({'RUN'.lower(): 'a' * 32})").stderr

@@ -77,7 +77,7 @@ def arguments_stored(call: Effect, caller: Code, depth: int = 0) -> Iterator[Pla
             if each.path[1:] and issubclass(type(start), type | ModuleType):
                 yield from _attributes(each, start)
             elif type(start) is MethodType and (owner := place_of(start.__self__)):
-                yield owner._replace(is_internal=True)
+                yield owner
             if each.inputs.isdisjoint(parameters):
                 continue
             if each.path[0] not in local and (has_identity(type(start)) if each.path[1:] else not is_dropped):

@@ -96,18 +96,24 @@ class ModuleState:
                     self._locate(root)
                 except Exception as error:  # A call may not need the part that has failed.
                     self._records.warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
-        for holder, step, kept in self._own_values.overruled():
-            if layout.follow(self._objects.get(holder), [step]) is kept:  # Otherwise a call has replaced it.
-                self._take_again(holder, step)
+        if overruled := self._own_values.overruled():  # A call may have replaced some of these values.
+            self._take([it[:2] for it in overruled if layout.follow(self._objects.get(it[0]), [it.step]) is it.value])
 
-    def _take_again(self, holder: int, step: Step) -> None:
-        """Give a field the script's value, although the comparison has left it alone."""
-        record, own = self._records[holder], layout.fields_of(self._objects[holder])
-        self._applied.pop(self._records.part(holder, step) or -1, None)
-        if record.kind == graph.TUPLE:
-            self._take_again(record.parent, record.step)
-        elif step in record.fields and step in own:
-            self._set(holder, own, {step: self._chosen(holder, step, record.fields[step], own[step], is_first=False)})
+    def _take(self, fields: list[tuple[int, Step]]) -> None:
+        """Give fields the script's values, although the comparison has left them alone."""
+        holders = defaultdict(list)
+        for holder, step in ((number, step) for number, each in self._applied.items() for step in each.fields):
+            holders[self._records.part(holder, step)].append((holder, step))
+        for holder, step in fields:  # A leaf or a tuple is made again, so all its holders need the new one.
+            for number in (self._records.part(holder, step), holder):
+                if number in self._applied and self._records[number].kind in (graph.LEAF, graph.TUPLE):
+                    del self._applied[number]
+                    fields += holders[number]
+        for holder, step in fields:
+            record, own = self._records[holder], layout.fields_of(self._objects[holder])
+            if record.kind != graph.TUPLE and step in record.fields and step in own:
+                new = self._chosen(holder, step, record.fields[step], own[step], is_first=False)
+                self._set(holder, own, {step: new})
 
     def assign_early(self, name: str, steps: set[Step]) -> None:
         """Set some globals of a module for an import that is about to read them.
@@ -459,7 +465,8 @@ class ModuleState:
         if record.kind != graph.FUNCTION and (own or record.parent >= 0) and number not in self._originals:
             self._originals[number] = own
             self._remember(number, own)
-        if old is None and self._is_original(number) and (keys := self._own_values.own_keys(number, own)):
+        is_compared = old is None and self._is_original(number)
+        if is_compared and (keys := self._own_values.own_keys(number, own, self._objects.values())):
             record = record._replace(fields={keys.get(step, step): item for step, item in record.fields.items()})
         left = self._left_to_worker(number) if old is None else set()
         wanted = {step: item for step, item in record.fields.items() if step not in left}

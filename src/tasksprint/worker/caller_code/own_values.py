@@ -25,7 +25,7 @@ from __future__ import annotations
 import marshal
 import os
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from inspect import CO_VARKEYWORDS
 from pathlib import PurePath
 from types import CodeType
@@ -90,10 +90,13 @@ class OwnValues:
         route, related = (*field.route, step), self.related
         if field.name in intent.written or field.top in intent.written or route in related.overruled:
             return False
-        is_taken = has_moved or records.part(root, field.top) in intent.taken
+        # Where the script's conditions are the worker's, a field that seems to depend on them may do so by chance.
+        is_alike = self._environment() == (self._first_variables, True)
+        is_surplus = is_alike and not isinstance(step, str) and other is layout.MISSING
+        is_taken = has_moved or is_surplus or records.part(root, field.top) in intent.taken
         is_own = not is_taken and (self._follows_from_own(field) or self._is_own_by_imports(field))
         related.unexplained.discard(route)
-        if is_own and route in self._varying:
+        if is_own and (is_alike or route in self._varying) and not trial_copies.is_generator(own):
             related.kept[route] = Kept(holder, step, own)
         elif not (is_own or self._is_explained(field)):
             related.unexplained.add(route)
@@ -113,20 +116,18 @@ class OwnValues:
         is_string = f".{field.name}" in self.records.snapshot.intent.qualified
         return is_string or self._may_assign(field.top, field.name, by_name=True)
 
-    def own_keys(self, holder: int, own: Mapping[Step, Any]) -> dict[Step, Step]:
-        """Return the worker's key for each key of a dict that is another large integer in each process."""
+    def own_keys(self, holder: int, own: Mapping[Step, Any], objects: Iterable[Any]) -> dict[Step, Step]:
+        """Return the worker's key for each key of a dict that is a `hash`, or the `id` of one of the `objects`."""
         records, (root, steps) = self.records, self.records.path(holder)
         pairs = (it for it in zip(records[holder].fields, own, strict=False) if it[1] not in records[holder].fields)
         found = {it: key for it, key in pairs if all(_is_large(effects.name_of(each)) for each in (it, key))}
         if not found or records[root].kind != graph.ROOT or records[root].content[0] not in self.code.modules:
             return {}
-        if records.part(root, steps[0]) in records.snapshot.intent.taken:  # Its items keep the script's numbers.
-            stored = {
-                it for each in records.snapshot.records.values() for it in filter(_is_large, each.fields.values())
-            }
-            found = {it: key for it, key in found.items() if effects.name_of(it) not in stored}
-        fresh = self._imported(None, hash_seed=1).get((records[root].content[0], *steps), own)
-        return {it: key for it, key in found.items() if key not in fresh}
+        route, valid = (records[root].content[0], *steps), set[Step]((id(each),) for each in objects)
+        if not valid.issuperset(found.values()):
+            same, other = (self._imported(None, seed).get(route, {}).keys() for seed in (0, 1))
+            valid |= same - other
+        return {it: key for it, key in found.items() if key in valid}
 
     def _follows_from_own(self, field: _Difference) -> bool:
         """Return whether a constant is computed from a varying global. Two imports may agree on it by chance."""
@@ -209,11 +210,19 @@ class OwnValues:
         name = field.step if isinstance(field.step, str) else field.top
         is_used = name in intent.in_functions or self.code.is_used_by_a_function(str(name))
         is_computed = f"{field.top}.*" in intent.qualified or (may_be_changed and self._may_compute_name(field))
-        is_computed |= f"{field.top}()" in intent.qualified and self.code.is_used_by_a_function("setattr")
-        if is_used and is_computed:
+        is_loaded = f"{field.top}()" in intent.qualified and self._has_setattr(field)
+        if is_loaded or (is_used and is_computed):
             reason = "it differs in each import, and the script may or may not have assigned it by a computed name"
             self.records.report(field.holder, field.step, reason, "Assign it by its name, or in an initializer")
         return True
+
+    def _has_setattr(self, field: _Difference) -> bool:
+        """Return whether the script names a method of the field's object that uses `setattr`."""
+        kind, mentioned = self.records[field.holder].signature, self.records.snapshot.intent.mentioned
+        users = self.code.functions_with("setattr")
+        return any(
+            it.co_name in mentioned and f"{home}.{it.co_qualname}" == f"{kind}.{it.co_name}" for home, it in users
+        )
 
     def _may_compute_name(self, field: _Difference) -> bool:
         intent = self.records.snapshot.intent
