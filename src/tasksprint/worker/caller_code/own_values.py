@@ -92,9 +92,11 @@ class OwnValues:
             return False
         # Where the script's conditions are the worker's, a field that seems to depend on them may do so by chance.
         is_alike = self._environment() == (self._first_variables, True)
-        is_surplus = is_alike and not isinstance(step, str) and other is layout.MISSING
-        is_taken = has_moved or is_surplus or records.part(root, field.top) in intent.taken
+        is_taken = has_moved or records.part(root, field.top) in intent.taken
         is_own = not is_taken and (self._follows_from_own(field) or self._is_own_by_imports(field))
+        if is_own and is_alike and other is layout.MISSING and not isinstance(step, str):  # An item of this import.
+            is_own = False
+            self._varying.add(route)
         related.unexplained.discard(route)
         if is_own and (is_alike or route in self._varying) and not trial_copies.is_generator(own):
             related.kept[route] = Kept(holder, step, own)
