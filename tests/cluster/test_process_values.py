@@ -57,6 +57,16 @@ AGREEING = {
         "def look(): return KEYS == [[*it] for it in ALL]",
         "",
     ),
+    "key from a method": (
+        "class Tracer:\n def __init__(self): self.spans = {}; self.root = self.add()\n"
+        " def add(self): key = uuid.uuid4().hex; self.spans[key] = 1; return key\n"
+        "T = Tracer()\ndef look(): return T.spans[T.root], len(T.spans)",
+        "lab.T.add()",
+    ),
+    "two dicts": (
+        "A = uuid.uuid4().hex; B = {A: 1, 'b': 2}\nC = {A: 3}\ndef look(): return B[A], C[A], [*B.values()]",
+        "lab.C",
+    ),
     "counter": ("START = time.time_ns()\nIDS = itertools.count(START)\ndef look(): return next(IDS) - START", ""),
     "member of a set": ("TOKEN = uuid.uuid4().hex; VALID = {TOKEN}\ndef look(): return TOKEN in VALID", ""),
     "process id": ("PID = os.getpid(); COUNTS = {PID: 0}\ndef look(): return COUNTS[PID], len(COUNTS)", ""),
@@ -160,3 +170,26 @@ def test_a_method_that_may_have_assigned_a_random_value_causes_a_warning(tmp_pat
 CONFIG = Config()
 def look(): return len(vars(CONFIG))"""
     assert "may or may not" in run(tmp_path, module, "lab.CONFIG.load({'RUN'.lower(): 'a' * 32})").stderr
+
+
+NAMES = {
+    "key": ("COUNTS = {PID: 0}", "COUNTS[PID]", ""),
+    "member": ("CLEAN = {PLACE}", "CLEAN.remove(PLACE)", ""),
+    "shuffle": ("HOSTS = [*range(30)]; random.Random(PID).shuffle(HOSTS)", "0", ""),
+    "beside random data": ("ALL = {'place': PLACE, 'data': bytearray(os.urandom(9))}", "0", ""),
+    "read by the script": (
+        "ALL = {'place': PLACE}",
+        "1 / (ALL['place'] == PLACE)",
+        "lab.ALL['place'], lab.ALL.get('place')",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_a_worker_keeps_its_own_process_id_and_scratch_place(tmp_path, name):
+    statement, use, line = NAMES[name]
+    module = f"""PID = os.getpid()
+PLACE = f"scratch of {{PID}}"
+{statement}
+def look(): return PID == os.getpid(), PLACE == f"scratch of {{os.getpid()}}", {use}"""
+    assert run(tmp_path, module, line).stderr == ""

@@ -126,11 +126,19 @@ class ScriptCode:
     @cached_property
     def strings(self) -> set[str]:
         """The strings and the keywords of calls in the script and the user's modules. Each may name an attribute."""
-        return self.own_strings | _strings_in(self._module_codes)
+        return _strings_in([*self._own_codes, *self._module_codes])
 
     @cached_property
     def own_strings(self) -> set[str]:
-        return _strings_in(self._own_codes)
+        """The strings and keywords in the script, except those that it uses only as keys to read an item."""
+        keys, others = set[Any](), set[Any]()
+        for steps in map(bytecode.steps_of, self._own_codes):
+            for before, step, after in zip(steps, steps[1:], steps[2:], strict=False):
+                is_key = after.opname == "BINARY_SUBSCR" or (after.opname, after.argrepr) == ("BINARY_OP", "[]")
+                if step.opname == "LOAD_CONST" and type(step.argval) is str:
+                    (keys if is_key or before.argval == "get" else others).add(step.argval)
+        tuples = (each for code in self._own_codes for each in code.co_consts if type(each) is tuple)
+        return _strings_in(self._own_codes) - keys.difference(others, *tuples)
 
     @cached_property
     def _module_codes(self) -> list[CodeType]:

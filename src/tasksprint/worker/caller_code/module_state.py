@@ -96,8 +96,13 @@ class ModuleState:
                     self._locate(root)
                 except Exception as error:  # A call may not need the part that has failed.
                     self._records.warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
-        if overruled := self._own_values.overruled():  # A call may have replaced some of these values.
-            self._take([it[:2] for it in overruled if layout.follow(self._objects.get(it[0]), [it.step]) is it.value])
+        if fields := [each[:2] for each in self._own_values.overruled() if self._still_has(*each)]:
+            self._take(fields)
+
+    def _still_has(self, holder: int, step: Step, value: Any) -> bool:
+        """Return whether no call has replaced the value of a field, which may also be its key."""
+        found = layout.follow(self._objects.get(holder), [step])
+        return found is not MISSING and (found is value or step not in self._records[holder].fields)
 
     def _take(self, fields: list[tuple[int, Step]]) -> None:
         """Give fields the script's values, although the comparison has left them alone."""
@@ -111,9 +116,10 @@ class ModuleState:
                     fields += holders[number]
         for holder, step in fields:
             record, own = self._records[holder], layout.fields_of(self._objects[holder])
-            if record.kind != graph.TUPLE and step in record.fields and step in own:
-                new = self._chosen(holder, step, record.fields[step], own[step], is_first=False)
-                self._set(holder, own, {step: new})
+            if record.kind != graph.TUPLE and step in own:  # The worker's key makes way for the script's.
+                steps = [step] if step in record.fields else [it for it in record.fields if it not in own]
+                new = {it: self._chosen(holder, it, record.fields[it], own.get(it), is_first=False) for it in steps}
+                self._set(holder, own, {step: MISSING} | new, order=None if step in new else record.fields)
 
     def assign_early(self, name: str, steps: set[Step]) -> None:
         """Set some globals of a module for an import that is about to read them.
@@ -466,7 +472,7 @@ class ModuleState:
             self._originals[number] = own
             self._remember(number, own)
         is_compared = old is None and self._is_original(number)
-        if is_compared and (keys := self._own_values.own_keys(number, own, self._objects.values())):
+        if is_compared and (keys := self._own_values.own_keys(number, own, self._objects)):
             record = record._replace(fields={keys.get(step, step): item for step, item in record.fields.items()})
         left = self._left_to_worker(number) if old is None else set()
         wanted = {step: item for step, item in record.fields.items() if step not in left}

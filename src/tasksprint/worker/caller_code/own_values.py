@@ -25,7 +25,7 @@ from __future__ import annotations
 import marshal
 import os
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from inspect import CO_VARKEYWORDS
 from pathlib import PurePath
 from types import CodeType
@@ -33,7 +33,7 @@ from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records
-from tasksprint.worker.caller_code.related_values import Kept, RelatedValues
+from tasksprint.worker.caller_code.related_values import Kept, RelatedValues, is_name
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import effects, layout, trial_copies
 from tasksprint.worker.pickling.layout import Route, Step
@@ -97,11 +97,13 @@ class OwnValues:
         if is_own and is_alike and other is layout.MISSING and not isinstance(step, str):  # An item of this import.
             is_own = False
             self._varying.add(route)
-        related.unexplained.discard(route)
+        related.unexplained.pop(route, None)
         if is_own and (is_alike or route in self._varying) and not trial_copies.is_generator(own):
             related.kept[route] = Kept(holder, step, own)
         elif not (is_own or self._is_explained(field)):
-            related.unexplained.add(route)
+            is_key = type(step) is tuple and other is layout.MISSING
+            keys = own if type(own) is set else [effects.name_of(step)] * is_key
+            related.unexplained[route] = any(is_name(each) or _is_large(each) for each in keys)
         return is_own
 
     def overruled(self) -> list[Kept]:
@@ -118,17 +120,27 @@ class OwnValues:
         is_string = f".{field.name}" in self.records.snapshot.intent.qualified
         return is_string or self._may_assign(field.top, field.name, by_name=True)
 
-    def own_keys(self, holder: int, own: Mapping[Step, Any], objects: Iterable[Any]) -> dict[Step, Step]:
-        """Return the worker's key for each key of a dict that is a `hash`, or the `id` of one of the `objects`."""
+    def own_keys(self, holder: int, own: Mapping[Step, Any], objects: Mapping[int, Any]) -> dict[Step, Step]:
+        """Return the worker's key for each key of a dict that is a `hash`, the `id` of an object, or a name."""
         records, (root, steps) = self.records, self.records.path(holder)
         pairs = (it for it in zip(records[holder].fields, own, strict=False) if it[1] not in records[holder].fields)
-        found = {it: key for it, key in pairs if all(_is_large(effects.name_of(each)) for each in (it, key))}
+        found: dict[Any, Any] = {it: key for it, key in pairs if type(it) is type(key) is tuple}
         if not found or records[root].kind != graph.ROOT or records[root].content[0] not in self.code.modules:
             return {}
-        route, valid = (records[root].content[0], *steps), set[Step]((id(each),) for each in objects)
-        if not valid.issuperset(found.values()):
+        route, valid = (records[root].content[0], *steps), set[Step]()
+        if numbers := {key for key in found.values() if _is_large(key[0])}:
+            valid = numbers.intersection((id(each),) for each in objects.values())
+        if numbers - valid:
             same, other = (self._imported(None, seed).get(route, {}).keys() for seed in (0, 1))
             valid |= same - other
+        # The script may pass its keys to a call, and an item that is built from its record may have its key inside.
+        parts = {records.part(holder, step) for step in found} - {None} - objects.keys()
+        inside = {(it,) for part in parts for it in records[part or 0].fields.values() if layout.is_atom(it)}
+        names = {key for key in found.values() if is_name(key[0])}
+        if names and steps[0] not in records.snapshot.intent.mentioned and inside.isdisjoint(found):
+            names -= self._imported(None).get(route, own).keys()
+            self.related.kept |= {(*route, key): Kept(holder, key, key[0]) for key in names}
+            valid |= names
         return {it: key for it, key in found.items() if key in valid}
 
     def _follows_from_own(self, field: _Difference) -> bool:
@@ -154,7 +166,8 @@ class OwnValues:
         if is_blank and is_unaltered and not is_asked:  # An import is not worth its time for what has been filled in.
             return False
         if self._is_unsteady(field, present, is_local=is_local):
-            is_as_long = type(own) is type(other) is set and len(own) == len(other) and any(map(_is_large, own))
+            is_as_long = type(own) is type(other) is set and len(own) == len(other)
+            is_as_long = is_as_long and any(_is_large(each) or is_name(each) for each in own - other)
             return is_as_long or self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.imported_by_script, route, step)
         if there == present:

@@ -4,18 +4,23 @@
 script's dict with that as a key, or would get those of a list of dice on which two fresh imports happen to agree. If a
 global gets something from the script that no change by the script explains, then so do all varying fields in it, and in
 the globals that share a statement with it. The result is what a `fork` gives.
+
+Programs rely on each worker having its own process id, scratch directory or random name, however. Such a *name* gives
+way only if the script's has arrived as a key or as a member of a set.
 """
 
 from __future__ import annotations
 
 import ast
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import PurePath
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling.layout import Route, Step
+from tasksprint.worker.pickling.layout import Route, Step, library_name
+
+NAME_CHARS = 6  # A shorter random string is taken for data.
 
 
 class Kept(NamedTuple):
@@ -30,25 +35,41 @@ class RelatedValues:
     def __init__(self, code: UserCode) -> None:
         self._code = code
         self.kept: dict[Route, Kept] = {}
-        self.unexplained: set[Route] = set()  # The fields that have the script's value, perhaps by chance.
+        # The fields that have the script's value, perhaps by chance, and whether that has replaced a name as a key.
+        self.unexplained: dict[Route, bool] = {}
         self.overruled: set[Route] = set()
 
     def overrule(self, *, is_local: bool) -> list[Kept]:
         """Return the kept fields that must get the script's value after all."""
-        waiting, self.unexplained = [each[:2] for each in self.unexplained], set()
-        if not (waiting and self.kept):
+        starts, self.unexplained = self.unexplained, {}
+        if not (starts and self.kept):
             return []
         groups = [each for module in self._code.modules for each in _groups(module)]
-        varying, reached = {each[:2] for each in self.kept}, set(waiting)
-        for top in waiting:
-            found = varying.intersection(it for each in groups if top in each for it in each) - reached
-            reached |= found
-            waiting += found
-        routes = [each for each in self.kept if each[:2] in reached]
+        data = [each for each, kept in self.kept.items() if not is_name(kept.value)]
+        routes = _reached(filter(starts.get, starts), list(self.kept), groups) | _reached(starts, data, groups)
         if not is_local and any(_is_path(self.kept[each].value) for each in routes):  # The script's would not exist.
             return []
         self.overruled.update(routes)
         return list(map(self.kept.pop, routes))
+
+
+def _reached(starts: Iterable[Route], fields: list[Route], groups: list[set[Route]]) -> set[Route]:
+    """Return those of the fields whose globals are linked to one of the starts, directly or through each other."""
+    waiting, left = list({each[:2] for each in starts}), {each[:2] for each in fields}
+    left.difference_update(waiting)
+    for top in waiting:
+        found = left.intersection(it for each in groups if top in each for it in each)
+        left -= found
+        waiting += found
+    return {each for each in fields if each[:2] not in left}
+
+
+def is_name(value: Any) -> bool:
+    """Return whether a value that differs in each import may identify this process, or something that it owns."""
+    if type(value) is int:
+        return value == os.getpid()
+    is_text = type(value) is str and (len(value) >= NAME_CHARS or str(os.getpid()) in value)
+    return is_text or issubclass(type(value), PurePath) or library_name(type(value)) == "UUID"
 
 
 def _is_path(value: Any) -> bool:
