@@ -3,7 +3,7 @@
 import pytest
 from tests.cluster.running import script
 
-IMPORTS = "import dataclasses, datetime, itertools, os, random, sqlite3, struct, time, uuid, weakref\n"
+IMPORTS = "import dataclasses, functools, itertools, os, random, sqlite3, struct, time, uuid, weakref\n"
 SCRIPT = """
     import lab, tasksprint
     {line}
@@ -67,6 +67,8 @@ AGREEING = {
         "A = uuid.uuid4().hex; B = {A: 1, 'b': 2}\nC = {A: 3}\ndef look(): return B[A], C[A], [*B.values()]",
         "lab.C",
     ),
+    "name in a key": ("A = uuid.uuid4().hex; B = {(A, 1): 2}\ndef look(): return B[A, 1]", ""),
+    "name in a partial": ("A = uuid.uuid4().hex\nB = functools.partial(str, A)\ndef look(): return B() == A", ""),
     "counter": ("START = time.time_ns()\nIDS = itertools.count(START)\ndef look(): return next(IDS) - START", ""),
     "member of a set": ("TOKEN = uuid.uuid4().hex; VALID = {TOKEN}\ndef look(): return TOKEN in VALID", ""),
     "process id": ("PID = os.getpid(); COUNTS = {PID: 0}\ndef look(): return COUNTS[PID], len(COUNTS)", ""),
@@ -175,6 +177,7 @@ def look(): return len(vars(CONFIG))"""
 NAMES = {
     "key": ("COUNTS = {PID: 0}", "COUNTS[PID]", ""),
     "member": ("CLEAN = {PLACE}", "CLEAN.remove(PLACE)", ""),
+    "path in it": ("ALL = {'in': PLACE + '/in'}", "1 / (ALL['in'] == PLACE + '/in')", "print('in')"),
     "shuffle": ("HOSTS = [*range(30)]; random.Random(PID).shuffle(HOSTS)", "0", ""),
     "beside random data": ("ALL = {'place': PLACE, 'data': bytearray(os.urandom(9))}", "0", ""),
     "read by the script": (

@@ -26,6 +26,7 @@ import marshal
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from inspect import CO_VARKEYWORDS
 from pathlib import PurePath
 from types import CodeType
@@ -100,9 +101,11 @@ class OwnValues:
         related.unexplained.pop(route, None)
         if is_own and (is_alike or route in self._varying) and not trial_copies.is_generator(own):
             related.kept[route] = Kept(holder, step, own)
+            if not steps and type(own) is type(other) and is_name(own):
+                related.names[str(own)] = str(other)
         elif not (is_own or self._is_explained(field)):
             is_key = type(step) is tuple and other is layout.MISSING
-            keys = own if type(own) is set else [effects.name_of(step)] * is_key
+            keys = own if type(own) is set else own.args if type(own) is partial else [effects.name_of(step)] * is_key
             related.unexplained[route] = any(is_name(each) or _is_large(each) for each in keys)
         return is_own
 
@@ -146,6 +149,9 @@ class OwnValues:
     def _follows_from_own(self, field: _Difference) -> bool:
         """Return whether a constant is computed from a varying global. Two imports may agree on it by chance."""
         module, kind = str(field.route[0]), type(field.own)
+        if self.related.is_renamed(field.own, field.other):
+            self._varying.add((*field.route, field.step))
+            return True
         if field.route[1:] or not self.related.kept or kind is not type(field.other) or layout.has_identity(kind):
             return False
         found = effects.of(marshal.loads(self.code.modules[module].code)) if self.code.modules[module].code else []
@@ -220,7 +226,7 @@ class OwnValues:
             return False
         # Code that assigns computed names rarely replaces a time or a random id by another of about the same length.
         length, other_length = (len(repr(it) if is_local else os.path.basename(repr(it))) for it in (own, other))
-        if abs(length - other_length) > length // 4:
+        if abs(length - other_length) > length // 4 and not (type(own) is int and own == os.getpid()):
             return False
         name = field.step if isinstance(field.step, str) else field.top
         is_used = name in intent.in_functions or self.code.is_used_by_a_function(str(name))

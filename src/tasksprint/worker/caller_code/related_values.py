@@ -38,6 +38,12 @@ class RelatedValues:
         # The fields that have the script's value, perhaps by chance, and whether that has replaced a name as a key.
         self.unexplained: dict[Route, bool] = {}
         self.overruled: set[Route] = set()
+        self.names: dict[str, str] = {}  # For each global that is a name, the worker's text and the script's.
+
+    def is_renamed(self, own: Any, other: Any) -> bool:
+        """Return whether two texts or paths differ only in such a name, which shows that nothing has assigned them."""
+        is_text = type(own) is type(other) and issubclass(type(own), str | PurePath)
+        return is_text and any(str(own).replace(*each) == str(other) for each in self.names.items())
 
     def overrule(self, *, is_local: bool) -> list[Kept]:
         """Return the kept fields that must get the script's value after all."""
@@ -50,6 +56,8 @@ class RelatedValues:
         if not is_local and any(_is_path(self.kept[each].value) for each in routes):  # The script's would not exist.
             return []
         self.overruled.update(routes)
+        for each in routes:
+            self.names.pop(str(self.kept[each].value), None)
         return list(map(self.kept.pop, routes))
 
 
@@ -66,6 +74,8 @@ def _reached(starts: Iterable[Route], fields: list[Route], groups: list[set[Rout
 
 def is_name(value: Any) -> bool:
     """Return whether a value that differs in each import may identify this process, or something that it owns."""
+    if type(value) is tuple:
+        return any(map(is_name, value))
     if type(value) is int:
         return value == os.getpid()
     is_text = type(value) is str and (len(value) >= NAME_CHARS or str(os.getpid()) in value)
