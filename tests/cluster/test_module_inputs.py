@@ -33,6 +33,7 @@ OF_FILES = {
     "thread": "import concurrent.futures as it\nVALUE = it.ThreadPoolExecutor().submit(glob.glob, '*.json').result()",
     "library's variable": "import string\nVALUE = len(string.Template('$RATE').safe_substitute(vars(os)['environ']))",
     "seed": "import random\nVALUE = len(glob.glob('*.json')) or random.randrange(1000000000)",
+    "large seed": "import random\nVALUE = len(glob.glob('*.json')) << 60 or random.getrandbits(61) | 1 << 60",
     "path in a file": "VALUE = pathlib.Path(open('rate.json').read() if os.path.exists('rate.json') else '1')\n"
     "def look(at=look): return int(str(VALUE)), *at()[1:]",
     "listdir": "VALUE = {'rate.json'}.intersection(os.listdir())",

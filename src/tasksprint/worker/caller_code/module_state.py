@@ -593,7 +593,6 @@ class ModuleState:
     def _keeps_own(self, holder: int, step: Step, own: Any, other: Any, *, is_first: bool) -> bool:
         if not is_first or holder < 0 or not self._is_original(holder):
             return False
-        # An item that has only moved is no evidence about its old position.
         has_moved = isinstance(step, int) and any(
             layout.is_atom(other) and layout.is_same_atom(other, each)
             for each in self._originals.get(holder, {}).values()

@@ -25,15 +25,14 @@ from __future__ import annotations
 import marshal
 import os
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
-from inspect import CO_VARKEYWORDS
 from pathlib import PurePath
-from types import CodeType
-from typing import Any, NamedTuple
+from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records
+from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
 from tasksprint.worker.caller_code.related_values import Kept, RelatedValues, is_name
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import effects, layout, trial_copies
@@ -45,31 +44,12 @@ Environment = Callable[[], tuple[Mapping[str, str], bool]]
 _LARGE_BITS = 32
 
 
-class _Difference(NamedTuple):
-    """A field of the object `holder`, which `route` leads to, with the worker's value and the script's."""
-
-    holder: int
-    route: Route
-    step: Step
-    own: Any
-    other: Any
-
-    @property
-    def top(self) -> Step:
-        """The global in which the field lies."""
-        return (*self.route, self.step)[1]
-
-    @property
-    def name(self) -> Any:
-        return effects.name_of(self.step)
-
-
 class OwnValues:
     def __init__(self, records: Records, code: UserCode, environment: Environment) -> None:
         self.records, self.code, self._environment = records, code, environment
         self._imports: dict[tuple[int, bool, int], Fingerprints] = {}  # By the snapshot's size and the conditions.
         self._varying: set[Route] = set()  # The fields that differ in each import, except for random generators.
-        self.related = RelatedValues(code)
+        self.related, self._changes = RelatedValues(code), PossibleChanges(records, code)
         self._queries: Any = None
         self._first_folder: str | None = None
         self._first_variables: dict[str, str] = {}
@@ -80,14 +60,17 @@ class OwnValues:
             self._first_folder, self._first_variables = os.getcwd(), dict(os.environ)
 
     def is_own(self, holder: int, step: Step, own: Any, other: Any, *, has_moved: bool) -> bool:
-        """Return whether the worker keeps `own` in a field of an object that its import has made."""
+        """Return whether the worker keeps `own` in a field of an object that its import has made.
+
+        An item `has_moved` if the worker has it at another position, which is no evidence about this one.
+        """
         if not has_moved and self.code.is_moved_path(own, other):
             return True
         records, intent = self.records, self.records.snapshot.intent
         root, steps = records.path(holder)
         if records[root].kind != graph.ROOT or (module := records[root].content[0]) not in self.code.modules:
             return False
-        field = _Difference(holder, (module, *steps), step, own, other)
+        field = Difference(holder, (module, *steps), step, own, other)
         route, related = (*field.route, step), self.related
         if field.name in intent.written or field.top in intent.written or route in related.overruled:
             return False
@@ -112,16 +95,13 @@ class OwnValues:
     def overruled(self) -> list[Kept]:
         return self.related.overrule(is_local=self._environment()[1]) if self.related.unexplained else []
 
-    def _is_explained(self, field: _Difference) -> bool:
+    def _is_explained(self, field: Difference) -> bool:
         """Return whether the script's value is more likely due to a change, or to its machine, than to chance."""
         if (*field.route, field.step) in self._varying:
-            return self._is_named(field)
+            return self._changes.is_named(field)
         is_called = f"{field.top}()" in self.records.snapshot.intent.qualified
-        return is_called or not self._environment()[1] or self._is_named(field) or self._may_be_changed(field)
-
-    def _is_named(self, field: _Difference) -> bool:
-        is_string = f".{field.name}" in self.records.snapshot.intent.qualified
-        return is_string or self._may_assign(field.top, field.name, by_name=True)
+        is_remote = not self._environment()[1]
+        return is_called or is_remote or self._changes.is_named(field) or self._changes.may_be_changed(field)
 
     def own_keys(self, holder: int, own: Mapping[Step, Any], objects: Mapping[int, Any]) -> dict[Step, Step]:
         """Return the worker's key for each key of a dict that is a `hash`, the `id` of an object, or a name."""
@@ -146,7 +126,7 @@ class OwnValues:
             valid |= names
         return {it: key for it, key in found.items() if key in valid}
 
-    def _follows_from_own(self, field: _Difference) -> bool:
+    def _follows_from_own(self, field: Difference) -> bool:
         """Return whether a constant is computed from a varying global. Two imports may agree on it by chance."""
         module, kind = str(field.route[0]), type(field.own)
         if self.related.is_renamed(field.own, field.other):
@@ -156,22 +136,23 @@ class OwnValues:
             return False
         found = effects.of(marshal.loads(self.code.modules[module].code)) if self.code.modules[module].code else []
         inputs = {(module, it) for each in found if each[:2] == (effects.ASSIGNS, (field.step,)) for it in each.inputs}
-        if inputs.isdisjoint(self.related.kept) or self._may_be_changed(field):
+        if inputs.isdisjoint(self.related.kept) or self._changes.may_be_changed(field):
             return False
         self._varying.add((module, field.step))
         return True
 
-    def _is_own_by_imports(self, field: _Difference) -> bool:
+    def _is_own_by_imports(self, field: Difference) -> bool:
         from tasksprint.worker.caller_code.fresh_import import fingerprint
 
         (_, route, step, own, other), (variables, is_local) = field, self._environment()
         is_unaltered, present = variables == self._first_variables, fingerprint(own)
         # Release 0.4 has kept every path of the worker, and one that libraries compute is rarely valid elsewhere.
         is_asked = not is_local and (issubclass(type(own), PurePath) or self._is_asked(field))
-        is_blank = own is layout.MISSING or (own is None and self._may_assign(field.top, field.name))
+        is_blank = own is layout.MISSING or (own is None and self._changes.may_assign(field.top, field.name))
         if is_blank and is_unaltered and not is_asked:  # An import is not worth its time for what has been filled in.
             return False
-        if self._is_unsteady(field, present, is_local=is_local):
+        is_of_script = not is_local and _field(self.records.imported_by_script, route, step) == fingerprint(other)
+        if not is_of_script and self._is_unsteady(field, present, is_local=is_local):
             is_as_long = type(own) is type(other) is set and len(own) == len(other)
             is_as_long = is_as_long and any(_is_large(each) or is_name(each) for each in own - other)
             return is_as_long or self._is_of_process(field, is_local=is_local)
@@ -191,26 +172,27 @@ class OwnValues:
             return (is_local or not is_unchanged) and self._is_of_process(field, is_local=is_local)
         if not (is_local or is_asked):  # A library may have read a variable that the Executor sets.
             is_of_variable = not is_unaltered and _field(self._imported(variables), route, step) != present
-            return is_of_variable and (not self._may_be_changed(field) if there is None else is_unchanged)
+            return is_of_variable and (not self._changes.may_be_changed(field) if there is None else is_unchanged)
         if there is not None:
             return is_unchanged and self._is_of_machine(field)
         # A script of release 0.4 does not say which globals it deletes.
         is_added = other is layout.MISSING and len(route) == 1 and graph.LISTS_ALL in self.records[field.holder].fields
-        return not self._may_be_changed(field) and (is_added or not self._is_within_reach(field))
+        return not self._changes.may_be_changed(field) and (is_added or not self._changes.is_within_reach(field))
 
-    def _is_unsteady(self, field: _Difference, present: int, *, is_local: bool) -> bool:
+    def _is_unsteady(self, field: Difference, present: int, *, is_local: bool) -> bool:
         """Return whether one import shows that a field differs in each. It is made only if that is likely."""
         is_large = any(map(_is_large, field.own if type(field.own) is set else [field.own]))
-        if not is_large and (not is_local or self._may_be_changed(field) or self._is_within_reach(field)):
+        changes = self._changes
+        if not is_large and (not is_local or changes.may_be_changed(field) or changes.is_within_reach(field)):
             return False
         imported = self._imported(None, hash_seed=int(is_large))
         is_different = _field(imported, field.route, field.step) not in (None, present)
         return is_different and graph.REFUSED not in imported
 
-    def _is_of_process(self, field: _Difference, *, is_local: bool) -> bool:
+    def _is_of_process(self, field: Difference, *, is_local: bool) -> bool:
         """Return whether a field that differs in each import still has the value of the script's import."""
         intent, own, other = self.records.snapshot.intent, field.own, field.other
-        may_be_changed, is_named = self._may_be_changed(field), self._is_named(field)
+        may_be_changed, is_named = self._changes.may_be_changed(field), self._changes.is_named(field)
         if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
             if (may_be_changed and is_named) or field.top in intent.mentioned - intent.in_functions:
                 self.records.report(
@@ -220,7 +202,7 @@ class OwnValues:
         self._varying.add((*field.route, field.step))
         if type(own) is not type(other) or layout.has_identity(type(own)):
             return False
-        if not (may_be_changed or self._is_within_reach(field)):
+        if not (may_be_changed or self._changes.is_within_reach(field)):
             return True
         if is_named or str(other) in (word.rpartition("=")[2] for word in sys.argv[1:]):
             return False
@@ -230,47 +212,20 @@ class OwnValues:
             return False
         name = field.step if isinstance(field.step, str) else field.top
         is_used = name in intent.in_functions or self.code.is_used_by_a_function(str(name))
-        is_computed = f"{field.top}.*" in intent.qualified or (may_be_changed and self._may_compute_name(field))
-        is_loaded = f"{field.top}()" in intent.qualified and self._has_setattr(field)
+        is_computed = f"{field.top}.*" in intent.qualified or (may_be_changed and self._changes.may_compute_name(field))
+        is_loaded = f"{field.top}()" in intent.qualified and self._changes.has_setattr(field)
         if is_loaded or (is_used and is_computed):
             reason = "it differs in each import, and the script may or may not have assigned it by a computed name"
             self.records.report(field.holder, field.step, reason, "Assign it by its name, or in an initializer")
         return True
 
-    def _has_setattr(self, field: _Difference) -> bool:
-        """Return whether the script names a method of the field's object that uses `setattr`."""
-        kind, mentioned = self.records[field.holder].signature, self.records.snapshot.intent.mentioned
-        users = self.code.functions_with("setattr")
-        return any(
-            it.co_name in mentioned and f"{home}.{it.co_qualname}" == f"{kind}.{it.co_name}" for home, it in users
-        )
-
-    def _may_compute_name(self, field: _Difference) -> bool:
-        intent = self.records.snapshot.intent
-        if "setattr" in intent.mentioned or any(f"{it}.*" in intent.qualified for it in graph.DYNAMIC_ACCESS):
-            return True
-        # A function that takes keywords gets the names that its callers spell out, unless they unpack a dict.
-        return any(
-            not code.co_flags & CO_VARKEYWORDS or f"{code.co_name}.*" in intent.qualified
-            for code, effect in self._assigning(field.top, field.name)
-            if effect.may_compute_name
-        ) or self.code.is_used_by_a_function("setattr")
-
-    def _may_be_changed(self, field: _Difference) -> bool:
-        return field.route[0] in self.records.snapshot.intent.passed or self._may_assign(field.top, field.name)
-
-    def _is_within_reach(self, field: _Difference) -> bool:
-        """Return whether the script names an object through which a method could change the field."""
-        is_constant = len(field.route) == 1 and not layout.has_identity(type(field.own))
-        return not (is_constant or self.records.snapshot.intent.mentioned.isdisjoint([field.top, field.name]))
-
-    def _is_asked(self, field: _Difference) -> bool:
+    def _is_asked(self, field: Difference) -> bool:
         from tasksprint.worker.caller_code.machine_queries import MachineQueries
 
         self._queries = self._queries or MachineQueries(self.code)
         return field.top in self._queries.globals_of(str(field.route[0]))
 
-    def _is_of_machine(self, field: _Difference) -> bool:
+    def _is_of_machine(self, field: Difference) -> bool:
         """Return False if the worker's value is due to a missing data file. Warn if it is due to a missing variable."""
         from tasksprint.worker.caller_code.fresh_import import fingerprint
 
@@ -302,25 +257,6 @@ class OwnValues:
             self._imports[key] = fresh_import.read(graph.routes(records), self.code, variables, **options).fields
         return self._imports[key]
 
-    def _may_assign(self, top: Step, name: object, *, by_name: bool = False) -> bool:
-        return any(self._assigning(top, name, by_name=by_name))
-
-    def _assigning(
-        self, top: Step, name: object, *, by_name: bool = False
-    ) -> Iterator[tuple[CodeType, effects.Effect]]:
-        """Yield the functions in use, other than special methods, that may assign a field in a global, and how."""
-        code, mentioned = self.code, self.records.snapshot.intent.mentioned
-        users = (each for word in (top, name, "globals") for each in code.functions_with(word))
-        return (
-            (each, effect)
-            for module, each in users
-            if module in sys.modules
-            if not (each.co_name.endswith("__") and each.co_qualname != each.co_name)
-            if each.co_name in mentioned or code.is_used_by_a_function(each.co_name)
-            for effect in effects.of(each)
-            if _assigns(effect, top, name, by_name) and effect.path[0] not in (effects.local_variables(each) & {top})
-        )
-
 
 def _is_large(value: Any) -> bool:
     return type(value) is int and value.bit_length() > _LARGE_BITS
@@ -329,14 +265,3 @@ def _is_large(value: Any) -> bool:
 def _field(fields: Fingerprints, route: Route, step: Step, absent: int | None = 0) -> int | None:
     """Return the fingerprint of a field, or None if the import has not reached its object."""
     return fields[route].get(step, absent) if route in fields else None
-
-
-def _assigns(effect: effects.Effect, top: Step, name: object, by_name: bool) -> bool:
-    *holder, last = effect.path
-    if effect.action == effects.ASSIGNS and last != effects.COMPUTED_KEY:
-        return bool(effects.name_of(last) == name if holder else last == top)
-    if effect.action == effects.DROPS and len(effect.keywords) == len(effect.arguments):
-        return name in effect.keywords
-    # The key is computed, so it may be any in the object. A method of a generator only draws or seeds.
-    is_inside = "globals" in holder or (top in holder and top != name)
-    return effect.action in (effects.ASSIGNS, effects.DROPS) and is_inside and not by_name
