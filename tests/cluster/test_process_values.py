@@ -42,6 +42,18 @@ AGREEING = {
     ),
     "length": ("X = [it for it in range(900) if random.random() < 0.5]\nN = len(X)\ndef look(): return N - len(X)", ""),
     "dice": ("X = [random.randint(1, 6) for _ in range(60)]\nSUM = sum(X)\ndef look(): return SUM - sum(X)", ""),
+    "text": ("X = random.choices('ab', k=60)\nTEXT = ' '.join(X)\ndef look(): return TEXT.split() == X", ""),
+    "text as the origin": (
+        "DNA = ''.join(random.choices('ACGT', k=99))\nRAW = bytearray(DNA.encode())\n"
+        "def look(): return RAW.decode() == DNA",
+        "",
+    ),
+    "text in an object": (
+        "class Song:\n def __init__(self): self.notes = bytearray(random.randbytes(9)); self.text = self.notes.hex()\n"
+        "S = Song()\ndef look(): return S.notes.hex() == S.text",
+        "",
+    ),
+    "text of a key": ("KEY = bytearray(os.urandom(9))\nHEX = KEY.hex()\ndef look(): return KEY.hex() == HEX", ""),
     "inverse": (
         "CODE = random.sample(range(40), 40)\ndef invert(): return {it: at for at, it in enumerate(CODE)}\n"
         "BACK = invert()\ndef look(): return [BACK[it] for it in CODE]",
@@ -180,6 +192,11 @@ NAMES = {
     "path in it": ("ALL = {'in': PLACE + '/in'}", "1 / (ALL['in'] == PLACE + '/in')", "print('in')"),
     "shuffle": ("HOSTS = [*range(30)]; random.Random(PID).shuffle(HOSTS)", "0", ""),
     "beside random data": ("ALL = {'place': PLACE, 'data': bytearray(os.urandom(9))}", "0", ""),
+    "label of random data": (
+        "DATA = bytearray(os.urandom(9))\nLABEL = f'{len(DATA)} in {PLACE}'",
+        "1 / (LABEL == f'9 in {PLACE}')",
+        "",
+    ),
     "read by the script": (
         "ALL = {'place': PLACE}",
         "1 / (ALL['place'] == PLACE)",

@@ -17,17 +17,17 @@ import os
 import shutil
 import socket
 import sys
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Collection, Iterator
 from importlib import import_module
-from importlib.util import find_spec, resolve_name
+from importlib.util import find_spec
 from pathlib import Path
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any
 
+from tasksprint.worker.caller_code.statements import Origins, bound_by, parsed
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import layout
-from tasksprint.worker.pickling.layout import MISSING
+from tasksprint.worker.pickling.layout import MISSING, Route
 from tasksprint.worker.pickling.module_locations import is_library
 
 # A call of a library's function counts as a query if it has no arguments, or only integers and booleans. So does any
@@ -38,15 +38,14 @@ _QUERIES = (
     *(os.path.realpath, find_spec, import_module, __import__, ImportError, ModuleNotFoundError),
 )
 _OF_PATHS = ("absolute", "exists", "expanduser", "is_dir", "is_file")  # The queries of a `pathlib.Path`.
-_DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
-Origins = dict[str, tuple[str, str]]  # For each variable that an import sets, the module and its attribute or "".
 
 
 class MachineQueries:
     """Reads each of the user's modules once, when it is first asked about."""
 
-    def __init__(self, code: UserCode) -> None:
-        self._code = code
+    def __init__(self, code: UserCode, data: Collection[Route] | None = None) -> None:
+        """With `data`, a query does not count if it only draws from a random generator, or ends in such a global."""
+        self._code, self._data = code, data
         self._found: dict[str, set[str]] = {}
 
     def globals_of(self, module: str) -> set[str]:
@@ -65,7 +64,7 @@ class MachineQueries:
             nodes = list(_executed(statement))
             called = {node.func for node in nodes if isinstance(node, ast.Call)}
             if any(self._asks(node, module, origins, is_called=node in called) for node in nodes):
-                found.update(_bound(statement))
+                found.update(name for name in bound_by(statement) if (module, name) not in (self._data or ()))
         return found
 
     def _asks(self, node: ast.AST, module: str, origins: Origins, *, is_called: bool) -> bool:
@@ -75,6 +74,8 @@ class MachineQueries:
                 return False
             if (function := _resolved(node.func, module, origins)) is MISSING:
                 return isinstance(node.func, ast.Attribute) and self._asks_path(node.func, module, origins)
+            if self._data is not None and _home(function).startswith(("random", "_random", "numpy.random")):
+                return False
             is_generator = type(function) is type and layout.library_name(function) in layout.GENERATORS
             return _is_library_function(function) or (is_generator and not arguments)
         if isinstance(node, ast.Attribute) and type(holder := _resolved(node.value, module, origins)) is ModuleType:
@@ -118,27 +119,6 @@ def _needs_no_argument(function: Any) -> bool:
     return True
 
 
-def parsed(module: str) -> tuple[ast.Module | None, Origins]:
-    """Return the source of a module, or None if that cannot be read, and what it imports."""
-    namespace = layout.own_dict(sys.modules.get(module))
-    with suppress(OSError, SyntaxError, ValueError):
-        tree = ast.parse(Path(file).read_bytes() if (file := namespace.get("__file__")) else "")
-        return tree, dict(_origins(tree, namespace.get("__package__")))
-    return None, {}
-
-
-def _origins(tree: ast.Module, package: str | None) -> Iterator[tuple[str, tuple[str, str]]]:
-    for node in ast.walk(tree):
-        for each in node.names if isinstance(node, ast.Import) else ():
-            name = each.name if each.asname else each.name.partition(".")[0]
-            yield each.asname or name, (name, "")
-        if isinstance(node, ast.ImportFrom):
-            with suppress(ImportError):
-                module = resolve_name("." * node.level + (node.module or ""), package)
-                for each in node.names:
-                    yield each.asname or (module + "*" if each.name == "*" else each.name), (module, each.name)
-
-
 def _resolved(node: ast.AST, module: str, origins: Origins) -> Any:
     """Return the object for a global, an imported name, or an attribute of a module or class, or else MISSING."""
     if isinstance(node, ast.Attribute):
@@ -159,18 +139,3 @@ def _executed(statement: ast.stmt) -> Iterator[ast.AST]:
     for part in statement.body if isinstance(statement, ast.ClassDef) else [statement]:
         if part is statement or not isinstance(part, ast.FunctionDef) or part.name.endswith("__"):
             yield from ast.walk(part)
-
-
-def _bound(node: ast.AST) -> Iterator[str]:
-    """Yield the globals that a statement assigns, or whose attributes or items it assigns."""
-    if isinstance(node, _DEFINITIONS):
-        yield node.name
-    elif isinstance(node, ast.alias):
-        yield (node.asname or node.name).partition(".")[0]
-    elif isinstance(getattr(node, "ctx", None), ast.Store) and not isinstance(node, ast.Tuple | ast.List | ast.Starred):
-        while isinstance(node, ast.Attribute | ast.Subscript):
-            node = node.value
-        yield from [node.id] if isinstance(node, ast.Name) else ()
-    else:
-        for child in ast.iter_child_nodes(node):
-            yield from _bound(child)

@@ -96,7 +96,7 @@ class ModuleState:
                     self._locate(root)
                 except Exception as error:  # A call may not need the part that has failed.
                     self._records.warn(f"the script's changes to {name} have not all reached the workers: {error!r}")
-        if fields := [each[:2] for each in self._own_values.overruled() if self._still_has(*each)]:
+        if fields := [each[:2] for each in self._own_values.overruled() if self._still_has(*each[:3])]:
             self._take(fields)
 
     def _still_has(self, holder: int, step: Step, value: Any) -> bool:

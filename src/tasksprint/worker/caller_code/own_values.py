@@ -22,7 +22,6 @@ worker's own unless some code may assign it.
 
 from __future__ import annotations
 
-import marshal
 import os
 import sys
 from collections.abc import Callable, Mapping
@@ -33,7 +32,7 @@ from typing import Any
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
-from tasksprint.worker.caller_code.related_values import Kept, RelatedValues, is_name
+from tasksprint.worker.caller_code.related_values import Kept, RelatedValues, may_be_name
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import effects, layout, trial_copies
 from tasksprint.worker.pickling.layout import Route, Step
@@ -49,7 +48,7 @@ class OwnValues:
         self.records, self.code, self._environment = records, code, environment
         self._imports: dict[tuple[int, bool, int], Fingerprints] = {}  # By the snapshot's size and the conditions.
         self._varying: set[Route] = set()  # The fields that differ in each import, except for random generators.
-        self.related, self._changes = RelatedValues(code), PossibleChanges(records, code)
+        self._related, self._changes = RelatedValues(code), PossibleChanges(records, code)
         self._queries: Any = None
         self._first_folder: str | None = None
         self._first_variables: dict[str, str] = {}
@@ -71,8 +70,8 @@ class OwnValues:
         if records[root].kind != graph.ROOT or (module := records[root].content[0]) not in self.code.modules:
             return False
         field = Difference(holder, (module, *steps), step, own, other)
-        route, related = (*field.route, step), self.related
-        if field.name in intent.written or field.top in intent.written or route in related.overruled:
+        route, related = (*field.route, step), self._related
+        if field.name in intent.written or field.top in intent.written or related.is_overruled(route):
             return False
         # Where the script's conditions are the worker's, a field that seems to depend on them may do so by chance.
         is_alike = self._environment() == (self._first_variables, True)
@@ -81,19 +80,16 @@ class OwnValues:
         if is_own and is_alike and other is layout.MISSING and not isinstance(step, str):  # An item of this import.
             is_own = False
             self._varying.add(route)
-        related.unexplained.pop(route, None)
         if is_own and (is_alike or route in self._varying) and not trial_copies.is_generator(own):
-            related.kept[route] = Kept(holder, step, own)
-            if not steps and type(own) is type(other) and is_name(own):
-                related.names[str(own)] = str(other)
+            related.keep(route, Kept(holder, step, own, other))
         elif not (is_own or self._is_explained(field)):
             is_key = type(step) is tuple and other is layout.MISSING
             keys = own if type(own) is set else own.args if type(own) is partial else [effects.name_of(step)] * is_key
-            related.unexplained[route] = any(is_name(each) or _is_large(each) for each in keys)
+            related.take(route, is_key=any(may_be_name(each) or _is_large(each) for each in keys))
         return is_own
 
     def overruled(self) -> list[Kept]:
-        return self.related.overrule(is_local=self._environment()[1]) if self.related.unexplained else []
+        return self._related.overrule(is_local=self._environment()[1])
 
     def _is_explained(self, field: Difference) -> bool:
         """Return whether the script's value is more likely due to a change, or to its machine, than to chance."""
@@ -119,27 +115,22 @@ class OwnValues:
         # The script may pass its keys to a call, and an item that is built from its record may have its key inside.
         parts = {records.part(holder, step) for step in found} - {None} - objects.keys()
         inside = {(it,) for part in parts for it in records[part or 0].fields.values() if layout.is_atom(it)}
-        names = {key for key in found.values() if is_name(key[0])}
+        names = {key for key in found.values() if may_be_name(key[0])}
         if names and steps[0] not in records.snapshot.intent.mentioned and inside.isdisjoint(found):
             names -= self._imported(None).get(route, own).keys()
-            self.related.kept |= {(*route, key): Kept(holder, key, key[0]) for key in names}
+            for key in names:
+                self._related.keep((*route, key), Kept(holder, key, key[0]))
             valid |= names
         return {it: key for it, key in found.items() if key in valid}
 
     def _follows_from_own(self, field: Difference) -> bool:
         """Return whether a constant is computed from a varying global. Two imports may agree on it by chance."""
-        module, kind = str(field.route[0]), type(field.own)
-        if self.related.is_renamed(field.own, field.other):
-            self._varying.add((*field.route, field.step))
-            return True
-        if field.route[1:] or not self.related.kept or kind is not type(field.other) or layout.has_identity(kind):
-            return False
-        found = effects.of(marshal.loads(self.code.modules[module].code)) if self.code.modules[module].code else []
-        inputs = {(module, it) for each in found if each[:2] == (effects.ASSIGNS, (field.step,)) for it in each.inputs}
-        if inputs.isdisjoint(self.related.kept) or self._changes.may_be_changed(field):
-            return False
-        self._varying.add((module, field.step))
-        return True
+        route, kind = (*field.route, field.step), type(field.own)
+        is_constant = len(route) == 2 and kind is type(field.other) and not layout.has_identity(kind)
+        is_computed = is_constant and self._related.follows_from_kept(route) and not self._changes.may_be_changed(field)
+        if follows := is_computed or self._related.is_renamed(field.own, field.other):
+            self._varying.add(route)
+        return follows
 
     def _is_own_by_imports(self, field: Difference) -> bool:
         from tasksprint.worker.caller_code.fresh_import import fingerprint
@@ -154,7 +145,7 @@ class OwnValues:
         is_of_script = not is_local and _field(self.records.imported_by_script, route, step) == fingerprint(other)
         if not is_of_script and self._is_unsteady(field, present, is_local=is_local):
             is_as_long = type(own) is type(other) is set and len(own) == len(other)
-            is_as_long = is_as_long and any(_is_large(each) or is_name(each) for each in own - other)
+            is_as_long = is_as_long and any(_is_large(each) or may_be_name(each) for each in own - other)
             return is_as_long or self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.imported_by_script, route, step)
         if there == present:

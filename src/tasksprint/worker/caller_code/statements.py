@@ -1,0 +1,95 @@
+"""Reads the source of a user's module for the globals that each of its statements assigns and uses."""
+
+from __future__ import annotations
+
+import ast
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from functools import cache
+from importlib.util import resolve_name
+from pathlib import Path
+from typing import NamedTuple
+
+from tasksprint.worker.pickling import layout
+from tasksprint.worker.pickling.layout import Route
+
+_DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
+Origins = dict[str, tuple[str, str]]  # For each variable that an import sets, the module and its attribute or "".
+
+
+class Link(NamedTuple):
+    """The globals of one statement, each with its module."""
+
+    used: set[Route]  # All of them, including those of the module's functions that it calls.
+    results: set[Route]  # For an assignment, its targets and the globals in its value.
+    inputs: set[Route]
+
+
+@cache  # A worker restarts for another version of a module.
+def links(module: str) -> list[Link]:
+    """Return a link for each statement of an imported module, and one for each imported global and its origin."""
+    tree, origins = parsed(module)
+    body = tree.body if tree else []
+    definitions = {each.name: each for each in body if isinstance(each, _DEFINITIONS)}
+    found = [Link({(module, name), origin}, set(), set()) for name, origin in origins.items()]
+
+    def globals_in(nodes: Iterable[ast.AST]) -> Iterator[Route]:
+        for node in nodes:
+            if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id in origins:
+                yield ".".join(filter(None, origins[node.value.id])), node.attr
+            elif isinstance(node, ast.Name):
+                yield module, node.id
+
+    for statement in body:
+        nodes, uncalled = list(_at_import(statement)), dict(definitions)
+        for node in nodes:
+            if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in uncalled:
+                nodes += ast.walk(uncalled.pop(node.func.id))
+        bound: set[Route] = {(module, name) for name in bound_by(statement)}
+        value = statement.value if isinstance(statement, ast.Assign | ast.AnnAssign | ast.AugAssign) else None
+        found.append(Link({*bound, *globals_in(nodes)}, bound, set(globals_in(ast.walk(value) if value else ()))))
+    return found
+
+
+def _at_import(node: ast.AST) -> Iterator[ast.AST]:
+    yield node
+    is_function = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+    for child in ast.iter_child_nodes(node):
+        yield from () if is_function and isinstance(child, ast.stmt) else _at_import(child)
+
+
+def parsed(module: str) -> tuple[ast.Module | None, Origins]:
+    """Return the source of a module, or None if that cannot be read, and what it imports."""
+    namespace = layout.own_dict(sys.modules.get(module))
+    with suppress(OSError, SyntaxError, ValueError):
+        tree = ast.parse(Path(file).read_bytes() if (file := namespace.get("__file__")) else "")
+        return tree, dict(_origins(tree, namespace.get("__package__")))
+    return None, {}
+
+
+def _origins(tree: ast.Module, package: str | None) -> Iterator[tuple[str, tuple[str, str]]]:
+    for node in ast.walk(tree):
+        for each in node.names if isinstance(node, ast.Import) else ():
+            name = each.name if each.asname else each.name.partition(".")[0]
+            yield each.asname or name, (name, "")
+        if isinstance(node, ast.ImportFrom):
+            with suppress(ImportError):
+                module = resolve_name("." * node.level + (node.module or ""), package)
+                for each in node.names:
+                    yield each.asname or (module + "*" if each.name == "*" else each.name), (module, each.name)
+
+
+def bound_by(node: ast.AST) -> Iterator[str]:
+    """Yield the globals that a statement assigns, or whose attributes or items it assigns."""
+    if isinstance(node, _DEFINITIONS):
+        yield node.name
+    elif isinstance(node, ast.alias):
+        yield (node.asname or node.name).partition(".")[0]
+    elif isinstance(getattr(node, "ctx", None), ast.Store) and not isinstance(node, ast.Tuple | ast.List | ast.Starred):
+        while isinstance(node, ast.Attribute | ast.Subscript):
+            node = node.value
+        yield from [node.id] if isinstance(node, ast.Name) else ()
+    else:
+        for child in ast.iter_child_nodes(node):
+            yield from bound_by(child)
