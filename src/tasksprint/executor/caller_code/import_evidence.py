@@ -7,7 +7,6 @@ so once more without those, to learn which fields depend on them. `worker.caller
 from __future__ import annotations
 
 import os
-import pickle
 import shutil
 import site
 from collections.abc import Collection, Mapping
@@ -24,7 +23,7 @@ from tasksprint.worker.caller_code.import_inputs import ImportInputs
 from tasksprint.worker.caller_code.machine_queries import MachineQueries
 from tasksprint.worker.caller_code.object_graph import WITHOUT_FILES, WITHOUT_VARIABLES, Fingerprints
 from tasksprint.worker.caller_code.user_code import Module, UserCode
-from tasksprint.worker.pickling import blobs, layout
+from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.layout import Route
 from tasksprint.worker.pickling.module_locations import is_user_path
 
@@ -32,16 +31,16 @@ HIDING_TRIES = 3  # If an import fails without a file, it is repeated with that 
 COPIED_BYTES = 64 * MIB  # The size limit for a file without which the modules cannot be imported.
 
 
-def pickled(routes: tuple[Route, ...], modules: Mapping[str, Module]) -> bytes:
+def collect(routes: tuple[Route, ...], modules: Mapping[str, Module]) -> Fingerprints:
     versions = tuple((name, *each[:3], id(layout.global_at(name, "__spec__"))) for name, each in modules.items())
-    return _pickled(routes, versions) if routes else b""
+    return _collect(routes, versions) if routes else {}
 
 
 @lru_cache(16)
-def _pickled(routes: tuple[Route, ...], versions: tuple[Any, ...]) -> bytes:
+def _collect(routes: tuple[Route, ...], versions: tuple[Any, ...]) -> Fingerprints:
     modules = {name: Module(file, folders, code, "", {}) for name, file, folders, code, _ in versions}
     if not any(map(MachineQueries(_code_of(modules)).globals_of, modules)):
-        return b""
+        return {}
     found, files, variables, _ = _read(routes, modules, os.environ)
     evidence = dict(found)
 
@@ -67,7 +66,7 @@ def _pickled(routes: tuple[Route, ...], versions: tuple[Any, ...]) -> bytes:
         others = {name: value for name, value in os.environ.items() if name not in names}
         add(WITHOUT_VARIABLES, _read_elsewhere(routes, modules, files - hidden, hidden, others).fields)
         evidence[(WITHOUT_VARIABLES,)] = dict.fromkeys(names, 0)
-    return pickle.dumps(evidence, blobs.PROTOCOL)
+    return evidence
 
 
 def _read_elsewhere(

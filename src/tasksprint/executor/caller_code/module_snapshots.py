@@ -17,7 +17,7 @@ from tasksprint.executor.caller_code.module_objects import Described, ModuleObje
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
 from tasksprint.worker.caller_code import object_graph as graph
-from tasksprint.worker.caller_code.object_graph import Intent, Record, Snapshot
+from tasksprint.worker.caller_code.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.worker.caller_code.user_code import Module
 from tasksprint.worker.pickling import blobs, layout
 from tasksprint.worker.pickling.by_value import NAMED
@@ -106,15 +106,14 @@ class ModuleSnapshots:
         taken = frozenset(self._objects.numbers[each] for each in main if each in self._objects.numbers)
         script, only = self.script, frozenset[Any](steps | graph.DYNAMIC_ACCESS).intersection
         qualified = frozenset(name for name in script.qualified if name.rpartition(".")[2] in steps)
-        qualified |= {f".{name}" for name in only(script.own_strings)} | {f"{name}.*" for name in only(script.computed)}
-        qualified |= {f"{name}()" for name in only(script.called)}
         names = only(script.written), only(script.mentioned), qualified, only(script.in_functions)
         snapshot = Snapshot(records, Intent(*names, frozenset(script.passed), taken))
-        data = pickle.dumps(snapshot, blobs.PROTOCOL)
+        hints = Hints(only(script.own_strings), only(script.computed), only(script.called))
         if not (self._owner and self._owner.is_local) and any(map(_has_data, records.values())):
             from tasksprint.executor.caller_code import import_evidence
 
-            data += import_evidence.pickled(graph.routes(records), modules)
+            hints = hints._replace(imported=import_evidence.collect(graph.routes(records), modules))
+        data = pickle.dumps(snapshot, blobs.PROTOCOL) + pickle.dumps(tuple(hints), blobs.PROTOCOL)
         return data, self._uploads_of(records.values())
 
     def look_for_changes(self) -> None:

@@ -19,7 +19,7 @@ from tasksprint.sdk.import_hook import ImportHook, being_imported
 from tasksprint.worker import settings
 from tasksprint.worker.caller_code import user_code
 from tasksprint.worker.caller_code.module_state import ModuleState
-from tasksprint.worker.caller_code.object_graph import Record, Records
+from tasksprint.worker.caller_code.object_graph import Hints, Record, Records
 from tasksprint.worker.caller_code.own_values import Environment, OwnValues
 from tasksprint.worker.caller_code.user_code import Archive, Module, UserCode
 from tasksprint.worker.pickling import notices
@@ -67,7 +67,7 @@ class ImportedModules:
             stream = user_code.joined(imports.snapshot, read)
             self._state.look_for(self._records.extend(pickle.load(stream)))
             with suppress(EOFError):
-                self._records.imported_by_script = pickle.load(stream)
+                self._records.hints = Hints(*pickle.load(stream))
         self.imports, self._module_count = imports, 0
         self._hook.install()
 

@@ -68,10 +68,7 @@ class Intent(NamedTuple):
 
     written: frozenset[str] = frozenset()  # The attributes and keys that it assigns.
     mentioned: frozenset[str] = frozenset()
-    # The globals of modules that it names, as "module.name". A worker of release 0.4 cannot load further fields, so
-    # this also has ".name" for each string or keyword, "name.*" if it assigns a computed name inside that global, and
-    # "name()" if its running code calls a method inside it.
-    qualified: frozenset[str] = frozenset()
+    qualified: frozenset[str] = frozenset()  # The globals of modules that it names, as "module.name".
     in_functions: frozenset[str] = frozenset()  # The names in those of its functions that may run in a worker.
     passed: frozenset[str] = frozenset()  # The modules that it hands to a function, such as `setattr`.
     taken: frozenset[int] = frozenset()  # The objects of modules that are its globals too.
@@ -82,6 +79,15 @@ class Snapshot(NamedTuple):
 
     records: Mapping[int, Record]
     intent: Intent
+
+
+class Hints(NamedTuple):
+    """Further evidence from the script. It follows the snapshot as a plain tuple, which release 0.4 does not read."""
+
+    strings: frozenset[str] = frozenset()  # The strings and keywords in its code.
+    computed: frozenset[str] = frozenset()  # The names in its statements that may assign a computed name.
+    called: frozenset[str] = frozenset()  # The names on the way to a method that its running code calls.
+    imported: Fingerprints = {}  # The fields after a fresh import on its machine, if the cluster is not local.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:
@@ -99,10 +105,9 @@ class Records:
     """The current version of each record, by its number."""
 
     def __init__(self) -> None:
-        self.snapshot = Snapshot({}, Intent())
+        self.snapshot, self.hints = Snapshot({}, Intent()), Hints()
         self.changes: Mapping[int, Record] = {}
         self.roots: dict[str, list[int]] = {}  # The records of each module's namespace, or of its parts.
-        self.imported_by_script: Fingerprints = {}  # It is pickled after the snapshot, where release 0.4 ignores it.
         self.is_muted = False
         self.postponed: list[tuple[int, Step | None, str, str]] | None = None  # A list collects the reports.
 

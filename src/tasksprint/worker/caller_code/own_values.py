@@ -95,7 +95,7 @@ class OwnValues:
         """Return whether the script's value is more likely due to a change, or to its machine, than to chance."""
         if (*field.route, field.step) in self._varying:
             return self._changes.is_named(field)
-        is_called = f"{field.top}()" in self.records.snapshot.intent.qualified
+        is_called = field.top in self.records.hints.called
         is_remote = not self._environment()[1]
         return is_called or is_remote or self._changes.is_named(field) or self._changes.may_be_changed(field)
 
@@ -142,12 +142,12 @@ class OwnValues:
         is_blank = own is layout.MISSING or (own is None and self._changes.may_assign(field.top, field.name))
         if is_blank and is_unaltered and not is_asked:  # An import is not worth its time for what has been filled in.
             return False
-        is_of_script = not is_local and _field(self.records.imported_by_script, route, step) == fingerprint(other)
+        is_of_script = not is_local and _field(self.records.hints.imported, route, step) == fingerprint(other)
         if not is_of_script and self._is_unsteady(field, present, is_local=is_local):
             is_as_long = type(own) is type(other) is set and len(own) == len(other)
             is_as_long = is_as_long and any(_is_large(each) or may_be_name(each) for each in own - other)
             return is_as_long or self._is_of_process(field, is_local=is_local)
-        there = _field(self._imported(variables) if is_local else self.records.imported_by_script, route, step)
+        there = _field(self._imported(variables) if is_local else self.records.hints.imported, route, step)
         if there == present:
             return False
         here, is_unchanged = _field(imported := self._imported(None), route, step), there == fingerprint(other)
@@ -182,7 +182,7 @@ class OwnValues:
 
     def _is_of_process(self, field: Difference, *, is_local: bool) -> bool:
         """Return whether a field that differs in each import still has the value of the script's import."""
-        intent, own, other = self.records.snapshot.intent, field.own, field.other
+        intent, hints, own, other = self.records.snapshot.intent, self.records.hints, field.own, field.other
         may_be_changed, is_named = self._changes.may_be_changed(field), self._changes.is_named(field)
         if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
             if (may_be_changed and is_named) or field.top in intent.mentioned - intent.in_functions:
@@ -203,8 +203,8 @@ class OwnValues:
             return False
         name = field.step if isinstance(field.step, str) else field.top
         is_used = name in intent.in_functions or self.code.is_used_by_a_function(str(name))
-        is_computed = f"{field.top}.*" in intent.qualified or (may_be_changed and self._changes.may_compute_name(field))
-        is_loaded = f"{field.top}()" in intent.qualified and self._changes.has_setattr(field)
+        is_computed = field.top in hints.computed or (may_be_changed and self._changes.may_compute_name(field))
+        is_loaded = field.top in hints.called and self._changes.has_setattr(field)
         if is_loaded or (is_used and is_computed):
             reason = "it differs in each import, and the script may or may not have assigned it by a computed name"
             self.records.report(field.holder, field.step, reason, "Assign it by its name, or in an initializer")
@@ -221,7 +221,7 @@ class OwnValues:
         from tasksprint.worker.caller_code.fresh_import import fingerprint
 
         holder, route, step, own, _ = field
-        evidence, intent, present = self.records.imported_by_script, self.records.snapshot.intent, fingerprint(own)
+        evidence, intent, present = self.records.hints.imported, self.records.snapshot.intent, fingerprint(own)
         if (without_files := _field(evidence, (graph.WITHOUT_FILES, *route), step, None)) == present:
             return False
         files = map(str, evidence.get((graph.WITHOUT_FILES,), ()))

@@ -41,8 +41,7 @@ class PossibleChanges:
         return field.route[0] in self.records.snapshot.intent.passed or self.may_assign(field.top, field.name)
 
     def is_named(self, field: Difference) -> bool:
-        is_string = f".{field.name}" in self.records.snapshot.intent.qualified
-        return is_string or self.may_assign(field.top, field.name, by_name=True)
+        return field.name in self.records.hints.strings or self.may_assign(field.top, field.name, by_name=True)
 
     def is_within_reach(self, field: Difference) -> bool:
         """Return whether the script names an object through which a method could change the field."""
@@ -58,12 +57,12 @@ class PossibleChanges:
         )
 
     def may_compute_name(self, field: Difference) -> bool:
-        intent = self.records.snapshot.intent
-        if "setattr" in intent.mentioned or any(f"{it}.*" in intent.qualified for it in graph.DYNAMIC_ACCESS):
+        computed = self.records.hints.computed
+        if "setattr" in self.records.snapshot.intent.mentioned or computed & graph.DYNAMIC_ACCESS:
             return True
         # A function that takes keywords gets the names that its callers spell out, unless they unpack a dict.
         return any(
-            not code.co_flags & CO_VARKEYWORDS or f"{code.co_name}.*" in intent.qualified
+            not code.co_flags & CO_VARKEYWORDS or code.co_name in computed
             for code, effect in self._assigning(field.top, field.name)
             if effect.may_compute_name
         ) or self.code.is_used_by_a_function("setattr")
