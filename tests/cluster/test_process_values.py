@@ -213,3 +213,76 @@ PLACE = f"scratch of {{PID}}"
 {statement}
 def look(): return PID == os.getpid(), PLACE == f"scratch of {{os.getpid()}}", {use}"""
     assert run(tmp_path, module, line).stderr == ""
+
+
+@pytest.mark.parametrize("value", ["time.time_ns()", "''.join(random.choices('ACGT', k=30))"])
+def test_a_module_has_the_same_random_data_as_a_function_that_has_imported_it(tmp_path, value):
+    module = f"FIRST = {value}\nTWICE = FIRST * 2\nPID = os.getpid()\ndef get(): return TWICE, PID == os.getpid()"
+    (tmp_path / "lab.py").write_text(IMPORTS + module)
+    text = """
+        import tasksprint
+        from lab import FIRST, PID, get
+        def look(): return get() == (FIRST * 2, True), PID
+        with tasksprint.Executor(1) as ex:
+            assert ex.submit(look).result() == (True, PID)
+    """
+    assert script(tmp_path, text).stderr == ""
+
+
+OWNERS = {
+    "counter": ("IDS = itertools.count(os.getpid() * 1000)", "next(IDS) // 1000", ""),
+    "library's object": (
+        "from sklearn.base import BaseEstimator\nJOB = BaseEstimator()\nJOB.pid, JOB.size = os.getpid(), 1",
+        "JOB.pid * JOB.size // 2",
+        "lab.JOB.size = 2",
+    ),
+    "beside the variables": ("PID = os.getpid()\nALL = dict(os.environ, OWNER=str(PID))", "PID", ""),
+}
+
+
+@pytest.mark.parametrize("name", OWNERS)
+def test_a_worker_keeps_its_process_id_inside_an_object(tmp_path, name):
+    statement, pid, line = OWNERS[name]
+    pytest.importorskip("sklearn" if "sklearn" in statement else "os")
+    assert run(tmp_path, f"{statement}\ndef look(): return {pid} == os.getpid()", line).stderr == ""
+
+
+def test_a_variable_of_the_executor_chooses_the_keys_of_random_values(tmp_path):
+    module = "OWNERS = {it: uuid.uuid4().hex for it in os.environ.get('DEVICES', 'cpu').split()}"
+    (tmp_path / "lab.py").write_text(f"{IMPORTS}{module}\ndef look(): return [*OWNERS]")
+    text = """
+        import lab, tasksprint
+        with tasksprint.Executor(1, environment={"DEVICES": "a b"}) as ex:
+            assert (found := ex.submit(lab.look).result()) == ["a", "b"], found
+    """
+    assert script(tmp_path, text).stderr == ""
+
+
+def test_a_random_value_that_the_script_replaces_through_a_nonlocal_arrives(tmp_path):
+    module = """def make():
+    rate, pid = random.random(), os.getpid()
+    def get(): return rate, pid == os.getpid()
+    def put(new):
+        nonlocal rate
+        rate = new
+    return get, put
+read, change = make()
+def look(): return read()"""
+    assert run(tmp_path, module, "lab.change(2 / 7)").stderr == ""
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize(
+    ("body", "warns"),
+    [
+        ("for row in ROWS: row[at] /= 2", True),
+        ("for _, row in NAMED.items(): row[at] /= 2", True),
+        ("row = ROWS[0]; row[at] /= 2", True),
+        ("row = ROWS[0].copy(); row[at] /= 2", False),
+        ("out = [0]\n for row in ROWS: out[at] += row[at]", False),
+    ],
+)
+def test_a_change_of_random_data_through_a_variable_causes_a_warning(tmp_path, body, warns):
+    data = "NAMED = {'a': [random.random()]}" if "NAMED" in body else "ROWS = [[random.random()]]"
+    errors = run(tmp_path, f"{data}\ndef halve(at):\n {body}\ndef look(): return 1", "lab.halve(0)").stderr
+    assert "may or may not" in errors if warns else errors == ""

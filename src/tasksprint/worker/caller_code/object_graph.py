@@ -87,6 +87,7 @@ class Hints(NamedTuple):
     strings: frozenset[str] = frozenset()  # The strings and keywords in its code.
     computed: frozenset[str] = frozenset()  # The names in its statements that may assign a computed name.
     called: frozenset[str] = frozenset()  # The names on the way to a method that its running code calls.
+    copied: frozenset[str] = frozenset()  # The globals that it imports for its functions, as "module.name".
     imported: Fingerprints = {}  # The fields after a fresh import on its machine, if the cluster is not local.
 
 
@@ -96,9 +97,13 @@ def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:
     for number, record in sorted(records.items()):
         if record.kind == ROOT and record.is_whole:
             found[number] = (record.content[0],)
-        elif record.parent in found and (record.fields or record.kind == OBJECT):
+        elif record.parent in found and (record.fields or record.kind == OBJECT or _may_have_attributes(record)):
             found[number] = (*found[record.parent], record.step)
     return tuple(found.values())
+
+
+def _may_have_attributes(record: Record) -> bool:
+    return record.kind == LEAF and not record.signature.startswith(("builtins.", "collections.", "numpy."))
 
 
 class Records:

@@ -26,6 +26,7 @@ import os
 import sys
 from collections.abc import Callable, Mapping
 from functools import partial
+from itertools import count
 from pathlib import PurePath
 from typing import Any
 
@@ -82,8 +83,10 @@ class OwnValues:
             self._varying.add(route)
         if is_own and (is_alike or route in self._varying) and not trial_copies.is_generator(own):
             related.keep(route, Kept(holder, step, own, other))
+            if f"{module}.{field.top}" in records.hints.copied:  # The script's functions have the script's value.
+                related.take(route)
         elif not (is_own or self._is_explained(field)):
-            is_key = type(step) is tuple and other is layout.MISSING
+            is_key = type(step) is tuple and other is layout.MISSING and route in self._varying
             keys = own if type(own) is set else own.args if type(own) is partial else [effects.name_of(step)] * is_key
             related.take(route, is_key=any(may_be_name(each) or _is_large(each) for each in keys))
         return is_own
@@ -142,6 +145,8 @@ class OwnValues:
         is_blank = own is layout.MISSING or (own is None and self._changes.may_assign(field.top, field.name))
         if is_blank and is_unaltered and not is_asked:  # An import is not worth its time for what has been filled in.
             return False
+        if is_local and not is_unaltered and self._exists_by_variables(field, variables):
+            return True
         is_of_script = not is_local and _field(self.records.hints.imported, route, step) == fingerprint(other)
         if not is_of_script and self._is_unsteady(field, present, is_local=is_local):
             is_as_long = type(own) is type(other) is set and len(own) == len(other)
@@ -170,6 +175,14 @@ class OwnValues:
         is_added = other is layout.MISSING and len(route) == 1 and graph.LISTS_ALL in self.records[field.holder].fields
         return not self._changes.may_be_changed(field) and (is_added or not self._changes.is_within_reach(field))
 
+    def _exists_by_variables(self, field: Difference, variables: Mapping[str, str]) -> bool:
+        """Return whether only one side has a field because of `environment=`, even if its value varies."""
+        has_field = field.own is not layout.MISSING, field.other is not layout.MISSING
+        if all(has_field) or self._changes.may_be_changed(field) or self._changes.is_named(field):
+            return False
+        found = (self._imported(each).get(field.route) for each in (None, variables))
+        return all(it is not None and (field.step in it) == has for it, has in zip(found, has_field, strict=True))
+
     def _is_unsteady(self, field: Difference, present: int, *, is_local: bool) -> bool:
         """Return whether one import shows that a field differs in each. It is made only if that is likely."""
         is_large = any(map(_is_large, field.own if type(field.own) is set else [field.own]))
@@ -191,7 +204,7 @@ class OwnValues:
                 )
             return True
         self._varying.add((*field.route, field.step))
-        if type(own) is not type(other) or layout.has_identity(type(own)):
+        if type(own) is not type(other) or (layout.has_identity(type(own)) and type(own) is not count):
             return False
         if not (may_be_changed or self._changes.is_within_reach(field)):
             return True

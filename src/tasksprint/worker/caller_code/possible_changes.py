@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from functools import lru_cache
 from inspect import CO_VARKEYWORDS
-from types import CodeType
+from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
@@ -38,10 +39,29 @@ class PossibleChanges:
         self.records, self.code = records, code
 
     def may_be_changed(self, field: Difference) -> bool:
-        return field.route[0] in self.records.snapshot.intent.passed or self.may_assign(field.top, field.name)
+        is_passed = field.route[0] in self.records.snapshot.intent.passed
+        return is_passed or self.may_assign(field.top, field.name) or self._is_nonlocal(field)
 
     def is_named(self, field: Difference) -> bool:
-        return field.name in self.records.hints.strings or self.may_assign(field.top, field.name, by_name=True)
+        is_string = field.name in self.records.hints.strings
+        return is_string or self.may_assign(field.top, field.name, by_name=True) or self._is_nonlocal(field)
+
+    def _is_nonlocal(self, field: Difference) -> bool:
+        """Return whether the field is a variable that a closure assigns, and that closure is a global in use."""
+        if field.step != "cell_contents":
+            return False
+        cell = layout.follow(module := sys.modules[str(field.route[0])], field.route[1:])
+        return any(
+            (effect.action, effect.path) == (effects.ASSIGNS, (variable,))
+            for name, function in layout.fields_of(module).items()
+            if type(function) is FunctionType
+            for variable, each in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
+            if each is cell and self._is_in_use(str(name))
+            for effect in effects.of(function.__code__)
+        )
+
+    def _is_in_use(self, function: str) -> bool:
+        return function in self.records.snapshot.intent.mentioned or self.code.is_used_by_a_function(function)
 
     def is_within_reach(self, field: Difference) -> bool:
         """Return whether the script names an object through which a method could change the field."""
@@ -74,17 +94,30 @@ class PossibleChanges:
         self, top: Step, name: object, *, by_name: bool = False
     ) -> Iterator[tuple[CodeType, effects.Effect]]:
         """Yield the functions in use, other than special methods, that may assign a field in a global, and how."""
-        code, mentioned = self.code, self.records.snapshot.intent.mentioned
-        users = (each for word in (top, name, "globals") for each in code.functions_with(word))
+        users = (each for word in (top, name, "globals") for each in self.code.functions_with(word))
         return (
             (each, effect)
             for module, each in users
             if module in sys.modules
             if not (each.co_name.endswith("__") and each.co_qualname != each.co_name)
-            if each.co_name in mentioned or code.is_used_by_a_function(each.co_name)
-            for effect in effects.of(each)
+            if self._is_in_use(each.co_name)
+            for effect in _without_aliases(each)
             if _assigns(effect, top, name, by_name) and effect.path[0] not in (effects.local_variables(each) & {top})
         )
+
+
+@lru_cache(4_096)
+def _without_aliases(function: CodeType) -> list[effects.Effect]:
+    """Return a function's effects, with `ROWS[...][at] = 0` in place of `for row in ROWS: row[at] = 0`."""
+    found, aliases, local = [], dict[Any, effects.Path](), effects.local_variables(function)
+    for each in effects.of(function):
+        if each.action == effects.ASSIGNS and each.path[1:]:
+            each = each._replace(path=aliases.get(each.path[0], each.path[:1]) + each.path[1:])
+        elif each.action == effects.ASSIGNS and each.path[0] in local and each.arguments:
+            value = aliases.get(each.arguments[0][0], each.arguments[0][:1]) + each.arguments[0][1:]
+            aliases[each.path[0]] = each.path if value[-1] == effects.RESULT or type(value[0]) is tuple else value
+        found.append(each)
+    return found
 
 
 def _assigns(effect: effects.Effect, top: Step, name: object, by_name: bool) -> bool:

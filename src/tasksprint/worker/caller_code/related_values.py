@@ -76,8 +76,9 @@ class RelatedValues:
 
         groups = [each.used for module in self._code.modules.keys() & sys.modules.keys() for each in links(module)]
         linked = _reached(starts, self._kept, groups)
+        data = self._data(linked, starts)
         routes = _reached(filter(starts.get, starts), linked, groups) | _reached(
-            starts, self._data(linked, starts), groups
+            starts.keys() - (linked - data), data, groups
         )
         if not is_local and any(_is_path(self._kept[each].value) for each in routes):  # The script's would not exist.
             return []

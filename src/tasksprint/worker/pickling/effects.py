@@ -161,6 +161,10 @@ class _Reader:
         elif name == "LOAD_SPECIAL":  # The same in Python 3.14, which looks up each of the two methods with this.
             self._note(READS, self._take(1)[0].path)
             self.stack += [_Value(((None,),)), _NULL]
+        elif name in ("FOR_ITER", "UNPACK_SEQUENCE"):
+            (whole,) = self._take(1)
+            item = whole._replace(path=(*whole.path, COMPUTED_KEY)) if whole.path[:1] != () else _Value()
+            self.stack += [whole, item] if name == "FOR_ITER" else [item] * operand
         elif growth > 0:
             self.stack += [_Value(("__build_class__",) if name == "LOAD_BUILD_CLASS" else ("",))] * growth
         elif growth < 0 or name == "MAKE_FUNCTION":
