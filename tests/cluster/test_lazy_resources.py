@@ -61,6 +61,15 @@ def link(path='default'):
 link('other')
 def ask(): return link().execute('select 1')
 """,
+    "opened with keywords": """
+def link(**options):
+    global LINK
+    if LINK is None:
+        LINK = sqlite3.connect(options.get('path', 'default'))
+    return LINK
+link(path='other')
+def ask(): return link().execute('select 1').fetchone()
+""",
     "under another name": "OTHER = link()\ndef ask(): return link() and OTHER and OTHER.execute('select 1').fetchone()",
 }
 

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from inspect import CO_VARARGS, CO_VARKEYWORDS
 from itertools import pairwise
 from types import CodeType
-from typing import Any
 
 from tasksprint.worker.caller_code.one_time_setups import CONTAINER_METHODS
 from tasksprint.worker.caller_code.user_code import UserCode
@@ -27,20 +25,17 @@ def _empties(effect: Effect, name: object) -> bool:
 
 def _memoizes(function: CodeType, name: object) -> bool:
     """Return whether a function looks up a key, and otherwise stores a value that follows from that key alone."""
-    count = function.co_argcount + function.co_kwonlyargcount
-    count += (function.co_flags & (CO_VARARGS | CO_VARKEYWORDS)).bit_count()
     found, stores = effects.of(function), list[bool]()
-    origins: dict[Any, set[str]] = {each: {each} for each in function.co_varnames[:count]}
-    keys = dict(origins)  # The same for the variables that hold a parameter whole, as `key = (a, b)` does.
+    # The variables that may hold only a part of a parameter, as `key = text.lower()` does and `key = a, b` does not.
+    reduced = {
+        it.path[0] for it in found if it.action == ASSIGNS and not it.path[1:] and any(a[1:] for a in it.arguments)
+    }
     for each in found:
-        used = {it for variable in each.inputs for it in origins.get(variable, ())}
-        if each.action == ASSIGNS and not each.path[1:]:
-            origins[each.path[0]] = origins.get(each.path[0], set()) | used
-            keys[each.path[0]] = used if each.arguments and not each.arguments[0][1:] else set()
-        elif each.path[-2:-1] == (name,) and each.arguments and (each.action == ASSIGNS or "setdefault" in each.path):
+        used = effects.parameters_behind(function, each.inputs - {each.path[0]}) - {each.path[0]}
+        if each.path[-2:-1] == (name,) and each.arguments and (each.action == ASSIGNS or "setdefault" in each.path):
             key = each.arguments[-1 if each.action == ASSIGNS else 0]
-            stores.append(used - {each.path[0]} <= (set() if key[1:] else keys.get(key[0], set())))
-        elif each.path[1:] and name not in each.path and used - {each.path[0]} and _changes_container(each):
+            stores.append(used <= effects.parameters_behind(function, () if key[1:] else {key[0]} - reduced))
+        elif each.path[1:] and name not in each.path and used and _changes_container(each):
             return False  # That container would have the key, although the dict lacks it.
     is_read = any(name in each.path and each.action not in (ASSIGNS, effects.DROPS) for each in found)
     returns = any(each.action == effects.RETURNS and each.path != ((None,),) for each in found)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import dis
 from collections.abc import Iterable, Sequence
 from functools import lru_cache, partial
+from inspect import CO_VARARGS, CO_VARKEYWORDS
 from itertools import takewhile
 from types import CodeType, FunctionType
 from typing import Any, NamedTuple
@@ -63,9 +64,13 @@ def local_variables(code: CodeType) -> frozenset[str]:
     return frozenset([*code.co_varnames, *code.co_cellvars, *code.co_freevars])
 
 
-@lru_cache(4_096)
 def of(code: CodeType, package: str = "") -> list[Effect]:
     """Return what code does with its variables, in order. This leaves out the functions and classes in it."""
+    return _of(code, package)
+
+
+@lru_cache(4_096)
+def _of(code: CodeType, package: str) -> list[Effect]:
     steps, reader = steps_of(code), _Reader(code)
     stacks: dict[int, list[_Value]] = {}  # The stack at the target of each jump.
     for at, step in enumerate(steps):
@@ -81,6 +86,16 @@ def of(code: CodeType, package: str = "") -> list[Effect]:
             surplus = dis.stack_effect(step.opcode, step.arg, jump=True) - _stack_effect(step)
             stacks[step.argval] = [*reader.stack, *[_Value()] * surplus][: len(reader.stack) + surplus]
     return reader.found
+
+
+def parameters_behind(function: CodeType, variables: Iterable[str]) -> set[str]:
+    """Return the parameters of a function from which some of its variables may be computed."""
+    count = function.co_argcount + function.co_kwonlyargcount
+    count += (function.co_flags & (CO_VARARGS | CO_VARKEYWORDS)).bit_count()
+    found = set(variables)
+    for each in reversed(of(function)):
+        found.update(each.inputs if each.action == ASSIGNS and each.path[0] in found else ())
+    return found.intersection(function.co_varnames[:count])
 
 
 def guarded_lines(code: CodeType) -> set[int]:
