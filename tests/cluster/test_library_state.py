@@ -115,6 +115,7 @@ def compare(tmp_path, line, call):
         ("shelf.register_all()", "shelf.state()"),
         ("import xml.etree.ElementTree as E; E.register_namespace('a', 'urn:a')", "E.tostring(E.Element('{urn:a}x'))"),
         ("import shutil; shutil.register_unpack_format('a', ['.a'], print)", "shutil.get_unpack_formats()"),
+        ("from numpy import polynomial as P; P.set_default_printstyle('ascii')", "str(P.Polynomial([1, 2, 3]))"),
         ("import gettext; gettext.textdomain('a')", "gettext.textdomain()"),
         ("shelf.set_locale('fr')", "shelf.get_locale()"),
         ("OPTION = shelf.Option()", "OPTION.is_unset()"),

@@ -691,7 +691,7 @@ def test_a_global_that_is_handed_to_compiled_code_is_imported_when_a_call_gets_t
     [
         ("make([1]) if TOOL.size else make([1], memory_pool=TOOL.pool)", False),
         *((it, True) for it in ["(local := pool, make([1], memory_pool=local))[1]", "TOOL.run()", "MAKE([1])"]),
-        *((it, True) for it in ["helper(1, pool)", "lab.helper(1, given=TOOL.pool)", "by_default()"]),
+        *((it, True) for it in ["helper(1, pool)", "lab.helper(1, given=TOOL.pool)", "by_default()", "in_loop()"]),
         *((it, True) for it in ["make([1], memory_pool=lab.NOTHING or pool)", "make([1],\n        memory_pool=pool)"]),
         *(
             (it, False)
@@ -716,6 +716,10 @@ def test_a_compiled_object_is_followed_through_variables_and_arguments(tmp_path,
         def by_default(given=None):
             given = given or (pool if lab.NOTHING else SPARE)
             return make([1], memory_pool=given)
+        POOLS = [new()]
+        def in_loop():
+            for each in POOLS:
+                return make([1], memory_pool=each)
         def ignore(given): return make([1])
         def shadow(pool, other): return make([1], memory_pool=pool)
         def maybe(given, is_used=False): return make([1], memory_pool=given) if is_used else make([1])

@@ -65,8 +65,9 @@ def arguments_stored(call: Effect, caller: Code, depth: int = 0) -> Iterator[Pla
 
     The function may pass them on to another, as PyYAML's `add_representer` does.
     """
-    if not _library_at(call, caller) or (callee := caller.callee(call)) is None:
+    if (callee := _library_function(call, caller)) is None:
         return
+    is_covered = _library_of(callee) in COVERED  # Only an attribute that it assigns directly is missing in the table.
     code, found = callee.code, callee.effects
     parameters, local = code.co_varnames[: code.co_argcount], effects.local_variables(code)
     returned = {each.path[:-1] for each in found if each.action == effects.RETURNS}  # The caller drops these results.
@@ -74,6 +75,9 @@ def arguments_stored(call: Effect, caller: Code, depth: int = 0) -> Iterator[Pla
         is_dropped = each.action == effects.DROPS or (each.action == effects.CALLS and each.path in returned)
         if (is_dropped or each.action == ASSIGNS) and each.inputs & local:
             start = callee.value_of(each.path[:1])
+            if is_covered:
+                yield from _attributes(each, start) if len(each.path) == 2 and issubclass(type(start), type) else ()
+                continue
             if each.path[1:] and issubclass(type(start), type | ModuleType):
                 yield from _attributes(each, start)
             elif type(start) is MethodType and (owner := place_of(start.__self__)):
@@ -113,17 +117,21 @@ def unseen_registrations(script: Code, used: Collection[str]) -> Iterator[tuple[
             named = [script.value_of(it) for it in (call.path, *call.arguments) if type(it[0]) is str]
             # The function arrives with an object of the script that keeps it.
             is_of_library = all(issubclass(type(it), by_value.NAMED) and is_library(str(it.__module__)) for it in named)
-            if is_of_library and _library_at(call, script) and not any(arguments_stored(call, script)):
-                yield _library_at(call, script), f"@{named[0].__name__}"
+            callee = _library_function(call, script) if is_of_library else None
+            if callee and _library_of(callee) not in COVERED and not any(arguments_stored(call, script)):
+                yield _library_of(callee), f"@{named[0].__name__}"
 
 
-def _library_at(call: Effect, caller: Code) -> str:
-    """Return the library of a called function, or "" for a method, or if its settings or its state are not sent."""
+def _library_function(call: Effect, caller: Code) -> Code | None:
+    """Return the called function, unless it is a method, or belongs to the user or to the standard library."""
     *_, holder, called = caller.objects_on(call.path)
     is_method = issubclass(type(called), type) or (type(called) is FunctionType and is_instance(holder))
     callee = None if is_method else caller.callee(call)
-    top = str(callee.scope.get("__name__")).partition(".")[0] if callee else ""
-    return top if is_library(top) and top not in COVERED and top not in sys.stdlib_module_names else ""
+    return callee if callee and is_library(top := _library_of(callee)) and top not in sys.stdlib_module_names else None
+
+
+def _library_of(function: Code) -> str:
+    return str(function.scope.get("__name__")).partition(".")[0]
 
 
 def _attributes(effect: Effect, start: Any) -> Iterator[Place]:

@@ -99,7 +99,7 @@ class ModuleObjects:
             holder = layout.follow(sys.modules[place.module], filter(None, place.holder.split(".")))
             if holder is layout.MISSING:
                 return None
-            is_internal = place.is_internal and Place(*place[:3]) not in self.script.places
+            is_internal = place.is_internal and Place(*place[:3]) not in self.script.uses.places
             node = NumberedObject(holder, graph.ROOT, -1, "", self._next, is_internal, place)
             self._roots[place[:3]] = self._add(node)
         return self._roots[place[:3]]
@@ -287,7 +287,7 @@ class ModuleObjects:
         elif kind == graph.LEAF:
             kind, content = self._leaf(number, found)
             # The script may have assigned a part that the pickle leaves out.
-            is_whole = id(value) not in self.script.written_into or issubclass(type(value), dict | list | tuple)
+            is_whole = id(value) not in self.script.uses.written_into or issubclass(type(value), dict | list | tuple)
             is_whole = is_whole if kind == graph.LEAF else node.is_internal or not self._may_be_changed(node)
         elif kind == graph.OPAQUE:
             content, signature = "it belongs to the script's process", graph.ANY
@@ -386,7 +386,7 @@ def _is_left_alone(holder: Any, name: str, value: Any, script_code: ScriptCode) 
     kind, made_by = type(value), layout.library_name(type(value))
     is_module = not issubclass(type(holder), type)  # A module may have replaced itself by any object.
     home = (layout.own_dict(holder).get("__name__", ""), "") if is_module else (holder.__module__, holder.__qualname__)
-    is_assigned = Place(home[0], home[1], name) in script_code.assigned
+    is_assigned = Place(home[0], home[1], name) in script_code.uses.assigned
     if name in graph.SET_BY_PYTHON:
         return not (is_assigned and name == "__doc__")
     if (made_by, kind.__module__) == ("property", "enum") or made_by in _MADE_BY_PYTHON:

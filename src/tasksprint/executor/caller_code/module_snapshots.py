@@ -64,7 +64,7 @@ class ModuleSnapshots:
         objects, found = self._objects, {}
         number = objects.number_of_value(whole) if is_instance else None
         is_constant = not (
-            issubclass(type(whole), NAMED) or id(whole) in parts or id(whole) in self.script.written_into
+            issubclass(type(whole), NAMED) or id(whole) in parts or id(whole) in self.script.uses.written_into
         )
         is_imported = type(whole).__dictoffset__ and any(name == variable for _, variable in self.script.imports)
         if number is None and is_constant and is_imported:  # Such as a token type of Pygments.
@@ -91,7 +91,7 @@ class ModuleSnapshots:
             self._reset(generation)
         names = [name for name in modules if name in sys.modules]
         self._cover(has_modules=bool(names))
-        places = [self._objects.root_at(place) for place in self.script.places if not place.belongs_to_process]
+        places = [self._objects.root_at(place) for place in self.script.uses.places if not place.belongs_to_process]
         if self._extend([*map(self._objects.root, names), *(each for each in places if each is not None)]):
             self._publish()
 
@@ -101,13 +101,13 @@ class ModuleSnapshots:
             return b"", {}
         records = {number: each.record for number, each in self._base.items()}
         steps = {step[0] if isinstance(step, tuple) else step for it in records.values() for step in it.fields}
-        steps.update(place.name for place in self.script.assigned)  # The script may have deleted these.
+        steps.update(place.name for place in self.script.uses.assigned)  # The script may have deleted these.
         main = map(id, list(vars(sys.modules["__main__"]).values()))
         taken = frozenset(self._objects.numbers[each] for each in main if each in self._objects.numbers)
         script, only = self.script, frozenset[Any](steps | graph.DYNAMIC_ACCESS).intersection
-        qualified = frozenset(name for name in script.qualified if name.rpartition(".")[2] in steps)
+        qualified = frozenset(name for name in script.uses.qualified if name.rpartition(".")[2] in steps)
         names = only(script.written), only(script.mentioned), qualified, only(script.in_functions)
-        snapshot = Snapshot(records, Intent(*names, frozenset(script.passed), taken))
+        snapshot = Snapshot(records, Intent(*names, frozenset(script.uses.passed), taken))
         copied = qualified.intersection(name for name, variable in script.imports if variable in script.in_functions)
         hints = Hints(only(script.own_strings), only(script.computed), only(script.called), copied)
         if not (self._owner and self._owner.is_local) and any(map(_has_data, records.values())):
@@ -135,7 +135,7 @@ class ModuleSnapshots:
                     self._objects.root(name)
                     self._objects.explore()
             self._covered = set(sys.modules)
-            for place in self.script.places:
+            for place in self.script.uses.places:
                 self._objects.root_at(place)
             self._objects.explore()
 

@@ -15,20 +15,19 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, lru_cache
 from itertools import islice
-from types import CodeType, FrameType, FunctionType, MethodType, ModuleType
+from types import CodeType, FrameType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code import library_stores
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
-from tasksprint.executor.caller_code.library_objects import Place, place_of
+from tasksprint.executor.caller_code.module_uses import ModuleUses
 from tasksprint.executor.caller_code.resolved_paths import Code, called_from
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
-from tasksprint.worker.pickling.layout import global_at, has_identity, own_dict
-from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
+from tasksprint.worker.pickling.layout import global_at
+from tasksprint.worker.pickling.module_locations import may_be_user_module
 
-_FUNCTIONS = ("function", "builtin_function_or_method", "cython_function_or_method")
 # The number of the user's functions that are read: always, and only if a module has something that cannot be sent.
 CALLED_MAX, CALLED_FOR_WARNINGS_MAX = 200, 2_000
 
@@ -42,30 +41,25 @@ class ScriptCode:
         self.changed: set[Any] = set()  # All names on the way to something that it assigns, or calls for an effect.
         self.computed: set[Any] = set()  # All names in the statements that may assign a computed name.
         self.called: set[Any] = set()  # All names on the way to a method that is called now, or for an effect.
-        self.written_into: set[int] = set()  # The `id` of each object inside which it assigns something.
-        self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
         self.mentioned: set[str] = set()
         self.read: set[str] = set()  # The variables that it reads.
         self.in_functions: set[str] = set()  # The names in the functions that are not running now.
-        self.qualified: set[str] = set()  # The globals of modules that it names, as "module.name".
-        self.passed: set[str] = set()  # The modules that it uses as values.
-        self.unrepeated: set[tuple[str, str]] = set()  # The libraries that it changes invisibly, and the functions.
         self.imports: list[tuple[str, str]] = []  # The full name and the variable of everything that it imports.
         # For each user module that the code imports after other statements, the names that those have used.
         self.used_before: dict[str, frozenset[str]] = {}
-        self.places: dict[Place, None] = {}  # The parts of libraries that the code may change.
+        self.uses = ModuleUses()
         self._is_assigned: dict[str, bool] = {}
         self._own_codes = _codes() if version else {}
         for code, (namespace, has_run) in self._own_codes.items():
             self.mentioned.update(code.co_names)
             self.in_functions.update(() if has_run else code.co_names)
             self._read(Code(code, namespace))
-        self.places |= _places_changed(self._called(CALLED_MAX)) if version else {}
+        self.uses.add_changes_by(self._called(CALLED_MAX) if version else ())
         for code, (namespace, _) in self._own_codes.items():
             if code.co_name == "<module>" and namespace.get("__name__") == "__main__":
-                self.unrepeated.update(library_stores.unseen_registrations(Code(code, namespace), self.read))
+                self.uses.unrepeated.update(library_stores.unseen_registrations(Code(code, namespace), self.read))
         # A function that is not running may be an initializer or a call.
-        self.unrepeated = {each for each in self.unrepeated if each[1].lstrip("@") not in self.in_functions}
+        self.uses.unrepeated = {it for it in self.uses.unrepeated if it[1].lstrip("@") not in self.in_functions}
 
     def is_assigned_by_user(self, name: str) -> bool:
         """Return whether the script or one of the user's modules assigns a variable or attribute with this name."""
@@ -163,7 +157,7 @@ class ScriptCode:
             self.computed.update(path if effect.may_compute_name else ())
             if action == IMPORTS:
                 self.imports.append((path[0], path[1]))
-                self.qualified.add(path[0])
+                self.uses.qualified.add(path[0])
                 if (module := module_of(path[0])) in sys.modules and may_be_user_module(module):
                     position = list(sys.modules).index(module)
                     if used and position > latest:  # Otherwise an earlier import had loaded it.
@@ -173,61 +167,7 @@ class ScriptCode:
                 self.written.update([effects.name_of(path[-1])] if action == ASSIGNS else ())
                 self.read.add(path[0])
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
-                self.add(effect, code)
-
-    def add(self, effect: Effect, code: Code) -> None:
-        """Record the parts of libraries, and the modules, that an effect may change."""
-        if effect.action == effects.DECORATES and effect.path[-1] == effects.RESULT:  # As in `@register("name")`.
-            effect = effect._replace(path=effect.path[:-1])
-        with suppress(Exception):  # A proxy may raise anything when it is inspected.
-            value = code.value_of(effect.path[:1])
-            self._follow(effect, code.scope.get(effect.path[0]) if value is None else value)
-            stored = library_stores.arguments_stored(effect, code) if effect.is_for_effect else ()
-            self.places.update(dict.fromkeys(stored))
-
-    def _follow(self, effect: Effect, value: Any) -> None:
-        """Follow the path of an effect, whose variable has this value."""
-        if has_identity(type(value)) and type(value) is not FunctionType and (owner := place_of(value)):
-            self.places[owner] = None
-        place = Place("", "", "")
-        for position, name in enumerate(effect.path[1:], 2):
-            is_module = issubclass(type(value), ModuleType)
-            if name == "__dict__" and is_module:
-                break
-            if not (is_module or issubclass(type(value), type)) or not name.isidentifier():
-                self.written_into.update([id(value)] if effect.action == ASSIGNS else ())
-                return
-            if not is_module and position < len(effect.path):
-                value = library_stores.owner_of(value, name)
-            module, holder = (own_dict(value)["__name__"], "") if is_module else (value.__module__, value.__qualname__)
-            place = Place(module, holder, name)
-            value = own_dict(value).get(name)  # This does not load a lazily imported module.
-            self.qualified.add(f"{place.module}.{name}")
-            is_data = has_identity(type(value)) and not hasattr(type(value), "__get__") and not name.startswith("__")
-            if (effect.action, position) == (ASSIGNS, len(effect.path)):
-                self.assigned.add(place)
-            if is_library(place.module) and (is_data or place in self.assigned):
-                self.places[place] = None
-        if type(value) is ModuleType and (effect.action != ASSIGNS or "__dict__" in effect.path):
-            self.passed.add(value.__name__)
-        elif type(value) is MethodType and effect.is_for_effect and (owner := place_of(value.__self__)):
-            self.places[owner] = None
-        elif type(value).__name__ in _FUNCTIONS and is_library(module := value.__module__ or place.module):
-            top = module.partition(".")[0].lstrip("_")
-            if library_stores.is_unseen(effect, value, top):
-                self.unrepeated.add((top, value.__name__))
-            elif type(value) is FunctionType:
-                self.places.update(dict.fromkeys(library_stores.globals_changed(effect, value, top)))
-
-
-def _places_changed(codes: Iterable[Code]) -> dict[Place, None]:
-    """Return the parts of libraries that functions may change. What they only read is not their concern."""
-    found = ScriptCode()
-    for code in codes:
-        for each in code.effects:
-            if each.is_for_effect or (each.action == ASSIGNS and each.path[1:]):
-                found.add(each, code)
-    return found.places
+                self.uses.add(effect, code)
 
 
 def _strings_in(codes: Iterable[CodeType]) -> set[str]:
@@ -237,10 +177,7 @@ def _strings_in(codes: Iterable[CodeType]) -> set[str]:
 
 def _uses_arguments(code: CodeType, assignment: Effect) -> bool:
     """Return whether an assigned value may follow from a function's arguments, other than the object that gets it."""
-    parameters = set(code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]) - {assignment.path[0]}
-    for each in effects.of(code):
-        parameters.update(each.path[:1] if each.action == ASSIGNS and each.inputs & parameters else ())
-    return not parameters.isdisjoint(assignment.inputs - {assignment.path[0]})
+    return bool(effects.parameters_behind(code, assignment.inputs - {assignment.path[0]}) - {assignment.path[0]})
 
 
 def current_version() -> tuple[int, int]:

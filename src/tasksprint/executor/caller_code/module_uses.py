@@ -1,0 +1,83 @@
+"""Finds the parts of modules that the script's code names, and those of libraries that it may change."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from types import FunctionType, MethodType, ModuleType
+from typing import Any
+
+from tasksprint.executor.caller_code import library_stores
+from tasksprint.executor.caller_code.library_objects import Place, place_of
+from tasksprint.executor.caller_code.resolved_paths import Code
+from tasksprint.worker.pickling import effects
+from tasksprint.worker.pickling.effects import ASSIGNS, Effect
+from tasksprint.worker.pickling.layout import has_identity, own_dict
+from tasksprint.worker.pickling.module_locations import is_library
+
+_FUNCTIONS = ("function", "builtin_function_or_method", "cython_function_or_method")
+
+
+class ModuleUses:
+    """What some code does with the attributes of modules and classes."""
+
+    def __init__(self) -> None:
+        self.written_into: set[int] = set()  # The `id` of each object inside which it assigns something.
+        self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
+        self.qualified: set[str] = set()  # The globals of modules that it names, as "module.name".
+        self.passed: set[str] = set()  # The modules that it uses as values.
+        self.unrepeated: set[tuple[str, str]] = set()  # The libraries that it changes invisibly, and the functions.
+        self.places: dict[Place, None] = {}  # The parts of libraries that the code may change.
+
+    def add_changes_by(self, functions: Iterable[Code]) -> None:
+        """Record the parts of libraries that functions may change. What they only read is not their concern."""
+        found = ModuleUses()
+        for code in functions:
+            for each in code.effects:
+                if each.is_for_effect or (each.action == ASSIGNS and each.path[1:]):
+                    found.add(each, code)
+        self.places |= found.places
+
+    def add(self, effect: Effect, code: Code) -> None:
+        """Record the parts of libraries, and the modules, that an effect may change."""
+        if effect.action == effects.DECORATES and effect.path[-1] == effects.RESULT:  # As in `@register("name")`.
+            effect = effect._replace(path=effect.path[:-1])
+        with suppress(Exception):  # A proxy may raise anything when it is inspected.
+            value = code.value_of(effect.path[:1])
+            self._follow(effect, code.scope.get(effect.path[0]) if value is None else value)
+            stored = library_stores.arguments_stored(effect, code) if effect.is_for_effect else ()
+            self.places.update(dict.fromkeys(stored))
+
+    def _follow(self, effect: Effect, value: Any) -> None:
+        """Follow the path of an effect, whose variable has this value."""
+        if has_identity(type(value)) and type(value) is not FunctionType and (owner := place_of(value)):
+            self.places[owner] = None
+        place = Place("", "", "")
+        for position, name in enumerate(effect.path[1:], 2):
+            is_module = issubclass(type(value), ModuleType)
+            if name == "__dict__" and is_module:
+                break
+            if not (is_module or issubclass(type(value), type)) or not name.isidentifier():
+                self.written_into.update([id(value)] if effect.action == ASSIGNS else ())
+                return
+            if not is_module and position < len(effect.path):
+                value = library_stores.owner_of(value, name)
+            module, holder = (own_dict(value)["__name__"], "") if is_module else (value.__module__, value.__qualname__)
+            place = Place(module, holder, name)
+            value = own_dict(value).get(name)  # This does not load a lazily imported module.
+            self.qualified.add(f"{place.module}.{name}")
+            is_data = has_identity(type(value)) and not hasattr(type(value), "__get__") and not name.startswith("__")
+            if (effect.action, position) == (ASSIGNS, len(effect.path)):
+                self.assigned.add(place)
+            if is_library(place.module) and (is_data or place in self.assigned):
+                self.places[place] = None
+        if type(value) is ModuleType and (effect.action != ASSIGNS or "__dict__" in effect.path):
+            self.passed.add(value.__name__)
+        elif type(value) is MethodType and effect.is_for_effect and (owner := place_of(value.__self__)):
+            self.places[owner] = None
+        elif type(value).__name__ in _FUNCTIONS and is_library(module := value.__module__ or place.module):
+            top = module.partition(".")[0].lstrip("_")
+            if library_stores.is_unseen(effect, value, top):
+                self.unrepeated.add((top, value.__name__))
+            elif type(value) is FunctionType:
+                self.places.update(dict.fromkeys(library_stores.globals_changed(effect, value, top)))
