@@ -27,9 +27,8 @@ def _memoizes(function: CodeType, name: object) -> bool:
     """Return whether a function looks up a key, and otherwise stores a value that follows from that key alone."""
     found, stores = effects.of(function), list[bool]()
     # The variables that may hold only a part of a parameter, as `key = text.lower()` does and `key = a, b` does not.
-    reduced = {
-        it.path[0] for it in found if it.action == ASSIGNS and not it.path[1:] and any(a[1:] for a in it.arguments)
-    }
+    assignments = (each for each in found if each.action == ASSIGNS and each.arguments and not each.path[1:])
+    reduced = {each.path[0] for each in assignments if each.arguments[0][1:]}
     for each in found:
         used = effects.parameters_behind(function, each.inputs - {each.path[0]}) - {each.path[0]}
         if each.path[-2:-1] == (name,) and each.arguments and (each.action == ASSIGNS or "setdefault" in each.path):
