@@ -44,27 +44,30 @@ def _collect(routes: tuple[Route, ...], versions: tuple[Any, ...]) -> Fingerprin
     found, files, variables, _ = _read(routes, modules, os.environ)
     evidence = dict(found)
 
-    def add(start: str, other: Fingerprints) -> None:
-        for route in found.keys() & other.keys():
-            if changed := {step: other[route].get(step, 0) for step, _ in found[route].items() ^ other[route].items()}:
-                evidence.setdefault((start, *route), {}).update(changed)
-
     sent = tuple(f"{folder}/" for each in modules.values() for folder in each.folders or ())
     files = {path for path in files if is_user_path(f"{path}/", 0)}
     hidden = {path for path in files if not f"{path}/".startswith(sent)}
-    for _ in range(HIDING_TRIES):
-        imported = _read_elsewhere(routes, modules, files - hidden, hidden) if hidden else Imported()
-        add(WITHOUT_FILES, imported.fields)
-        if (files - hidden).issuperset(imported.required):
-            break
-        # A worker that can import the module has these files. One may be a default that the script has not needed.
-        files.update(imported.required)
-        hidden.difference_update(imported.required)
+
+    def add(start: str, environment: Mapping[str, str]) -> None:
+        for _ in range(HIDING_TRIES):
+            other, *_, required = _read_elsewhere(routes, modules, files - hidden, hidden, environment)
+            for route in found.keys() & other.keys():
+                if changed := {
+                    step: other[route].get(step, 0) for step, _ in found[route].items() ^ other[route].items()
+                }:
+                    evidence.setdefault((start, *route), {}).update(changed)
+            if (files - hidden).issuperset(required):
+                break
+            # A worker that can import the module has these files. One may be a default that the script has not needed.
+            files.update(required)
+            hidden.difference_update(required)
+
+    if hidden:
+        add(WITHOUT_FILES, os.environ)
     evidence[(WITHOUT_FILES,)] = {path: 0 for path in sorted(hidden) if os.path.isfile(path)}
     if names := sorted({*variables} - {*MACHINE_VARIABLES}):
         # The files stay hidden, because a module may set its variables from one, as python-dotenv does.
-        others = {name: value for name, value in os.environ.items() if name not in names}
-        add(WITHOUT_VARIABLES, _read_elsewhere(routes, modules, files - hidden, hidden, others).fields)
+        add(WITHOUT_VARIABLES, {name: value for name, value in os.environ.items() if name not in names})
         evidence[(WITHOUT_VARIABLES,)] = dict.fromkeys(names, 0)
     return evidence
 
@@ -74,7 +77,7 @@ def _read_elsewhere(
     modules: Mapping[str, Module],
     copied: set[str],
     hidden: set[str],
-    environment: Mapping[str, str] = os.environ,
+    environment: Mapping[str, str],
 ) -> Imported:
     """Import the modules with their paths, the working directory and the home directory below a temporary one.
 

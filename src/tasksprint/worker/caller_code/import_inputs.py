@@ -5,6 +5,7 @@ from __future__ import annotations
 import builtins
 import io
 import os
+import subprocess
 import sys
 from collections.abc import Collection
 from typing import Any
@@ -37,6 +38,7 @@ class ImportInputs:
     def install(self) -> None:
         sys.addaudithook(self._audit)
         _discard_writes()
+        vars(subprocess)["run"] = self._run
         if self._root:  # The import system has its own reference to this function.
             stat = os.stat
             vars(os)["stat"] = lambda path, **options: stat(self._visible(path), **options)
@@ -54,6 +56,14 @@ class ImportInputs:
             path = self.last_read = _absolute("." if arguments[0] is None else arguments[0]).removeprefix(self._root)
             if not f"{path}/".startswith(_OF_MACHINE) and os.access(path, os.R_OK):
                 self.files.add(path)
+
+    def _run(self, *arguments: Any, **options: Any) -> subprocess.CompletedProcess[Any]:
+        """Stand in for `subprocess.run`, so that a line such as `git rev-parse` does not end the import."""
+        if not self._is_for_user(sys._getframe(1)):
+            raise PermissionError("a program must not start while TaskSprint looks at a fresh import")
+        self.has_refused = True
+        output = "" if any(map(options.get, ["text", "universal_newlines", "encoding", "errors"])) else b""
+        return subprocess.CompletedProcess(arguments, 0, output, output)
 
     def _is_for_user(self, frame: Any) -> bool:
         """Return whether the innermost import is that of a user's module, and is executing it."""

@@ -17,17 +17,17 @@ import os
 import shutil
 import socket
 import sys
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
-from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
+from types import BuiltinFunctionType, ClassMethodDescriptorType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.worker.caller_code.statements import Origins, bound_by, parsed
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import layout
-from tasksprint.worker.pickling.layout import MISSING, Route
+from tasksprint.worker.pickling.layout import MISSING
 from tasksprint.worker.pickling.module_locations import is_library
 
 # A call of a library's function counts as a query if it has no arguments, or only integers and booleans. So does any
@@ -43,9 +43,8 @@ _OF_PATHS = ("absolute", "exists", "expanduser", "is_dir", "is_file")  # The que
 class MachineQueries:
     """Reads each of the user's modules once, when it is first asked about."""
 
-    def __init__(self, code: UserCode, data: Collection[Route] | None = None) -> None:
-        """With `data`, a query does not count if it only draws from a random generator, or ends in such a global."""
-        self._code, self._data = code, data
+    def __init__(self, code: UserCode) -> None:
+        self._code = code
         self._found: dict[str, set[str]] = {}
 
     def globals_of(self, module: str) -> set[str]:
@@ -64,7 +63,7 @@ class MachineQueries:
             nodes = list(_executed(statement))
             called = {node.func for node in nodes if isinstance(node, ast.Call)}
             if any(self._asks(node, module, origins, is_called=node in called) for node in nodes):
-                found.update(name for name in bound_by(statement) if (module, name) not in (self._data or ()))
+                found.update(bound_by(statement))
         return found
 
     def _asks(self, node: ast.AST, module: str, origins: Origins, *, is_called: bool) -> bool:
@@ -74,8 +73,6 @@ class MachineQueries:
                 return False
             if (function := _resolved(node.func, module, origins)) is MISSING:
                 return isinstance(node.func, ast.Attribute) and self._asks_path(node.func, module, origins)
-            if self._data is not None and _home(function).startswith(("random", "_random", "numpy.random")):
-                return False
             is_generator = type(function) is type and layout.library_name(function) in layout.GENERATORS
             return _is_library_function(function) or (is_generator and not arguments)
         if isinstance(node, ast.Attribute) and type(holder := _resolved(node.value, module, origins)) is ModuleType:
@@ -101,7 +98,8 @@ class MachineQueries:
 
 
 def _home(function: Any) -> str:
-    return str(getattr(function, "__module__", None) or type(getattr(function, "__self__", None)).__module__)
+    owner = getattr(function, "__self__", None)  # For `datetime.now`, this is the class.
+    return str(getattr(function, "__module__", None) or (owner if type(owner) is type else type(owner)).__module__)
 
 
 def _is_library_function(value: Any) -> bool:
@@ -125,7 +123,11 @@ def _resolved(node: ast.AST, module: str, origins: Origins) -> Any:
         holder = _resolved(node.value, module, origins)
         is_namespace = issubclass(type(holder), type | ModuleType)
         found = inspect.getattr_static(holder, node.attr, MISSING) if is_namespace else MISSING
-        return found.__get__(None, holder) if type(found) in (classmethod, staticmethod) else found
+        return (
+            found.__get__(None, holder)
+            if type(found) in (classmethod, staticmethod, ClassMethodDescriptorType)
+            else found
+        )
     if not isinstance(node, ast.Name):
         return MISSING
     if (found := layout.global_at(module, node.id)) is not MISSING or node.id not in origins:
