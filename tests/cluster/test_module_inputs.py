@@ -36,6 +36,10 @@ OF_FILES = {
     "large seed": "import random\nVALUE = len(glob.glob('*.json')) << 60 or random.getrandbits(61) | 1 << 60",
     "path in a file": "VALUE = pathlib.Path(open('rate.json').read() if os.path.exists('rate.json') else '1')\n"
     "def look(at=look): return int(str(VALUE)), *at()[1:]",
+    "after a program": "import subprocess\nsubprocess.check_output('true')\n"
+    "if os.path.exists('rate.json'): VALUE = int(pathlib.Path('rate.json').read_text())",
+    "beside a unique name": "import uuid\nfrom sklearn.base import BaseEstimator as Box\nBOX = Box()\n"
+    "BOX.run, BOX.rate = uuid.uuid4().hex, len(glob.glob('*.json'))\ndef look(at=look): return BOX.rate, *at()[1:]",
     "listdir": "VALUE = {'rate.json'}.intersection(os.listdir())",
 }
 
@@ -56,6 +60,7 @@ def run(folder, cluster, line, *passed, other="", text=SCRIPT):
 @pytest.mark.warns  # Some of the modules create a file in the job's directory.
 @pytest.mark.parametrize("kind", OF_FILES)
 def test_a_value_from_a_file_that_the_worker_lacks_is_the_scripts(tmp_path, cluster, kind):
+    pytest.importorskip("sklearn" if "sklearn" in OF_FILES[kind] else "os")
     done = run(tmp_path, cluster, OF_FILES[kind])
     of_call, _, of_script = done.stdout.strip().rpartition(") ")
     assert of_call == f"({of_script}, False, True"
@@ -383,3 +388,46 @@ def test_a_function_that_changes_another_part_of_an_object_casts_no_doubt_on_its
     text = "import settings, tasksprint\nsettings.add(1)\nprint(tasksprint.Executor(1).submit(settings.look).result())"
     done = script(tmp_path, text)
     assert (done.stdout, done.stderr) == ("(True, [1])\n", "")
+
+
+@pytest.mark.parametrize("default", ["sample", "/data/sample"])
+def test_a_path_from_a_file_replaces_the_default_of_a_module_that_does_not_ask_the_machine(tmp_path, cluster, default):
+    module = f"import glob, pathlib\nDATA = pathlib.Path([*glob.glob('*.py'), {default!r}][0])\ndef look(): return DATA"
+    (tmp_path / "plain.py").write_text(module)
+    text = """
+        import sys, plain, tasksprint
+        with tasksprint.Executor(sys.argv[1]) as ex:
+            print(ex.submit(plain.look).result() == plain.look())
+    """
+    done = script(tmp_path, text, cluster.address, **cluster.variables)
+    assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+@pytest.mark.warns  # The module creates a directory in the job's.
+@pytest.mark.parametrize("now", ["time.time()", "datetime.datetime.now()"])
+def test_a_directory_that_is_named_after_a_slow_clock_is_the_workers(tmp_path, cluster, now):
+    # As with a time in seconds, only the script's first import has another value than all later ones.
+    module = f"""
+        import datetime, glob, os, time
+        OUT = f"run {{len(glob.glob('first')) and {now}}}"
+        os.makedirs(OUT, exist_ok=True)
+        def look(): return os.path.isdir(OUT)
+    """
+    (tmp_path / "plain.py").write_text(textwrap.dedent(module))
+    (tmp_path / "first").touch()
+    text = """
+        import os, sys, plain, tasksprint
+        os.remove("first")
+        with tasksprint.Executor(sys.argv[1]) as ex:
+            print(ex.submit(plain.look).result())
+    """
+    assert script(tmp_path, text, cluster.address, **cluster.variables).stdout == "True\n"
+
+
+@pytest.mark.warns
+def test_a_missing_variable_that_chooses_a_file_causes_a_warning(tmp_path, cluster):
+    (tmp_path / "1.json").write_text("10")
+    (tmp_path / "2.json").write_text("20")
+    text = SCRIPT.replace("environment=", "files=['1.json', '2.json'], environment=")
+    done = run(tmp_path, cluster, "VALUE = int(pathlib.Path(os.getenv('RATE', '1') + '.json').read_text())", text=text)
+    assert "settings.VALUE is not the same" in done.stderr and "(RATE)" in done.stderr

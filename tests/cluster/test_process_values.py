@@ -54,6 +54,16 @@ AGREEING = {
         "",
     ),
     "text of a key": ("KEY = bytearray(os.urandom(9))\nHEX = KEY.hex()\ndef look(): return KEY.hex() == HEX", ""),
+    "ids in an array": (
+        "import numpy\nIDS = [uuid.uuid4().hex for _ in range(3)]\nALL = numpy.array(IDS)\n"
+        "def look(): return list(ALL) == IDS",
+        "range(len(lab.IDS))",
+    ),
+    "ids beside flags": (
+        "ALL = [dict(id=uuid.uuid4().hex, on=random.random() < 0.5) for _ in range(60)]\n"
+        "ON = [it['id'] for it in ALL if it['on']]\ndef look(): return ON == [it['id'] for it in ALL if it['on']]",
+        "",
+    ),
     "inverse": (
         "CODE = random.sample(range(40), 40)\ndef invert(): return {it: at for at, it in enumerate(CODE)}\n"
         "BACK = invert()\ndef look(): return [BACK[it] for it in CODE]",
@@ -215,27 +225,8 @@ def look(): return PID == os.getpid(), PLACE == f"scratch of {{os.getpid()}}", {
     assert run(tmp_path, module, line).stderr == ""
 
 
-@pytest.mark.parametrize("value", ["time.time_ns()", "''.join(random.choices('ACGT', k=30))"])
-def test_a_module_has_the_same_random_data_as_a_function_that_has_imported_it(tmp_path, value):
-    module = f"FIRST = {value}\nTWICE = FIRST * 2\nPID = os.getpid()\ndef get(): return TWICE, PID == os.getpid()"
-    (tmp_path / "lab.py").write_text(IMPORTS + module)
-    text = """
-        import tasksprint
-        from lab import FIRST, PID, get
-        def look(): return get() == (FIRST * 2, True), PID
-        with tasksprint.Executor(1) as ex:
-            assert ex.submit(look).result() == (True, PID)
-    """
-    assert script(tmp_path, text).stderr == ""
-
-
 OWNERS = {
     "counter": ("IDS = itertools.count(os.getpid() * 1000)", "next(IDS) // 1000", ""),
-    "library's object": (
-        "from sklearn.base import BaseEstimator\nJOB = BaseEstimator()\nJOB.pid, JOB.size = os.getpid(), 1",
-        "JOB.pid * JOB.size // 2",
-        "lab.JOB.size = 2",
-    ),
     "beside the variables": ("PID = os.getpid()\nALL = dict(os.environ, OWNER=str(PID))", "PID", ""),
 }
 
@@ -243,7 +234,6 @@ OWNERS = {
 @pytest.mark.parametrize("name", OWNERS)
 def test_a_worker_keeps_its_process_id_inside_an_object(tmp_path, name):
     statement, pid, line = OWNERS[name]
-    pytest.importorskip("sklearn" if "sklearn" in statement else "os")
     assert run(tmp_path, f"{statement}\ndef look(): return {pid} == os.getpid()", line).stderr == ""
 
 
@@ -286,3 +276,74 @@ def test_a_change_of_random_data_through_a_variable_causes_a_warning(tmp_path, b
     data = "NAMED = {'a': [random.random()]}" if "NAMED" in body else "ROWS = [[random.random()]]"
     errors = run(tmp_path, f"{data}\ndef halve(at):\n {body}\ndef look(): return 1", "lab.halve(0)").stderr
     assert "may or may not" in errors if warns else errors == ""
+
+
+@pytest.mark.warns
+def test_random_data_that_is_too_large_to_send_stays_whole_with_a_warning(tmp_path):
+    module = "X = bytearray(os.urandom(4 << 20))\nHEAD = X[:9]\ndef look(): return HEAD == X[:9]"
+    assert "lab.X is not the same" in run(tmp_path, module, "").stderr
+
+
+@pytest.mark.parametrize("line", ["lab.clear(lab.MODEL)", "lab.reset()", "list(map(lab.zero, [0]))"])
+def test_random_data_beside_a_unique_name_arrives_if_the_script_may_have_changed_it(tmp_path, line):
+    module = f"""MODEL = {{"name": uuid.uuid4().hex, "weights": bytearray(os.urandom(9))}}
+def clear(model): model["weights"].clear()
+def reset(): clear(MODEL)
+{"def zero(_): MODEL['weights'].clear()" * ("zero" in line)}
+def look(): return MODEL["weights"]"""
+    assert run(tmp_path, module, line).stderr == ""
+
+
+def test_a_hidden_change_of_a_setting_beside_a_unique_name_arrives(tmp_path):
+    module = """CONFIG = {"run": uuid.uuid4().hex, "rate": 1, "paths": ["a"]}
+def merge(into, key): into[key] = 2; list.append(into["paths"], key)
+def load(): merge(CONFIG, "RATE".lower())
+STEPS = [load]
+def look(): return [*CONFIG.values()][1:]"""
+    (tmp_path / "lab.py").write_text(IMPORTS + module)
+    text = """
+        import lab, tasksprint
+        lab.STEPS[0]()
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(lab.look).result())
+    """
+    assert script(tmp_path, text).stdout == "[2, ['a', 'rate']]\n"
+
+
+def test_all_workers_have_the_scripts_plain_random_array(tmp_path):
+    assert run(tmp_path, "import numpy\nX = numpy.random.rand(9)\ndef look(): return list(X)", "").stderr == ""
+
+
+TIED = {
+    "ids": ("IDS = [uuid.uuid4().bytes.hex()]\nX = bytearray.fromhex(IDS[0])", "X.hex() == IDS[0]"),
+    "cached result": ("total = functools.cache(lambda: sum(X))\nMEAN = total() + X[0]", "total() == sum(X)"),
+    "default of a dataclass": ("@dataclasses.dataclass\nclass Scale: by: int = sum(X)", "Scale().by == sum(X)"),
+    "database": (
+        "DB = sqlite3.connect(':memory:')\nDB.execute(f'create table t as select {sum(X)}')",
+        "DB.cursor().execute('select * from t').fetchone() == (sum(X),)",
+    ),
+    "file": (
+        "import pathlib, tempfile\nFILE = pathlib.Path(tempfile.mkdtemp(dir='.'), 'x')\nFILE.write_bytes(X)",
+        "FILE.read_bytes() == X",
+    ),
+    "library's object": (
+        "from sklearn.base import BaseEstimator\nJOB = BaseEstimator()\nJOB.pid = os.getpid()",
+        "JOB.pid == os.getpid()",
+    ),
+    "process id": ("X += str(PID := os.getpid()).encode()", "X.endswith(str(os.getpid()).encode())"),
+}
+
+
+@pytest.mark.parametrize("name", TIED)
+def test_a_worker_keeps_random_data_that_is_tied_to_its_process(tmp_path, name):
+    statement, check = TIED[name]
+    pytest.importorskip("sklearn" if "sklearn" in statement else "os")
+    (tmp_path / "lab.py").write_text(
+        f"{IMPORTS}X = bytearray(os.urandom(99))\n{statement}\ndef look(_): return {check}"
+    )
+    text = """
+        import lab, os, tasksprint
+        with tasksprint.Executor(1) as ex:
+            assert all(ex.map(lab.look, range(len(lab.X))))
+    """
+    assert script(tmp_path, text).stderr == ""

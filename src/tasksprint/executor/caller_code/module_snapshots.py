@@ -108,8 +108,7 @@ class ModuleSnapshots:
         qualified = frozenset(name for name in script.uses.qualified if name.rpartition(".")[2] in steps)
         names = only(script.written), only(script.mentioned), qualified, only(script.in_functions)
         snapshot = Snapshot(records, Intent(*names, frozenset(script.uses.passed), taken))
-        copied = qualified.intersection(name for name, variable in script.imports if variable in script.in_functions)
-        hints = Hints(only(script.own_strings), only(script.computed), only(script.called), copied)
+        hints = Hints(only(script.own_strings), only(script.computed), only(script.called), only(script.uses.exposed))
         if not (self._owner and self._owner.is_local) and any(map(_has_data, records.values())):
             from tasksprint.executor.caller_code import import_evidence
 

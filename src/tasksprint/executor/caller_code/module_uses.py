@@ -15,6 +15,7 @@ from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 from tasksprint.worker.pickling.layout import has_identity, own_dict
 from tasksprint.worker.pickling.module_locations import is_library
 
+_ONLY_READING = [(each.__name__,) for each in (len, print, range)]
 _FUNCTIONS = ("function", "builtin_function_or_method", "cython_function_or_method")
 
 
@@ -25,6 +26,8 @@ class ModuleUses:
         self.written_into: set[int] = set()  # The `id` of each object inside which it assigns something.
         self.assigned: set[Place] = set()  # The attributes of modules and classes that it assigns.
         self.qualified: set[str] = set()  # The globals of modules that it names, as "module.name".
+        # The names of what the running code, or a function that it calls, may change or hand on.
+        self.exposed: set[Any] = set()
         self.passed: set[str] = set()  # The modules that it uses as values.
         self.unrepeated: set[tuple[str, str]] = set()  # The libraries that it changes invisibly, and the functions.
         self.places: dict[Place, None] = {}  # The parts of libraries that the code may change.
@@ -36,6 +39,8 @@ class ModuleUses:
             for each in code.effects:
                 if each.is_for_effect or (each.action == ASSIGNS and each.path[1:]):
                     found.add(each, code)
+                if each.action != effects.READS and each.path not in _ONLY_READING:
+                    self.exposed.update(each.path, *(it for it in each.arguments if isinstance(it[0], str)))
         self.places |= found.places
 
     def add(self, effect: Effect, code: Code) -> None:

@@ -98,16 +98,21 @@ def answer() -> None:
     read = [*inputs.files], inputs.variables, required
     refused: Fingerprints = {graph.REFUSED: {}} if inputs.has_refused else {}
     with open(output, "wb") as stream:
-        pickle.dump((_fields(routes, modules) | refused, *read), stream)
+        pickle.dump((_fingerprints(fields_on(routes, modules)) | refused, *read), stream)
     os._exit(0)  # The modules' threads and exit handlers must not act on behalf of another process.
 
 
-def _fields(routes: Sequence[Route], modules: dict[Any, Any]) -> Fingerprints:
+def fields_on(routes: Sequence[Route], modules: dict[Any, Any]) -> dict[Route, dict[Any, Any]]:
+    """Return the fields of the objects to which the routes lead. The route to a parent must come first."""
     objects: dict[Route, dict[Any, Any]] = {(): modules}
     for route in routes:
         if route[-1] in objects.get(route[:-1], ()):
             objects[route] = layout.fields_of(objects[route[:-1]][route[-1]])
     del objects[()]
+    return objects
+
+
+def _fingerprints(objects: dict[Route, dict[Any, Any]]) -> Fingerprints:
     distinct = {id(it): it for each in objects.values() for it in each.values()}  # A leaf may have many holders.
     known = {key: fingerprint(it) for key, it in distinct.items()}
     return {route: {step: known[id(it)] for step, it in each.items()} for route, each in objects.items()}

@@ -28,7 +28,6 @@ from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.memo_dicts import is_memo
 from tasksprint.worker.caller_code.object_graph import KEEP, Record
 from tasksprint.worker.caller_code.own_values import OwnValues
-from tasksprint.worker.caller_code.related_values import may_be_name
 from tasksprint.worker.pickling import by_value, bytecode, given, layout, transient, trial_copies, unpickling
 from tasksprint.worker.pickling.layout import MISSING, Step
 from tasksprint.worker.pickling.shared_memory import is_in_file
@@ -123,9 +122,7 @@ class ModuleState:
                     fields += holders[number]
         for holder, step in fields:
             record, own = self._records[holder], layout.fields_of(self._objects[holder])
-            if (
-                record.kind not in (graph.LEAF, graph.TUPLE) and step in own
-            ):  # The worker's key makes way for the script's.
+            if record.kind != graph.TUPLE and step in own:  # The worker's key makes way for the script's.
                 steps = [step] if step in record.fields else [it for it in record.fields if it not in own]
                 new = {it: self._chosen(holder, it, record.fields[it], own.get(it), is_first=False) for it in steps}
                 self._set(holder, own, {step: MISSING} | new, order=None if step in new else record.fields)
@@ -425,8 +422,6 @@ class ModuleState:
             if is_first and record.is_whole and trial_copies.are_equal(self._copy_of(own), copy):
                 return own
             self._records.report(number, None, f"its pickle leaves out {lost}")
-        if is_first and type(own) is type(copy) and layout.has_identity(type(own)) and layout.is_open(type(own)):
-            self._keep_names(number, own, copy)
         if number not in self._rewinders:
             self._remember(number)
         if trial_copies.overwrite(own, copy):
@@ -609,14 +604,6 @@ class ModuleState:
             for each in self._originals.get(holder, {}).values()
         )
         return self._own_values.is_own(holder, step, own, other, has_moved=has_moved)
-
-    def _keep_names(self, number: int, own: Any, copy: Any) -> None:
-        """Give the copy of a leaf those attributes that are this worker's process id or scratch directory."""
-        theirs = layout.own_dict(copy)
-        for step, each in layout.own_dict(own).items():
-            is_different = may_be_name(each) and type(other := theirs.get(step)) is type(each) and other != each
-            if is_different and self._keeps_own(number, step, each, other, is_first=True):
-                theirs[step] = each
 
     def _is_original(self, number: int) -> bool:
         """Return whether an object was made by this process's import, and not built from its record."""

@@ -87,7 +87,7 @@ class Hints(NamedTuple):
     strings: frozenset[str] = frozenset()  # The strings and keywords in its code.
     computed: frozenset[str] = frozenset()  # The names in its statements that may assign a computed name.
     called: frozenset[str] = frozenset()  # The names on the way to a method that its running code calls.
-    copied: frozenset[str] = frozenset()  # The globals that it imports for its functions, as "module.name".
+    exposed: frozenset[str] = frozenset()  # See `ModuleUses.exposed`.
     imported: Fingerprints = {}  # The fields after a fresh import on its machine, if the cluster is not local.
 
 

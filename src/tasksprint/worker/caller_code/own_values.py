@@ -33,7 +33,7 @@ from typing import Any
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
-from tasksprint.worker.caller_code.related_values import Kept, RelatedValues, may_be_name
+from tasksprint.worker.caller_code.related_values import KEY, RANDOM, STEADY, Kept, RelatedValues, may_be_name
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import effects, layout, trial_copies
 from tasksprint.worker.pickling.layout import Route, Step
@@ -51,6 +51,7 @@ class OwnValues:
         self._varying: set[Route] = set()  # The fields that differ in each import, except for random generators.
         self._related, self._changes = RelatedValues(code), PossibleChanges(records, code)
         self._queries: Any = None
+        self._process_data: Any = None
         self._first_folder: str | None = None
         self._first_variables: dict[str, str] = {}
 
@@ -74,6 +75,8 @@ class OwnValues:
         route, related = (*field.route, step), self._related
         if field.name in intent.written or field.top in intent.written or related.is_overruled(route):
             return False
+        if self._is_kept_whole(field):
+            return True
         # Where the script's conditions are the worker's, a field that seems to depend on them may do so by chance.
         is_alike = self._environment() == (self._first_variables, True)
         is_taken = has_moved or records.part(root, field.top) in intent.taken
@@ -83,16 +86,26 @@ class OwnValues:
             self._varying.add(route)
         if is_own and (is_alike or route in self._varying) and not trial_copies.is_generator(own):
             related.keep(route, Kept(holder, step, own, other))
-            if f"{module}.{field.top}" in records.hints.copied:  # The script's functions have the script's value.
-                related.take(route)
         elif not (is_own or self._is_explained(field)):
             is_key = type(step) is tuple and other is layout.MISSING and route in self._varying
             keys = own if type(own) is set else own.args if type(own) is partial else [effects.name_of(step)] * is_key
-            related.take(route, is_key=any(may_be_name(each) or _is_large(each) for each in keys))
+            is_data = route in self._varying and (other is layout.MISSING or not layout.is_atom(own))
+            is_random = is_data or (int in map(type, route) and own is not layout.MISSING)
+            has_name = any(may_be_name(each) or _is_large(each) for each in keys)
+            related.take(route, KEY if has_name else RANDOM if is_random else STEADY)
         return is_own
 
     def overruled(self) -> list[Kept]:
         return self._related.overrule(is_local=self._environment()[1])
+
+    def _is_kept_whole(self, field: Difference) -> bool:
+        from tasksprint.worker.caller_code.process_data import ProcessData
+
+        if self._process_data is None:
+            self._process_data = ProcessData(
+                self._changes, partial(self._imported, None), is_local=self._environment()[1]
+            )
+        return bool(self._process_data.keeps(field))
 
     def _is_explained(self, field: Difference) -> bool:
         """Return whether the script's value is more likely due to a change, or to its machine, than to chance."""
@@ -110,6 +123,8 @@ class OwnValues:
         if not found or records[root].kind != graph.ROOT or records[root].content[0] not in self.code.modules:
             return {}
         route, valid = (records[root].content[0], *steps), set[Step]()
+        if self._is_kept_whole(Difference(holder, route, key := next(iter(found.values())), own[key], layout.MISSING)):
+            return {}
         if numbers := {key for key in found.values() if _is_large(key[0])}:
             valid = numbers.intersection((id(each),) for each in objects.values())
         if numbers - valid:
@@ -140,8 +155,7 @@ class OwnValues:
 
         (_, route, step, own, other), (variables, is_local) = field, self._environment()
         is_unaltered, present = variables == self._first_variables, fingerprint(own)
-        # Release 0.4 has kept every path of the worker, and one that libraries compute is rarely valid elsewhere.
-        is_asked = not is_local and (issubclass(type(own), PurePath) or self._is_asked(field))
+        is_asked = not is_local and (self._is_computed_path(own) or self._is_asked(field))
         is_blank = own is layout.MISSING or (own is None and self._changes.may_assign(field.top, field.name))
         if is_blank and is_unaltered and not is_asked:  # An import is not worth its time for what has been filled in.
             return False
@@ -153,6 +167,8 @@ class OwnValues:
             is_as_long = is_as_long and any(_is_large(each) or may_be_name(each) for each in own - other)
             return is_as_long or self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.hints.imported, route, step)
+        if is_asked and there is not None and not is_of_script and self._is_beyond_script(field):
+            return self._is_of_process(field, is_local=False)  # A clock in seconds may agree in our own two imports.
         if there == present:
             return False
         here, is_unchanged = _field(imported := self._imported(None), route, step), there == fingerprint(other)
@@ -174,6 +190,17 @@ class OwnValues:
         # A script of release 0.4 does not say which globals it deletes.
         is_added = other is layout.MISSING and len(route) == 1 and graph.LISTS_ALL in self.records[field.holder].fields
         return not self._changes.may_be_changed(field) and (is_added or not self._changes.is_within_reach(field))
+
+    def _is_beyond_script(self, field: Difference) -> bool:
+        """Return whether neither the script's code nor a program that its import has started can explain a value."""
+        hints, changes = self.records.hints, self._changes
+        is_exposed = field.top in hints.exposed and changes.is_within_reach(field)
+        return not (is_exposed or changes.may_be_changed(field) or graph.REFUSED in hints.imported)
+
+    def _is_computed_path(self, value: Any) -> bool:
+        """Return whether a value is an absolute path that no module spells out, and so is rarely valid elsewhere."""
+        is_absolute = issubclass(type(value), PurePath) and value.is_absolute()
+        return is_absolute and all(os.fsencode(value) not in each.code for each in self.code.modules.values())
 
     def _exists_by_variables(self, field: Difference, variables: Mapping[str, str]) -> bool:
         """Return whether only one side has a field because of `environment=`, even if its value varies."""

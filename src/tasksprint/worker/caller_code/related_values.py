@@ -5,15 +5,14 @@ script's dict with that as a key, or would get those of a list of dice on which 
 global gets something from the script that no change by the script explains, then so do all varying fields in it, and in
 the globals that share a statement with it. The result is what a `fork` gives.
 
-Programs rely on each worker having its own process id, scratch directory or unique name, however. Such a *name* gives
-way only if the script's has arrived as a key or as a member of a set. Text that comes from a random generator or from
-other data is not a name.
+Programs rely on each worker having its own process id, scratch directory or unique name, however. So the more certain
+it is that two imports have been mixed, the more gives way. `process_data` avoids all this where it can.
 """
 
 from __future__ import annotations
 
 import os
-import sys
+import re
 from collections.abc import Collection, Iterable
 from pathlib import PurePath
 from typing import Any, NamedTuple
@@ -22,6 +21,9 @@ from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling.layout import Route, Step, library_name
 
 NAME_CHARS = 6  # A shorter string has too few values to be unique.
+# What has come from the script: a value on which the fresh imports agree, random data, or a key that replaces a name.
+# The first brings the related numbers along, the second also texts and ids, and the third also process ids and paths.
+STEADY, RANDOM, KEY = range(3)
 
 
 class Kept(NamedTuple):
@@ -36,8 +38,9 @@ class Kept(NamedTuple):
 class RelatedValues:
     def __init__(self, code: UserCode) -> None:
         self._code, self._kept, self._overruled = code, dict[Route, Kept](), set[Route]()
-        # The fields that have the script's value, perhaps by chance, and whether that has replaced a name as a key.
-        self._taken: dict[Route, bool] = {}
+        self._taken: dict[
+            Route, int
+        ] = {}  # The fields that have the script's value, perhaps by chance, with their kind.
         self._names: dict[Route, Kept] = {}  # The kept globals that may be names.
 
     def keep(self, route: Route, field: Kept) -> None:
@@ -46,8 +49,8 @@ class RelatedValues:
         if len(route) == 2 and type(field.value) is type(field.other) and may_be_name(field.value):
             self._names[route] = field
 
-    def take(self, route: Route, *, is_key: bool = False) -> None:
-        self._taken[route] = is_key
+    def take(self, route: Route, kind: int) -> None:
+        self._taken[route] = kind
 
     def is_overruled(self, route: Route) -> bool:
         return route in self._overruled
@@ -72,39 +75,22 @@ class RelatedValues:
         starts, self._taken = self._taken, {}
         if not (starts and self._kept):
             return []
-        from tasksprint.worker.caller_code.statements import links
-
-        groups = [each.used for module in self._code.modules.keys() & sys.modules.keys() for each in links(module)]
-        linked = _reached(starts, self._kept, groups)
-        data = self._data(linked, starts)
-        routes = _reached(filter(starts.get, starts), linked, groups) | _reached(
-            starts.keys() - (linked - data), data, groups
-        )
+        routes = set[Route]()
+        for kind in set(starts.values()):
+            fields = [route for route, each in self._kept.items() if _yields_to(each.value) <= kind]
+            routes |= self._reached((route for route in starts if starts[route] == kind), fields)
         if not is_local and any(_is_path(self._kept[each].value) for each in routes):  # The script's would not exist.
             return []
         self._overruled.update(routes)
         self._names = {route: each for route, each in self._names.items() if route not in routes}
         return list(map(self._kept.pop, routes))
 
-    def _data(self, routes: set[Route], taken: Iterable[Route]) -> set[Route]:
-        """Return those of the kept fields that are not names."""
-        from tasksprint.worker.caller_code.machine_queries import MachineQueries
+    def _reached(self, starts: Iterable[Route], fields: Collection[Route]) -> set[Route]:
+        """Return those of the fields whose globals are linked to one of the starts."""
+        from tasksprint.worker.caller_code.statements import linked
 
-        names = {route for route, each in self._kept.items() if may_be_name(each.value)}
-        queries = MachineQueries(self._code, {it[:2] for it in [*self._kept, *taken]} - {it[:2] for it in names})
-        texts = (route for route in routes & names if _is_mere_text(self._kept[route].value))
-        return (routes - names) | {route for route in texts if route[1] not in queries.globals_of(str(route[0]))}
-
-
-def _reached(starts: Iterable[Route], fields: Collection[Route], groups: list[set[Route]]) -> set[Route]:
-    """Return those of the fields whose globals are linked to one of the starts, directly or through each other."""
-    waiting, left = list({each[:2] for each in starts}), {each[:2] for each in fields}
-    left.difference_update(waiting)
-    for top in waiting:
-        found = left.intersection(it for each in groups if top in each for it in each)
-        left -= found
-        waiting += found
-    return {each for each in fields if each[:2] not in left}
+        found = linked((each[:2] for each in starts), {each[:2] for each in fields}.__contains__, self._code)
+        return {each for each in fields if each[:2] in found}
 
 
 def may_be_name(value: Any) -> bool:
@@ -117,12 +103,14 @@ def may_be_name(value: Any) -> bool:
     return is_text or issubclass(type(value), PurePath) or library_name(type(value)) == "UUID"
 
 
-def _is_mere_text(value: Any) -> bool:
-    """Return whether only its origin can tell a value that may be a name from data."""
+def _yields_to(value: Any) -> int:
     if type(value) is tuple:
-        return all(map(_is_mere_text, filter(may_be_name, value)))
-    return type(value) is str and not os.path.isabs(value)
+        return max(map(_yields_to, value), default=STEADY)
+    if not may_be_name(value):
+        return STEADY
+    has_pid = str(os.getpid()) in re.findall("[0-9a-f]{8,}|[0-9]+", str(value))  # It may be in a uuid by chance.
+    return KEY if has_pid or _is_path(value) else RANDOM
 
 
 def _is_path(value: Any) -> bool:
-    return issubclass(type(value), str | PurePath) and os.path.isabs(value)
+    return issubclass(type(value), str | PurePath) and os.path.isabs(value) and os.path.isdir(os.path.dirname(value))

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import ast
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import cache
 from importlib.util import resolve_name
 from pathlib import Path
 from typing import NamedTuple
 
+from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.layout import Route
 
@@ -24,6 +25,24 @@ class Link(NamedTuple):
     used: set[Route]  # All of them, including those of the module's functions that it calls.
     results: set[Route]  # For an assignment, its targets and the globals in its value.
     inputs: set[Route]
+    is_generated: bool = False  # Whether it is a class that a decorator or a base may give methods, like a dataclass.
+
+
+def using(top: Route, code: UserCode) -> list[Link]:
+    """Return the statements of all imported modules that use a global."""
+    text = str(top[1]).encode(errors="ignore")
+    modules = (name for name, each in code.modules.items() if name in sys.modules and text in each.code)
+    return [each for name in modules for each in links(name) if top in each.used]
+
+
+def linked(starts: Iterable[Route], is_member: Callable[[Route], bool], code: UserCode) -> set[Route]:
+    """Return some globals, and the members that share a statement with one of them, directly or through each other."""
+    waiting = list(found := set(starts))
+    for top in waiting:
+        new = set(filter(is_member, {it for each in using(top, code) for it in each.used} - found))
+        found |= new
+        waiting += new
+    return found
 
 
 @cache  # A worker restarts for another version of a module.
@@ -48,7 +67,9 @@ def links(module: str) -> list[Link]:
                 nodes += ast.walk(uncalled.pop(node.func.id))
         bound: set[Route] = {(module, name) for name in bound_by(statement)}
         value = statement.value if isinstance(statement, ast.Assign | ast.AnnAssign | ast.AugAssign) else None
-        found.append(Link({*bound, *globals_in(nodes)}, bound, set(globals_in(ast.walk(value) if value else ()))))
+        inputs = set(globals_in(ast.walk(value) if value else ()))
+        is_generated = isinstance(statement, ast.ClassDef) and bool(statement.bases or statement.decorator_list)
+        found.append(Link({*bound, *globals_in(nodes)}, bound, inputs, is_generated))
     return found
 
 

@@ -1,0 +1,127 @@
+"""Finds the random data that a worker keeps whole, because the script's cannot replace all of it.
+
+Each import of `IDS = [uuid4() for ...]; TABLE = DataFrame({"id": IDS})` makes values that belong together. The script's
+table would not match the worker's ids, and those must stay unique. So the globals that differ in each import and share
+statements form a group. If the script has not touched the group, and it is tied to this process, its random parts are
+left alone. The result is what `spawn` gives. `related_values` deals with all other groups.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import defaultdict
+from collections.abc import Callable
+from itertools import takewhile
+from types import FunctionType, ModuleType
+from typing import Any
+
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code import statements
+from tasksprint.worker.caller_code.fresh_import import fields_on, fingerprint
+from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
+from tasksprint.worker.caller_code.related_values import may_be_name
+from tasksprint.worker.pickling import by_value, layout, transient
+from tasksprint.worker.pickling.layout import MISSING, Route, Step
+
+
+class ProcessData:
+    """`imported` returns the fields of a fresh import under this worker's conditions."""
+
+    def __init__(self, changes: PossibleChanges, imported: Callable[[], graph.Fingerprints], *, is_local: bool) -> None:
+        self._decided: dict[Route, bool] = {}
+        self._changes, self._imported, self._is_local = changes, imported, is_local
+        self._records, self._code = changes.records, changes.code
+        self._random: set[Route] = set()  # The fields that differ in a fresh import, and the collections that have any.
+        self._differences: dict[Route, list[Any]] = {}
+        self._routes: tuple[object, dict[Route, list[Route]]] = None, {}  # An import, and its routes by global.
+
+    def keeps(self, field: Difference) -> bool:
+        """Return whether a field is in such a group. One that this worker merely lacks is not worth an import."""
+        top, has_evidence = (field.route[0], field.top), self._is_local or bool(self._records.hints.imported)
+        if top not in self._decided and field.own is not MISSING and has_evidence:
+            self._decided[top] = not self._is_touched(top) and self._decide(top)
+        if not self._decided.get(top) or self._changes.is_named(field):
+            return False
+        # Any other field may have been changed by a function of which we do not know that the script has called it.
+        route = (*field.route, field.step)
+        is_constant = route == top and layout.is_atom(field.own)
+        return is_constant or any(route[:end] in self._random for end in range(2, len(route) + 1))
+
+    def _decide(self, top: Route) -> bool:
+        group = statements.linked([top], lambda each: bool(self._varying(each)), self._code)
+        links = [each for member in group for each in statements.using(member, self._code)]
+        used = group.union(*(each.used for each in links))
+        holders = group | {each for each in used if not issubclass(type(_value(each)), type)}
+        if not any(map(self._varying, group)) or any(map(self._is_touched, holders)):
+            return False
+        if not self._is_local and any(map(self._depends_on_machine, group)):
+            return False
+        has_name = any(may_be_name(each) for member in group for each in self._varying(member))
+        is_tied = has_name or any(each.is_generated for each in links) or any(map(_has_hidden_state, used))
+        for number in () if is_tied else filter(self._is_unsent, self._records.snapshot.records):
+            root, steps = self._records.path(number)
+            if (self._records[root].content[0], *steps[:1]) in group:
+                self._records.report(number, None, "it differs in each import, and is too large to send")
+                is_tied = True
+        self._decided |= dict.fromkeys(filter(self._varying, group), is_tied)
+        return is_tied
+
+    def _is_unsent(self, number: int) -> bool:
+        return (record := self._records[number]).kind == graph.LEAF and record.content[1] is None
+
+    def _is_touched(self, top: Route) -> bool:
+        value, intent = _value(top), self._records.snapshot.intent
+        if top[0] not in self._code.modules or type(value) in (FunctionType, ModuleType):
+            return False
+        if top[0] in intent.passed or top[1] in intent.written or self._changes.may_assign(top[1], None):
+            return True
+        return top[1] in self._records.hints.exposed and not layout.is_atom(value)
+
+    def _depends_on_machine(self, top: Route) -> bool:
+        """Return whether a global may have something from a file or a program on the script's machine."""
+        here, there = self._imported(), self._records.hints.imported
+        if graph.REFUSED in here or top[:1] not in there:
+            return True
+        return any(
+            fingerprint(each) == here[route].get(step) != there[route].get(step)
+            for route, step, each in self._fields(top)
+            if route in there and all(map(_is_fixed, (*route, step)))
+        )
+
+    def _varying(self, top: Route) -> list[Any]:
+        """Return the values and keys in a global that a fresh import does not have."""
+        if top not in self._differences and top[0] in self._code.modules:
+            fresh, found = self._imported(), self._differences.setdefault(top, [])
+            for route, step, each in self._fields(top):
+                if fingerprint(each) != fresh[route].get(step, 0):
+                    is_key = type(step) is tuple and step not in fresh[route]
+                    found.append((each, step) if is_key else each)
+                    self._random.add(tuple(takewhile(_is_fixed, route if is_key else (*route, step))))
+        return self._differences.get(top, [])
+
+    def _fields(self, top: Route) -> list[tuple[Route, Step, Any]]:
+        """Return this worker's fields in a global, as far as the fresh import has their objects too."""
+        if self._routes[0] is not (fresh := self._imported()):
+            self._routes = fresh, defaultdict(list)
+            for route in fresh:
+                self._routes[1][route[:2]].append(route)
+        own = fields_on([top[:1], *self._routes[1][top]], dict(sys.modules))
+        own[top[:1]] = {top[1]: own.get(top[:1], {}).get(top[1], MISSING)}
+        return [(route, *each) for route in own.keys() & fresh.keys() for each in own[route].items()]
+
+
+def _is_fixed(step: Step) -> bool:
+    """Return False for a position in a list. If some of its items are random, the others may agree by chance."""
+    return not isinstance(step, int)
+
+
+def _value(top: Route) -> Any:
+    return layout.global_at(str(top[0]), str(top[1]))
+
+
+def _has_hidden_state(top: Route) -> bool:
+    """Return whether a global is a cached function with results, or a database in memory."""
+    value = _value(top)
+    return bool(
+        value.cache_info().currsize if type(value) is by_value.CachedFunction else transient.state_of_handle(value)
+    )
