@@ -330,6 +330,10 @@ TIED = {
         "from sklearn.base import BaseEstimator\nJOB = BaseEstimator()\nJOB.pid = os.getpid()",
         "JOB.pid == os.getpid()",
     ),
+    "table": (
+        "KEY = X.hex()\nHIGH = {at: it > 127 for at, it in enumerate(bytes.fromhex(KEY))}",
+        "[*HIGH.values()] == [it > 127 for it in X]",
+    ),
     "process id": ("X += str(PID := os.getpid()).encode()", "X.endswith(str(os.getpid()).encode())"),
 }
 
@@ -347,3 +351,31 @@ def test_a_worker_keeps_random_data_that_is_tied_to_its_process(tmp_path, name):
             assert all(ex.map(lab.look, range(len(lab.X))))
     """
     assert script(tmp_path, text).stderr == ""
+
+
+IMPORTED = {
+    "time": ("FIRST = time.time_ns()\nSECOND = FIRST * 2", True),
+    "fraction": ("import fractions\nFIRST = fractions.Fraction(time.time())\nSECOND = FIRST * 2", True),
+    "random text": ("FIRST = ''.join(random.choices('ACGT', k=30))\nSECOND = FIRST * 2", True),
+    "id": ("FIRST = uuid.uuid4().hex\ndef get(): return FIRST * 2, START", True),
+    "name of a file": ("FIRST = time.time_ns()\nSECOND = f'part-{FIRST}'", False),
+    "process id": ("FIRST = os.getpid()\nSECOND = FIRST * 2", False),
+    "generator": ("FIRST = random.getrandbits(30)\nSOURCE = random.Random(FIRST)\nSECOND = FIRST * 2", False),
+}
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("name", IMPORTED)
+def test_a_module_agrees_with_a_function_that_has_imported_its_value_or_a_warning_says_why(tmp_path, name):
+    statements, agrees = IMPORTED[name]
+    (tmp_path / "lab.py").write_text(f"{IMPORTS}START = time.time_ns()\ndef get(): return SECOND, START\n{statements}")
+    text = """
+        import tasksprint
+        from lab import FIRST, START, get
+        def look(): return get()[0] == FIRST * 2
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(look).result())
+    """
+    done = script(tmp_path, text)
+    assert done.stdout == f"{agrees}\n"
+    assert done.stderr == "" if agrees else "Use it as lab.FIRST" in done.stderr and "START" not in done.stderr

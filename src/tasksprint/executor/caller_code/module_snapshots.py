@@ -35,6 +35,7 @@ class ModuleSnapshots:
 
     def __init__(self, owner: Owner | None) -> None:
         self._owner = owner
+        self.sent_globals: set[str] = set()  # The globals of the script that calls have needed.
         self._reset(1)
 
     def _reset(self, generation: int) -> None:
@@ -108,7 +109,10 @@ class ModuleSnapshots:
         qualified = frozenset(name for name in script.uses.qualified if name.rpartition(".")[2] in steps)
         names = only(script.written), only(script.mentioned), qualified, only(script.in_functions)
         snapshot = Snapshot(records, Intent(*names, frozenset(script.uses.passed), taken))
-        hints = Hints(only(script.own_strings), only(script.computed), only(script.called), only(script.uses.exposed))
+        copied = qualified.intersection(name for name, variable in script.imports if variable in self.sent_globals)
+        hints = Hints(
+            only(script.own_strings), only(script.computed), only(script.called), only(script.uses.exposed), copied
+        )
         if not (self._owner and self._owner.is_local) and any(map(_has_data, records.values())):
             from tasksprint.executor.caller_code import import_evidence
 

@@ -325,6 +325,7 @@ class ScriptGlobals:
             self._warn_of_cost(name, spent_s)
             return known
         found = self._new(value, made, is_partial=subject.is_partial)
+        self._snapshots.sent_globals.add(name)
         if self._initialized.get(name, value) is not value:
             self._initialized[name], found.version = _ABSENT, found.version + script.REBOUND
         if self._is_left_to_import(subject):

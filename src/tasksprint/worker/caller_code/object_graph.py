@@ -88,6 +88,7 @@ class Hints(NamedTuple):
     computed: frozenset[str] = frozenset()  # The names in its statements that may assign a computed name.
     called: frozenset[str] = frozenset()  # The names on the way to a method that its running code calls.
     exposed: frozenset[str] = frozenset()  # See `ModuleUses.exposed`.
+    copied: frozenset[str] = frozenset()  # The globals of modules that calls get through `from module import name`.
     imported: Fingerprints = {}  # The fields after a fresh import on its machine, if the cluster is not local.
 
 

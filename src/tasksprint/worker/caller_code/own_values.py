@@ -86,6 +86,8 @@ class OwnValues:
             self._varying.add(route)
         if is_own and (is_alike or route in self._varying) and not trial_copies.is_generator(own):
             related.keep(route, Kept(holder, step, own, other))
+            if route in self._process_data.yielding:
+                related.take(route, RANDOM)
         elif not (is_own or self._is_explained(field)):
             is_key = type(step) is tuple and other is layout.MISSING and route in self._varying
             keys = own if type(own) is set else own.args if type(own) is partial else [effects.name_of(step)] * is_key

@@ -4,6 +4,9 @@ Each import of `IDS = [uuid4() for ...]; TABLE = DataFrame({"id": IDS})` makes v
 table would not match the worker's ids, and those must stay unique. So the globals that differ in each import and share
 statements form a group. If the script has not touched the group, and it is tied to this process, its random parts are
 left alone. The result is what `spawn` gives. `related_values` deals with all other groups.
+
+After `from module import name`, a call has the script's value beside the module's. The whole group then becomes the
+script's if that is possible without sharing a unique name. Otherwise the user gets a warning.
 """
 
 from __future__ import annotations
@@ -12,15 +15,15 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable
 from itertools import takewhile
-from types import FunctionType, ModuleType
+from types import BuiltinMethodType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import statements
 from tasksprint.worker.caller_code.fresh_import import fields_on, fingerprint
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
-from tasksprint.worker.caller_code.related_values import may_be_name
-from tasksprint.worker.pickling import by_value, layout, transient
+from tasksprint.worker.caller_code.related_values import KEY, may_be_name, yields_to
+from tasksprint.worker.pickling import by_value, layout, transient, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Route, Step
 
 
@@ -28,6 +31,7 @@ class ProcessData:
     """`imported` returns the fields of a fresh import under this worker's conditions."""
 
     def __init__(self, changes: PossibleChanges, imported: Callable[[], graph.Fingerprints], *, is_local: bool) -> None:
+        self.yielding: set[Route] = set()  # The globals that must get the script's value, along with their groups.
         self._decided: dict[Route, bool] = {}
         self._changes, self._imported, self._is_local = changes, imported, is_local
         self._records, self._code = changes.records, changes.code
@@ -56,14 +60,26 @@ class ProcessData:
             return False
         if not self._is_local and any(map(self._depends_on_machine, group)):
             return False
-        has_name = any(may_be_name(each) for member in group for each in self._varying(member))
-        is_tied = has_name or any(each.is_generated for each in links) or any(map(_has_hidden_state, used))
+        names = {member for member in group if any(map(may_be_name, self._varying(member)))}
+        is_tied = any(each.is_generated for each in links) or any(map(_has_hidden_state, used))
+        if copied := {each for each in group if ".".join(map(str, each)) in self._records.hints.copied}:
+            values = [each for member in group for each in self._varying(member)]
+            is_tied |= any(trial_copies.is_generator(each) or yields_to(each) == KEY for each in values)
+            names = set() if any(map(_is_draw, used)) else names - copied
+        is_tied |= bool(names)
         for number in () if is_tied else filter(self._is_unsent, self._records.snapshot.records):
             root, steps = self._records.path(number)
             if (self._records[root].content[0], *steps[:1]) in group:
                 self._records.report(number, None, "it differs in each import, and is too large to send")
                 is_tied = True
         self._decided |= dict.fromkeys(filter(self._varying, group), is_tied)
+        if not is_tied:
+            self.yielding |= copied
+        elif copied and any(self._code.is_used_by_a_function(str(name)) for _, name in group):
+            module, name = min(copied)
+            reason = "it differs in each import, and a function of the script has imported the script's value"
+            remedy = f"Use it as {module}.{name} there, or pass it as an argument"
+            self._records.report(self._records.roots[str(module)][0], name, reason, remedy)
         return is_tied
 
     def _is_unsent(self, number: int) -> bool:
@@ -71,11 +87,12 @@ class ProcessData:
 
     def _is_touched(self, top: Route) -> bool:
         value, intent = _value(top), self._records.snapshot.intent
-        if top[0] not in self._code.modules or type(value) in (FunctionType, ModuleType):
+        if top[0] not in self._code.modules or type(value) in (FunctionType, by_value.CachedFunction, ModuleType):
             return False
         if top[0] in intent.passed or top[1] in intent.written or self._changes.may_assign(top[1], None):
             return True
-        return top[1] in self._records.hints.exposed and not layout.is_atom(value)
+        is_mutable = layout.has_identity(type(value)) or issubclass(type(value), type | tuple)
+        return top[1] in self._records.hints.exposed and is_mutable and not layout.is_atom(value)
 
     def _depends_on_machine(self, top: Route) -> bool:
         """Return whether a global may have something from a file or a program on the script's machine."""
@@ -92,11 +109,15 @@ class ProcessData:
         """Return the values and keys in a global that a fresh import does not have."""
         if top not in self._differences and top[0] in self._code.modules:
             fresh, found = self._imported(), self._differences.setdefault(top, [])
-            for route, step, each in self._fields(top):
+            fields, kinds = self._fields(top), defaultdict[Route, set[type]](set)
+            for route, _, each in fields:
+                kinds[route].add(type(each))
+            for route, step, each in fields:
                 if fingerprint(each) != fresh[route].get(step, 0):
                     is_key = type(step) is tuple and step not in fresh[route]
                     found.append((each, step) if is_key else each)
-                    self._random.add(tuple(takewhile(_is_fixed, route if is_key else (*route, step))))
+                    is_table = type(step) is tuple and len(kinds[route]) == 1 and not may_be_name(each)
+                    self._random.add(tuple(takewhile(_is_fixed, route if is_key or is_table else (*route, step))))
         return self._differences.get(top, [])
 
     def _fields(self, top: Route) -> list[tuple[Route, Step, Any]]:
@@ -117,6 +138,12 @@ def _is_fixed(step: Step) -> bool:
 
 def _value(top: Route) -> Any:
     return layout.global_at(str(top[0]), str(top[1]))
+
+
+def _is_draw(top: Route) -> bool:
+    """Return whether a global draws from the generator of `random` or numpy. A text from there is rarely a name."""
+    is_method = type(value := _value(top)) in (MethodType, BuiltinMethodType)
+    return trial_copies.is_generator(value.__self__) if is_method else value is sys.modules.get("numpy.random", top)
 
 
 def _has_hidden_state(top: Route) -> bool:

@@ -77,7 +77,7 @@ class RelatedValues:
             return []
         routes = set[Route]()
         for kind in set(starts.values()):
-            fields = [route for route, each in self._kept.items() if _yields_to(each.value) <= kind]
+            fields = [route for route, each in self._kept.items() if yields_to(each.value) <= kind]
             routes |= self._reached((route for route in starts if starts[route] == kind), fields)
         if not is_local and any(_is_path(self._kept[each].value) for each in routes):  # The script's would not exist.
             return []
@@ -103,9 +103,10 @@ def may_be_name(value: Any) -> bool:
     return is_text or issubclass(type(value), PurePath) or library_name(type(value)) == "UUID"
 
 
-def _yields_to(value: Any) -> int:
+def yields_to(value: Any) -> int:
+    """Return the least that must have come from the script for a varying value to give way."""
     if type(value) is tuple:
-        return max(map(_yields_to, value), default=STEADY)
+        return max(map(yields_to, value), default=STEADY)
     if not may_be_name(value):
         return STEADY
     has_pid = str(os.getpid()) in re.findall("[0-9a-f]{8,}|[0-9]+", str(value))  # It may be in a uuid by chance.
