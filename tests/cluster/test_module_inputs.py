@@ -431,3 +431,10 @@ def test_a_missing_variable_that_chooses_a_file_causes_a_warning(tmp_path, clust
     text = SCRIPT.replace("environment=", "files=['1.json', '2.json'], environment=")
     done = run(tmp_path, cluster, "VALUE = int(pathlib.Path(os.getenv('RATE', '1') + '.json').read_text())", text=text)
     assert "settings.VALUE is not the same" in done.stderr and "(RATE)" in done.stderr
+
+
+@pytest.mark.warns
+@pytest.mark.parametrize("value", ["time.time() - VALUE", "f'run {VALUE} {time.time()}'"])
+def test_a_time_that_is_computed_with_a_file_that_the_worker_lacks_causes_a_warning(tmp_path, cluster, value):
+    done = run(tmp_path, cluster, f"import time\n{OF_FILES['optional file']}\nSTART = time.time()\nLIMIT = {value}")
+    assert re.findall(r"RuntimeWarning: (\S+) is not the same", done.stderr) == ["settings.LIMIT"]

@@ -186,11 +186,12 @@ def look(): return LOG.lines, LOG.pid == os.getpid()"""
 
 
 @pytest.mark.warns
-def test_a_method_that_may_have_assigned_a_random_value_causes_a_warning(tmp_path):
-    module = """class Config:
+@pytest.mark.parametrize("body", ["for each in values.items(): setattr(self, *each)", "self.__dict__.update(values)"])
+def test_a_method_that_may_have_assigned_a_random_value_causes_a_warning(tmp_path, body):
+    module = f"""class Config:
     def __init__(self): self.run = uuid.uuid4().hex
     def load(self, values):
-        for name, value in values.items(): setattr(self, name, value)
+        {body}
 CONFIG = Config()
 def look(): return len(vars(CONFIG))"""
     assert "may or may not" in run(tmp_path, module, "lab.CONFIG.load({'RUN'.lower(): 'a' * 32})").stderr
@@ -310,8 +311,26 @@ def look(): return [*CONFIG.values()][1:]"""
     assert script(tmp_path, text).stdout == "[2, ['a', 'rate']]\n"
 
 
-def test_all_workers_have_the_scripts_plain_random_array(tmp_path):
-    assert run(tmp_path, "import numpy\nX = numpy.random.rand(9)\ndef look(): return list(X)", "").stderr == ""
+COMMON = {
+    "array": "import numpy\nX = numpy.random.rand(9)",
+    "shuffled texts": "X = [f'file {it}.txt' for it in range(20)]\nrandom.shuffle(X)\nFIRST = X[0]",
+    "shuffled paths": "X = [f'{os.getcwd()}/{it}' for it in range(900)]\nrandom.Random().shuffle(X)\nTEST = X[:9]",
+    "shuffled in a function": "def load():\n all = [{'a': f'record {it}'} for it in range(40)]\n"
+    " random.shuffle(all)\n return all\nALL = load()\nX = bytearray(str(ALL).encode())",
+}
+
+
+@pytest.mark.parametrize("name", COMMON)
+def test_all_workers_have_the_scripts_plain_random_data(tmp_path, name):
+    (tmp_path / "lab.py").write_text(f"{IMPORTS}{COMMON[name]}\ndef look(): return list(X)")
+    text = """
+        import lab, tasksprint
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(lab.look).result())
+        print(eval("list(lab.X)"))
+    """
+    of_call, of_script = script(tmp_path, text).stdout.splitlines()
+    assert of_call == of_script
 
 
 TIED = {
@@ -379,3 +398,16 @@ def test_a_module_agrees_with_a_function_that_has_imported_its_value_or_a_warnin
     done = script(tmp_path, text)
     assert done.stdout == f"{agrees}\n"
     assert done.stderr == "" if agrees else "Use it as lab.FIRST" in done.stderr and "START" not in done.stderr
+
+
+@pytest.mark.warns
+def test_a_callback_that_may_have_assigned_a_random_value_causes_a_warning(tmp_path):
+    (tmp_path / "lab.py").write_text(f"{IMPORTS}CONFIG = {{'run': uuid.uuid4().hex}}\ndef look(): return CONFIG")
+    text = """
+        import lab, tasksprint
+        def store(name): lab.CONFIG[name.lower()] = "a" * 32
+        list(map(store, ["RUN"]))
+        with tasksprint.Executor(1) as ex:
+            ex.submit(lab.look).result()
+    """
+    assert "may or may not" in script(tmp_path, text).stderr

@@ -39,12 +39,17 @@ class ModuleUses:
             for each in code.effects:
                 if each.is_for_effect or (each.action == ASSIGNS and each.path[1:]):
                     found.add(each, code)
-                if each.action != effects.READS and each.path not in _ONLY_READING:
-                    self.exposed.update(each.path, *(it for it in each.arguments if isinstance(it[0], str)))
+                self._expose(each)
         self.places |= found.places
+
+    def _expose(self, effect: Effect) -> None:
+        if effect.action != effects.READS and effect.path not in _ONLY_READING:
+            self.exposed.update(effect.path, *(each for each in effect.arguments if isinstance(each[0], str)))
 
     def add(self, effect: Effect, code: Code) -> None:
         """Record the parts of libraries, and the modules, that an effect may change."""
+        if effect.is_for_effect or effect.action == ASSIGNS:  # A library may have called this code, as click does.
+            self._expose(effect)
         if effect.action == effects.DECORATES and effect.path[-1] == effects.RESULT:  # As in `@register("name")`.
             effect = effect._replace(path=effect.path[:-1])
         with suppress(Exception):  # A proxy may raise anything when it is inspected.

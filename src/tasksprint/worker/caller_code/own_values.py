@@ -33,7 +33,15 @@ from typing import Any
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Fingerprints, Records
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
-from tasksprint.worker.caller_code.related_values import KEY, RANDOM, STEADY, Kept, RelatedValues, may_be_name
+from tasksprint.worker.caller_code.related_values import (
+    KEY,
+    RANDOM,
+    STEADY,
+    Kept,
+    RelatedValues,
+    inputs_of,
+    may_be_name,
+)
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import effects, layout, trial_copies
 from tasksprint.worker.pickling.layout import Route, Step
@@ -50,6 +58,7 @@ class OwnValues:
         self._imports: dict[tuple[int, bool, int], Fingerprints] = {}  # By the snapshot's size and the conditions.
         self._varying: set[Route] = set()  # The fields that differ in each import, except for random generators.
         self._related, self._changes = RelatedValues(code), PossibleChanges(records, code)
+        self._of_script: set[Route] = set()  # The globals that have got a value from the script's machine.
         self._queries: Any = None
         self._process_data: Any = None
         self._first_folder: str | None = None
@@ -76,6 +85,7 @@ class OwnValues:
         if field.name in intent.written or field.top in intent.written or related.is_overruled(route):
             return False
         if self._is_kept_whole(field):
+            self._report_inputs(field)
             return True
         # Where the script's conditions are the worker's, a field that seems to depend on them may do so by chance.
         is_alike = self._environment() == (self._first_variables, True)
@@ -84,6 +94,10 @@ class OwnValues:
         if is_own and is_alike and other is layout.MISSING and not isinstance(step, str):  # An item of this import.
             is_own = False
             self._varying.add(route)
+        if is_own and route in self._varying:
+            self._report_inputs(field)
+        elif not is_own and self._is_of_script(field):
+            self._of_script.add(route[:2])
         if is_own and (is_alike or route in self._varying) and not trial_copies.is_generator(own):
             related.keep(route, Kept(holder, step, own, other))
             if route in self._process_data.yielding:
@@ -99,6 +113,21 @@ class OwnValues:
 
     def overruled(self) -> list[Kept]:
         return self._related.overrule(is_local=self._environment()[1])
+
+    def _is_of_script(self, field: Difference) -> bool:
+        """Return whether any import on the script's machine gives the script's value, if the worker is remote."""
+        from tasksprint.worker.caller_code.fresh_import import fingerprint
+
+        found = _field(self.records.hints.imported, field.route, field.step)
+        return found is not None and found == fingerprint(field.other)
+
+    def _report_inputs(self, field: Difference) -> None:
+        """Warn if the import has computed a varying value from a setting that is different on the script's machine."""
+        top = field.route[0], field.top
+        if self._of_script and (inputs := (self._of_script - {top}) & inputs_of(top)):
+            reason = f"it differs in each import, and they have computed it without the script's {min(inputs)[1]}"
+            root = self.records.path(field.holder)[0]
+            self.records.report(root, field.top, reason, "Pass the file with files=, or use an initializer")
 
     def _is_kept_whole(self, field: Difference) -> bool:
         from tasksprint.worker.caller_code.process_data import ProcessData
@@ -163,7 +192,7 @@ class OwnValues:
             return False
         if is_local and not is_unaltered and self._exists_by_variables(field, variables):
             return True
-        is_of_script = not is_local and _field(self.records.hints.imported, route, step) == fingerprint(other)
+        is_of_script = self._is_of_script(field)
         if not is_of_script and self._is_unsteady(field, present, is_local=is_local):
             is_as_long = type(own) is type(other) is set and len(own) == len(other)
             is_as_long = is_as_long and any(_is_large(each) or may_be_name(each) for each in own - other)

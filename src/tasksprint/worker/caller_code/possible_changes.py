@@ -69,11 +69,13 @@ class PossibleChanges:
         return not (is_constant or self.records.snapshot.intent.mentioned.isdisjoint([field.top, field.name]))
 
     def has_setattr(self, field: Difference) -> bool:
-        """Return whether the script names a method of the field's object that uses `setattr`."""
+        """Return whether the script names a method of the field's object that assigns computed attributes."""
         kind, mentioned = self.records[field.holder].signature, self.records.snapshot.intent.mentioned
-        users = self.code.functions_with("setattr")
         return any(
-            it.co_name in mentioned and f"{home}.{it.co_qualname}" == f"{kind}.{it.co_name}" for home, it in users
+            word == "setattr" or any(each.may_compute_name and word in each.path for each in effects.of(it))
+            for word in graph.DYNAMIC_ACCESS
+            for home, it in self.code.functions_with(word)
+            if it.co_name in mentioned and f"{home}.{it.co_qualname}" == f"{kind}.{it.co_name}"
         )
 
     def may_compute_name(self, field: Difference) -> bool:

@@ -36,7 +36,7 @@ class ProcessData:
         self._changes, self._imported, self._is_local = changes, imported, is_local
         self._records, self._code = changes.records, changes.code
         self._random: set[Route] = set()  # The fields that differ in a fresh import, and the collections that have any.
-        self._differences: dict[Route, list[Any]] = {}
+        self._differences: dict[Route, list[tuple[Any, bool]]] = {}
         self._routes: tuple[object, dict[Route, list[Route]]] = None, {}  # An import, and its routes by global.
 
     def keeps(self, field: Difference) -> bool:
@@ -60,13 +60,17 @@ class ProcessData:
             return False
         if not self._is_local and any(map(self._depends_on_machine, group)):
             return False
-        names = {member for member in group if any(map(may_be_name, self._varying(member)))}
+        if any(not each.results and any(map(_is_draw, each.used)) for each in links):
+            return False  # All workers need the same order after a shuffle, as in release 0.4.
+        copied = {each for each in group if ".".join(map(str, each)) in self._records.hints.copied}
+        is_drawn = any(map(_is_draw, used))
         is_tied = any(each.is_generated for each in links) or any(map(_has_hidden_state, used))
-        if copied := {each for each in group if ".".join(map(str, each)) in self._records.hints.copied}:
-            values = [each for member in group for each in self._varying(member)]
-            is_tied |= any(trial_copies.is_generator(each) or yields_to(each) == KEY for each in values)
-            names = set() if any(map(_is_draw, used)) else names - copied
-        is_tied |= bool(names)
+        for member in group:
+            for value, is_item in self._varying(member):
+                if copied:
+                    is_tied |= trial_copies.is_generator(value) or yields_to(value) == KEY
+                # What a generator has chosen for a collection, or what a call has imported, need not be unique.
+                is_tied |= may_be_name(value) and member not in copied and not (is_drawn and (is_item or bool(copied)))
         for number in () if is_tied else filter(self._is_unsent, self._records.snapshot.records):
             root, steps = self._records.path(number)
             if (self._records[root].content[0], *steps[:1]) in group:
@@ -105,8 +109,8 @@ class ProcessData:
             if route in there and all(map(_is_fixed, (*route, step)))
         )
 
-    def _varying(self, top: Route) -> list[Any]:
-        """Return the values and keys in a global that a fresh import does not have."""
+    def _varying(self, top: Route) -> list[tuple[Any, bool]]:
+        """Return the values and keys in a global that a fresh import lacks, and whether each is in a collection."""
         if top not in self._differences and top[0] in self._code.modules:
             fresh, found = self._imported(), self._differences.setdefault(top, [])
             fields, kinds = self._fields(top), defaultdict[Route, set[type]](set)
@@ -115,7 +119,7 @@ class ProcessData:
             for route, step, each in fields:
                 if fingerprint(each) != fresh[route].get(step, 0):
                     is_key = type(step) is tuple and step not in fresh[route]
-                    found.append((each, step) if is_key else each)
+                    found.append(((each, step) if is_key else each, is_key or not all(map(_is_fixed, (*route, step)))))
                     is_table = type(step) is tuple and len(kinds[route]) == 1 and not may_be_name(each)
                     self._random.add(tuple(takewhile(_is_fixed, route if is_key or is_table else (*route, step))))
         return self._differences.get(top, [])
@@ -141,9 +145,9 @@ def _value(top: Route) -> Any:
 
 
 def _is_draw(top: Route) -> bool:
-    """Return whether a global draws from the generator of `random` or numpy. A text from there is rarely a name."""
-    is_method = type(value := _value(top)) in (MethodType, BuiltinMethodType)
-    return trial_copies.is_generator(value.__self__) if is_method else value is sys.modules.get("numpy.random", top)
+    """Return whether a global is a random generator, a method of one, or numpy's module of such methods."""
+    owner = value.__self__ if type(value := _value(top)) in (MethodType, BuiltinMethodType) else value
+    return trial_copies.is_generator(owner) or value is sys.modules.get("numpy.random", top)
 
 
 def _has_hidden_state(top: Route) -> bool:

@@ -64,11 +64,7 @@ class RelatedValues:
 
     def follows_from_kept(self, route: Route) -> bool:
         """Return whether a global is computed from one that differs in each import."""
-        if not self._kept:
-            return False
-        from tasksprint.worker.caller_code.statements import links
-
-        return any(route in it.results and not self._kept.keys().isdisjoint(it.inputs) for it in links(str(route[0])))
+        return bool(self._kept) and not self._kept.keys().isdisjoint(inputs_of(route))
 
     def overrule(self, *, is_local: bool) -> list[Kept]:
         """Return the kept fields that must get the script's value after all."""
@@ -91,6 +87,13 @@ class RelatedValues:
 
         found = linked((each[:2] for each in starts), {each[:2] for each in fields}.__contains__, self._code)
         return {each for each in fields if each[:2] in found}
+
+
+def inputs_of(top: Route) -> set[Route]:
+    """Return the globals from which the module's statements compute another."""
+    from tasksprint.worker.caller_code.statements import links
+
+    return {it for each in links(str(top[0])) if top in each.results for it in each.inputs}
 
 
 def may_be_name(value: Any) -> bool:
