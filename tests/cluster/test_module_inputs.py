@@ -404,7 +404,7 @@ def test_a_path_from_a_file_replaces_the_default_of_a_module_that_does_not_ask_t
 
 
 @pytest.mark.warns  # The module creates a directory in the job's.
-@pytest.mark.parametrize("now", ["time.time()", "datetime.datetime.now()"])
+@pytest.mark.parametrize("now", ["time.time()", "datetime.datetime.now(datetime.UTC)", "time.strftime('%s')"])
 def test_a_directory_that_is_named_after_a_slow_clock_is_the_workers(tmp_path, cluster, now):
     # As with a time in seconds, only the script's first import has another value than all later ones.
     module = f"""
@@ -438,3 +438,17 @@ def test_a_missing_variable_that_chooses_a_file_causes_a_warning(tmp_path, clust
 def test_a_time_that_is_computed_with_a_file_that_the_worker_lacks_causes_a_warning(tmp_path, cluster, value):
     done = run(tmp_path, cluster, f"import time\n{OF_FILES['optional file']}\nSTART = time.time()\nLIMIT = {value}")
     assert re.findall(r"RuntimeWarning: (\S+) is not the same", done.stderr) == ["settings.LIMIT"]
+
+
+def test_shuffled_records_have_the_scripts_order(tmp_path, cluster):
+    module = (
+        "import random\nALL = [{'id': f'{it:09}'} for it in range(30)]\nrandom.shuffle(ALL)\ndef look(): return ALL"
+    )
+    (tmp_path / "plain.py").write_text(module)
+    text = """
+        import sys, plain, tasksprint
+        with tasksprint.Executor(sys.argv[1]) as ex:
+            print(ex.submit(plain.look).result() == plain.ALL)
+    """
+    done = script(tmp_path, text, cluster.address, **cluster.variables)
+    assert (done.stdout, done.stderr) == ("True\n", "")

@@ -313,6 +313,9 @@ def look(): return [*CONFIG.values()][1:]"""
 
 COMMON = {
     "array": "import numpy\nX = numpy.random.rand(9)",
+    "appended numbers": "X = []\nfor _ in range(9): X.append(random.random())",
+    "table": "from random import getrandbits\nKEYS = {(it, 0): getrandbits(30) for it in range(9)}\n"
+    "X = (*KEYS.values(),)",
     "shuffled texts": "X = [f'file {it}.txt' for it in range(20)]\nrandom.shuffle(X)\nFIRST = X[0]",
     "shuffled paths": "X = [f'{os.getcwd()}/{it}' for it in range(900)]\nrandom.Random().shuffle(X)\nTEST = X[:9]",
     "shuffled in a function": "def load():\n all = [{'a': f'record {it}'} for it in range(40)]\n"
@@ -397,7 +400,7 @@ def test_a_module_agrees_with_a_function_that_has_imported_its_value_or_a_warnin
     """
     done = script(tmp_path, text)
     assert done.stdout == f"{agrees}\n"
-    assert done.stderr == "" if agrees else "Use it as lab.FIRST" in done.stderr and "START" not in done.stderr
+    assert done.stderr == "" if agrees else "use lab.FIRST everywhere" in done.stderr and "START" not in done.stderr
 
 
 @pytest.mark.warns
@@ -411,3 +414,14 @@ def test_a_callback_that_may_have_assigned_a_random_value_causes_a_warning(tmp_p
             ex.submit(lab.look).result()
     """
     assert "may or may not" in script(tmp_path, text).stderr
+
+
+def test_a_path_in_a_workers_directory_stays_there_although_the_script_has_its_key_as_a_string(tmp_path):
+    (tmp_path / "lab.py").write_text("import tempfile\nTOP = tempfile.mkdtemp(dir='.')\nPATHS = {'in': TOP + '/in'}")
+    text = """
+        import lab, os, tasksprint
+        def look(): return lab.PATHS["in"] == os.path.join(lab.TOP, "in")
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(look).result())
+    """
+    assert script(tmp_path, text).stdout == "True\n"

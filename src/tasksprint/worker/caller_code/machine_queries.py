@@ -17,7 +17,9 @@ import os
 import shutil
 import socket
 import sys
+import time
 from collections.abc import Iterator
+from datetime import datetime
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
@@ -36,6 +38,7 @@ _QUERIES = (
     *(os.environ, os.environb, os.getenv, shutil.which, socket.gethostbyname, sys.executable, sys.platform, sys.prefix),
     *(os.path.abspath, os.path.exists, os.path.expanduser, os.path.expandvars, os.path.isdir, os.path.isfile),
     *(os.path.realpath, find_spec, import_module, __import__, ImportError, ModuleNotFoundError),
+    *(time.strftime, datetime.now),  # They may get a format or a zone, and two imports may fall into the same second.
 )
 _OF_PATHS = ("absolute", "exists", "expanduser", "is_dir", "is_file")  # The queries of a `pathlib.Path`.
 
@@ -81,7 +84,8 @@ class MachineQueries:
         elif isinstance(node, ast.Name) and node.id in self._found[module]:
             return True
         is_callable = issubclass(type(value := _resolved(node, module, origins)), type | FunctionType)
-        if any(value is each for each in _QUERIES) or (is_callable and _home(value) == "tempfile"):
+        is_query = value in _QUERIES if type(value) is BuiltinFunctionType else any(value is it for it in _QUERIES)
+        if is_query or (is_callable and _home(value) == "tempfile"):
             return True
         # A function that is handed on, as in `default_factory=socket.gethostname`, may be called without arguments.
         return not is_called and _is_library_function(value) and _needs_no_argument(value)

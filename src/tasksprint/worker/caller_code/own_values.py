@@ -85,6 +85,7 @@ class OwnValues:
         if field.name in intent.written or field.top in intent.written or related.is_overruled(route):
             return False
         if self._is_kept_whole(field):
+            related.note_name(route, Kept(holder, step, own, other))
             self._report_inputs(field)
             return True
         # Where the script's conditions are the worker's, a field that seems to depend on them may do so by chance.
@@ -100,7 +101,7 @@ class OwnValues:
             self._of_script.add(route[:2])
         if is_own and (is_alike or route in self._varying) and not trial_copies.is_generator(own):
             related.keep(route, Kept(holder, step, own, other))
-            if route in self._process_data.yielding:
+            if self._process_data.yields(route):
                 related.take(route, RANDOM)
         elif not (is_own or self._is_explained(field)):
             is_key = type(step) is tuple and other is layout.MISSING and route in self._varying

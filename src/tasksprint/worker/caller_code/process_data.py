@@ -31,7 +31,8 @@ class ProcessData:
     """`imported` returns the fields of a fresh import under this worker's conditions."""
 
     def __init__(self, changes: PossibleChanges, imported: Callable[[], graph.Fingerprints], *, is_local: bool) -> None:
-        self.yielding: set[Route] = set()  # The globals that must get the script's value, along with their groups.
+        self._yielding: set[Route] = set()  # The globals that must get the script's value, along with their groups.
+        self._drawn: dict[Route, bool] = {}  # Whether a statement uses both a global and a random generator.
         self._decided: dict[Route, bool] = {}
         self._changes, self._imported, self._is_local = changes, imported, is_local
         self._records, self._code = changes.records, changes.code
@@ -50,6 +51,19 @@ class ProcessData:
         route = (*field.route, field.step)
         is_constant = route == top and layout.is_atom(field.own)
         return is_constant or any(route[:end] in self._random for end in range(2, len(route) + 1))
+
+    def yields(self, route: Route) -> bool:
+        """Return whether a varying field must get the script's value, and bring its group along.
+
+        All workers need the same list or table from a random generator, such as an order of files or hash parameters.
+        """
+        steps = [step[0] if type(step) is tuple else step for step in route[2:]]
+        is_item = "cell_contents" not in steps and not all(isinstance(step, str) for step in steps)
+        if is_item and route[:2] not in self._drawn:
+            self._drawn[route[:2]] = any(
+                _is_draw(it) for each in statements.using(route[:2], self._code) for it in each.used
+            )
+        return route in self._yielding or (is_item and self._drawn[route[:2]])
 
     def _decide(self, top: Route) -> bool:
         group = statements.linked([top], lambda each: bool(self._varying(each)), self._code)
@@ -78,11 +92,11 @@ class ProcessData:
                 is_tied = True
         self._decided |= dict.fromkeys(filter(self._varying, group), is_tied)
         if not is_tied:
-            self.yielding |= copied
+            self._yielding |= copied
         elif copied and any(self._code.is_used_by_a_function(str(name)) for _, name in group):
             module, name = min(copied)
             reason = "it differs in each import, and a function of the script has imported the script's value"
-            remedy = f"Use it as {module}.{name} there, or pass it as an argument"
+            remedy = f"Pass it as an argument to the functions that must agree, or use {module}.{name} everywhere"
             self._records.report(self._records.roots[str(module)][0], name, reason, remedy)
         return is_tied
 

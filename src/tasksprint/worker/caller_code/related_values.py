@@ -46,6 +46,9 @@ class RelatedValues:
     def keep(self, route: Route, field: Kept) -> None:
         self._taken.pop(route, None)
         self._kept[route] = field
+        self.note_name(route, field)
+
+    def note_name(self, route: Route, field: Kept) -> None:
         if len(route) == 2 and type(field.value) is type(field.other) and may_be_name(field.value):
             self._names[route] = field
 
