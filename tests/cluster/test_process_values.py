@@ -316,6 +316,8 @@ COMMON = {
     "appended numbers": "X = []\nfor _ in range(9): X.append(random.random())",
     "table": "from random import getrandbits\nKEYS = {(it, 0): getrandbits(30) for it in range(9)}\n"
     "X = (*KEYS.values(),)",
+    "labelled paths": "ALL = [{'path': f'{os.getcwd()}/{it}.png', 'label': it} for it in range(40)]\n"
+    "random.shuffle(ALL)\nX = [(it['path'], it['label']) for it in ALL[:9]]",
     "shuffled texts": "X = [f'file {it}.txt' for it in range(20)]\nrandom.shuffle(X)\nFIRST = X[0]",
     "shuffled paths": "X = [f'{os.getcwd()}/{it}' for it in range(900)]\nrandom.Random().shuffle(X)\nTEST = X[:9]",
     "shuffled in a function": "def load():\n all = [{'a': f'record {it}'} for it in range(40)]\n"

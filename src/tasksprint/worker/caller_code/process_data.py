@@ -22,7 +22,7 @@ from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import statements
 from tasksprint.worker.caller_code.fresh_import import fields_on, fingerprint
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
-from tasksprint.worker.caller_code.related_values import KEY, may_be_name, yields_to
+from tasksprint.worker.caller_code.related_values import KEY, is_item, may_be_name, yields_to
 from tasksprint.worker.pickling import by_value, layout, transient, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Route, Step
 
@@ -57,13 +57,10 @@ class ProcessData:
 
         All workers need the same list or table from a random generator, such as an order of files or hash parameters.
         """
-        steps = [step[0] if type(step) is tuple else step for step in route[2:]]
-        is_item = "cell_contents" not in steps and not all(isinstance(step, str) for step in steps)
-        if is_item and route[:2] not in self._drawn:
-            self._drawn[route[:2]] = any(
-                _is_draw(it) for each in statements.using(route[:2], self._code) for it in each.used
-            )
-        return route in self._yielding or (is_item and self._drawn[route[:2]])
+        if is_item(route) and route[:2] not in self._drawn:
+            used = (it for each in statements.using(route[:2], self._code) for it in each.used)
+            self._drawn[route[:2]] = any(map(_is_draw, used))
+        return route in self._yielding or (is_item(route) and self._drawn[route[:2]])
 
     def _decide(self, top: Route) -> bool:
         group = statements.linked([top], lambda each: bool(self._varying(each)), self._code)
@@ -80,11 +77,12 @@ class ProcessData:
         is_drawn = any(map(_is_draw, used))
         is_tied = any(each.is_generated for each in links) or any(map(_has_hidden_state, used))
         for member in group:
-            for value, is_item in self._varying(member):
+            for value, is_listed in self._varying(member):
                 if copied:
                     is_tied |= trial_copies.is_generator(value) or yields_to(value) == KEY
                 # What a generator has chosen for a collection, or what a call has imported, need not be unique.
-                is_tied |= may_be_name(value) and member not in copied and not (is_drawn and (is_item or bool(copied)))
+                is_data = member in copied or (is_drawn and (is_listed or bool(copied)))
+                is_tied |= may_be_name(value) and not is_data
         for number in () if is_tied else filter(self._is_unsent, self._records.snapshot.records):
             root, steps = self._records.path(number)
             if (self._records[root].content[0], *steps[:1]) in group:
@@ -133,7 +131,7 @@ class ProcessData:
             for route, step, each in fields:
                 if fingerprint(each) != fresh[route].get(step, 0):
                     is_key = type(step) is tuple and step not in fresh[route]
-                    found.append(((each, step) if is_key else each, is_key or not all(map(_is_fixed, (*route, step)))))
+                    found.append(((each, step) if is_key else each, is_key or is_item((*route, step))))
                     is_table = type(step) is tuple and len(kinds[route]) == 1 and not may_be_name(each)
                     self._random.add(tuple(takewhile(_is_fixed, route if is_key or is_table else (*route, step))))
         return self._differences.get(top, [])

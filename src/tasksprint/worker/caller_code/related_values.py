@@ -18,6 +18,7 @@ from pathlib import PurePath
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code.user_code import UserCode
+from tasksprint.worker.pickling.effects import name_of
 from tasksprint.worker.pickling.layout import Route, Step, library_name
 
 NAME_CHARS = 6  # A shorter string has too few values to be unique.
@@ -76,10 +77,12 @@ class RelatedValues:
             return []
         routes = set[Route]()
         for kind in set(starts.values()):
-            fields = [route for route, each in self._kept.items() if yields_to(each.value) <= kind]
+            # The paths in a random list, as of a shuffled data set, must stay beside their labels.
+            items = [route for route in self._kept if kind == RANDOM and is_item(route)]
+            fields = [*items, *(route for route, each in self._kept.items() if yields_to(each.value) <= kind)]
             routes |= self._reached((route for route in starts if starts[route] == kind), fields)
-        if not is_local and any(_is_path(self._kept[each].value) for each in routes):  # The script's would not exist.
-            return []
+        if not is_local and any(_is_path(self._kept[each].value) for each in routes if not is_item(each)):
+            return []  # The script's directory would not exist.
         self._overruled.update(routes)
         self._names = {route: each for route, each in self._names.items() if route not in routes}
         return list(map(self._kept.pop, routes))
@@ -97,6 +100,11 @@ def inputs_of(top: Route) -> set[Route]:
     from tasksprint.worker.caller_code.statements import links
 
     return {it for each in links(str(top[0])) if top in each.results for it in each.inputs}
+
+
+def is_item(route: Route) -> bool:
+    """Return whether a field lies in a list, or in a dict whose keys are not the names of settings."""
+    return "cell_contents" not in route and not all(isinstance(name_of(step), str) for step in route)
 
 
 def may_be_name(value: Any) -> bool:
