@@ -441,9 +441,8 @@ def test_a_time_that_is_computed_with_a_file_that_the_worker_lacks_causes_a_warn
 
 
 def test_shuffled_records_have_the_scripts_order(tmp_path, cluster):
-    module = (
-        "import random\nALL = [{'id': f'{it:09}'} for it in range(30)]\nrandom.shuffle(ALL)\ndef look(): return ALL"
-    )
+    # In a namespace, one of these numbers is the worker's process id.
+    module = "import random\nALL = [{'id': it} for it in range(30)]\nrandom.shuffle(ALL)\ndef look(): return ALL"
     (tmp_path / "plain.py").write_text(module)
     text = """
         import sys, plain, tasksprint

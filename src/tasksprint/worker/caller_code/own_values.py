@@ -12,7 +12,8 @@ evidence is two fresh imports (`fresh_import`), one under the script's condition
    computed name may have given it a value that looks alike, the user gets a warning.
 
 A constant that is computed from a field of the third kind is the worker's own too. A large integer may be an `id` or a
-`hash`, which is valid in only one process, so the worker keeps it even as a key. See also `related_values`.
+`hash`, which is valid in only one process, so the worker keeps it even as a key. `process_data` and
+`related_values` keep the values of one import together.
 
 A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
 remote cluster if a module asks about the machine, unless it is of release 0.4. Neither import may start a program or
