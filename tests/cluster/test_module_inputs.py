@@ -409,7 +409,7 @@ def test_a_directory_that_is_named_after_a_slow_clock_is_the_workers(tmp_path, c
     # As with a time in seconds, only the script's first import has another value than all later ones.
     module = f"""
         import datetime, glob, os, time
-        OUT = f"run {{len(glob.glob('first')) and {now}}}"
+        OUT = f"run 2000 {{len(glob.glob('first')) and {now}}}"
         os.makedirs(OUT, exist_ok=True)
         def look(): return os.path.isdir(OUT)
     """

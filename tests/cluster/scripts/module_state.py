@@ -305,7 +305,7 @@ def check_fields_beside_a_value_of_the_process_arrive(ex):
     stamped = module("stamped", text)
     stamped.configure(5)
     with warned():
-        assert ex.submit(stamped.look).result() == (5, 5, ["fast"], True)
+        assert (found := ex.submit(stamped.look).result()) == (5, 5, ["fast"], True), found
 
 
 def check_a_value_of_the_process_that_a_function_has_assigned_arrives(ex):

@@ -50,7 +50,7 @@ from tasksprint.worker.pickling.layout import Route, Step
 # It returns the variables of this process without those that the Executor sets, and whether the script is local.
 Environment = Callable[[], tuple[Mapping[str, str], bool]]
 
-_LARGE_BITS = 32
+_LARGE_BITS, _TIME_DIGITS = 32, 4
 
 
 class OwnValues:
@@ -200,7 +200,7 @@ class OwnValues:
             is_as_long = is_as_long and any(_is_large(each) or may_be_name(each) for each in own - other)
             return is_as_long or self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.hints.imported, route, step)
-        if is_asked and there is not None and not is_of_script and self._is_beyond_script(field):
+        if is_asked and there is not None and not is_of_script and self._may_be_timestamp(field):
             return self._is_of_process(field, is_local=False)  # A clock in seconds may agree in our own two imports.
         if there == present:
             return False
@@ -224,11 +224,12 @@ class OwnValues:
         is_added = other is layout.MISSING and len(route) == 1 and graph.LISTS_ALL in self.records[field.holder].fields
         return not self._changes.may_be_changed(field) and (is_added or not self._changes.is_within_reach(field))
 
-    def _is_beyond_script(self, field: Difference) -> bool:
-        """Return whether neither the script's code nor a program that its import has started can explain a value."""
-        hints, changes = self.records.hints, self._changes
-        is_exposed = field.top in hints.exposed and changes.is_within_reach(field)
-        return not (is_exposed or changes.may_be_changed(field) or graph.REFUSED in hints.imported)
+    def _may_be_timestamp(self, field: Difference) -> bool:
+        """Return whether a text has the digits of a time, and no code or program of the script can explain it."""
+        hints, own = self.records.hints, field.own
+        has_digits = issubclass(type(own), str | PurePath) and sum(map(str.isdigit, str(own))) >= _TIME_DIGITS
+        is_exposed = len(field.route) > 1 and field.top in hints.exposed
+        return has_digits and not (is_exposed or self._changes.may_be_changed(field) or graph.REFUSED in hints.imported)
 
     def _is_computed_path(self, value: Any) -> bool:
         """Return whether a value is an absolute path that no module spells out, and so is rarely valid elsewhere."""
