@@ -48,7 +48,8 @@ class ModuleUses:
 
     def add(self, effect: Effect, code: Code) -> None:
         """Record the parts of libraries, and the modules, that an effect may change."""
-        if effect.is_for_effect or effect.action == ASSIGNS:  # A library may have called this code, as click does.
+        # Any of the script's functions may have run, because a library such as click can call it.
+        if effect.is_for_effect or effect.action == ASSIGNS:
             self._expose(effect)
         if effect.action == effects.DECORATES and effect.path[-1] == effects.RESULT:  # As in `@register("name")`.
             effect = effect._replace(path=effect.path[:-1])

@@ -84,6 +84,7 @@ class MachineQueries:
         elif isinstance(node, ast.Name) and node.id in self._found[module]:
             return True
         is_callable = issubclass(type(value := _resolved(node, module, origins)), type | FunctionType)
+        # Each lookup of `datetime.now` makes a new object, so built-in functions are compared by equality.
         is_query = value in _QUERIES if type(value) is BuiltinFunctionType else any(value is it for it in _QUERIES)
         if is_query or (is_callable and _home(value) == "tempfile"):
             return True

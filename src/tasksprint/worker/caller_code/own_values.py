@@ -117,7 +117,7 @@ class OwnValues:
         return self._related.overrule(is_local=self._environment()[1])
 
     def _is_of_script(self, field: Difference) -> bool:
-        """Return whether any import on the script's machine gives the script's value, if the worker is remote."""
+        """Return whether the script has sent a fresh import that has its value. It sends one only to remote workers."""
         from tasksprint.worker.caller_code.fresh_import import fingerprint
 
         found = _field(self.records.hints.imported, field.route, field.step)
@@ -201,7 +201,8 @@ class OwnValues:
             return is_as_long or self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.hints.imported, route, step)
         if is_asked and there is not None and not is_of_script and self._may_be_timestamp(field):
-            return self._is_of_process(field, is_local=False)  # A clock in seconds may agree in our own two imports.
+            # The fresh imports cannot show that a time in seconds varies if they run within the same second.
+            return self._is_of_process(field, is_local=False)
         if there == present:
             return False
         here, is_unchanged = _field(imported := self._imported(None), route, step), there == fingerprint(other)
@@ -265,6 +266,7 @@ class OwnValues:
                 )
             return True
         self._varying.add((*field.route, field.step))
+        # An `itertools.count` is treated like a number, because workers with the same one would make the same ids.
         if type(own) is not type(other) or (layout.has_identity(type(own)) and type(own) is not count):
             return False
         if not (may_be_changed or self._changes.is_within_reach(field)):

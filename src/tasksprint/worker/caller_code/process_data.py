@@ -41,7 +41,7 @@ class ProcessData:
         self._routes: tuple[object, dict[Route, list[Route]]] = None, {}  # An import, and its routes by global.
 
     def keeps(self, field: Difference) -> bool:
-        """Return whether a field is in such a group. One that this worker merely lacks is not worth an import."""
+        """Return whether a field is in a group that this worker keeps. A missing field starts no fresh import."""
         top, has_evidence = (field.route[0], field.top), self._is_local or bool(self._records.hints.imported)
         if top not in self._decided and field.own is not MISSING and has_evidence:
             self._decided[top] = not self._is_touched(top) and self._decide(top)

@@ -5,8 +5,8 @@ script's dict with that as a key, or would get those of a list of dice on which 
 global gets something from the script that no change by the script explains, then so do all varying fields in it, and in
 the globals that share a statement with it. The result is what a `fork` gives.
 
-Programs rely on each worker having its own process id, scratch directory or unique name, however. So the more certain
-it is that two imports have been mixed, the more gives way. `process_data` avoids all this where it can.
+Programs rely on each worker having its own process id, scratch directory or unique name, however. Those are replaced
+only on stronger evidence that two imports have been mixed. None of this applies to a group that `process_data` keeps.
 """
 
 from __future__ import annotations
@@ -22,8 +22,10 @@ from tasksprint.worker.pickling.effects import name_of
 from tasksprint.worker.pickling.layout import Route, Step, library_name
 
 NAME_CHARS = 6  # A shorter string has too few values to be unique.
-# What has come from the script: a value on which the fresh imports agree, random data, or a key that replaces a name.
-# The first brings the related numbers along, the second also texts and ids, and the third also process ids and paths.
+# The kind of value that a worker has taken from the script decides which related values it takes too:
+# - STEADY is a value on which the fresh imports agree. The worker takes the related values that are not names.
+# - RANDOM is data that differs in each import. The worker also takes texts, ids, and all items of lists.
+# - KEY is a name that is a key or a member of a set. The worker also takes process ids and paths.
 STEADY, RANDOM, KEY = range(3)
 
 
@@ -39,9 +41,8 @@ class Kept(NamedTuple):
 class RelatedValues:
     def __init__(self, code: UserCode) -> None:
         self._code, self._kept, self._overruled = code, dict[Route, Kept](), set[Route]()
-        self._taken: dict[
-            Route, int
-        ] = {}  # The fields that have the script's value, perhaps by chance, with their kind.
+        # The fields that have the script's value, perhaps by chance, each with STEADY, RANDOM or KEY.
+        self._taken: dict[Route, int] = {}
         self._names: dict[Route, Kept] = {}  # The kept globals that may be names.
 
     def keep(self, route: Route, field: Kept) -> None:
@@ -118,12 +119,13 @@ def may_be_name(value: Any) -> bool:
 
 
 def yields_to(value: Any) -> int:
-    """Return the least that must have come from the script for a varying value to give way."""
+    """Return the lowest of STEADY, RANDOM and KEY at which the script's value replaces this one."""
     if type(value) is tuple:
         return max(map(yields_to, value), default=STEADY)
     if not may_be_name(value):
         return STEADY
-    has_pid = str(os.getpid()) in re.findall("[0-9a-f]{8,}|[0-9]+", str(value))  # It may be in a uuid by chance.
+    # A long hexadecimal word counts as a whole, because a uuid may contain the digits of the process id by chance.
+    has_pid = str(os.getpid()) in re.findall("[0-9a-f]{8,}|[0-9]+", str(value))
     return KEY if has_pid or _is_path(value) else RANDOM
 
 

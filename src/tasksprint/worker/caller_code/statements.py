@@ -23,8 +23,8 @@ class Link(NamedTuple):
     """The globals of one statement, each with its module."""
 
     used: set[Route]  # All of them, including those of the module's functions that it calls.
-    results: set[Route]  # For an assignment, its targets and the globals in its value.
-    inputs: set[Route]
+    results: set[Route]  # Those that it assigns or defines. A mere call, such as `shuffle(items)`, has none.
+    inputs: set[Route]  # For an assignment, those in its value.
     is_generated: bool = False  # Whether it is a class that a decorator or a base may give methods, like a dataclass.
 
 
