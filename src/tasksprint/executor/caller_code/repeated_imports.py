@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import os
 import sys
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence, Set
 from functools import lru_cache
 from types import FunctionType, ModuleType
 from typing import Any
@@ -51,6 +53,31 @@ def repeated_imports(script: ScriptCode, modules: UserModules) -> dict[str, set[
     # A user module that is not sent cannot be imported by a call, and so cannot be a host.
     needed = {name for name in found for it in found[name] if it in modules.pinned or not may_be_user_module(it)}
     return {name: found[name] for name in list(sys.modules) if name in needed}
+
+
+def needed_first(repeated: Sequence[tuple[str, Sequence[str]]], modules: UserModules) -> dict[str, list[str]]:
+    """Return the imports to repeat before each user module, because they have extended a module that it imports."""
+    if not repeated:
+        return {}
+    imports, importers, found = modules.import_graph(), defaultdict[str, set[str]](set), dict[str, list[str]]()
+    for name, imported in imports.items():
+        for each in {*imported, *(each.partition(".")[0] for each in imported)}:
+            importers[each].add(name)
+    positions = {name: at for at, name in enumerate(list(sys.modules))}  # The order in which the imports have ended.
+    for name, hosts in repeated:
+        # A module that imports this one, or that this one imports, brings about the right order by itself.
+        for user in _reached(hosts, importers) - _reached([name], importers) - _reached([name], imports):
+            if user in imports and positions.get(name, 0) < positions.get(user, 0):
+                found.setdefault(user, []).append(name)
+    return found
+
+
+def _reached(starts: Iterable[str], edges: Mapping[str, Set[str]]) -> set[str]:
+    waiting = list(found := set(starts))
+    for name in waiting:
+        waiting += (new := edges.get(name, frozenset()) - found)
+        found |= new
+    return found
 
 
 def _hosts_of_library(top: str, *, is_for_effect: bool) -> set[str]:

@@ -12,13 +12,13 @@ from typing import Any
 from tasksprint.basics.user_warnings import warn_user
 from tasksprint.executor.caller_code import archives
 from tasksprint.executor.caller_code.module_snapshots import ModuleSnapshots
-from tasksprint.executor.caller_code.repeated_imports import repeated_imports
+from tasksprint.executor.caller_code.repeated_imports import needed_first, repeated_imports
 from tasksprint.executor.caller_code.script_code import current_version, module_of
 from tasksprint.executor.caller_code.user_modules import UserModules
 from tasksprint.executor.pickling.pickles import Owner
 from tasksprint.limits import MIB
 from tasksprint.worker import settings
-from tasksprint.worker.caller_code.imported_modules import PACKAGES, Imports, install
+from tasksprint.worker.caller_code.imported_modules import FIRST, PACKAGES, Imports, install
 from tasksprint.worker.caller_code.user_code import Archive
 from tasksprint.worker.pickling.by_value import small_pickle
 from tasksprint.worker.pickling.module_locations import may_be_user_module
@@ -77,6 +77,7 @@ class ScriptImports:
         repeated = [
             (it, sorted(hosts)) for name, hosts in self._repeated.items() for it in [*before.get(name, ()), name]
         ]
+        late |= {FIRST + name: (first, frozenset()) for name, first in needed_first(repeated, self.modules).items()}
         if snapshot:
             late[PACKAGES] = [], frozenset(it for it in sys.modules.keys() - sys.stdlib_module_names if "." not in it)
         unrepeated: dict[str, list[str]] = {}

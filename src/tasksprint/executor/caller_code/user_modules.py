@@ -98,6 +98,11 @@ class UserModules:
         """Return whether the code of one of these modules uses a global or an attribute with this name."""
         return any(name in bytecode.names_in(each.code) for each in self._imported.values() if each.code)
 
+    def import_graph(self) -> dict[str, frozenset[str]]:
+        """Return the modules that each of these imports at its top level, and its own package."""
+        codes = ((name, each.code, vars(each.module).get("__package__") or "") for name, each in self._imported.items())
+        return {name: bytecode.direct_imports(code, package) | {package} for name, code, package in codes if code}
+
     def _find_all(self) -> None:
         earlier, self._imported, self.packages = self._imported, {}, {}
         seen: set[str] = set()

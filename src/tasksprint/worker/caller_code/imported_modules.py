@@ -27,6 +27,7 @@ from tasksprint.worker.pickling.module_locations import is_library
 
 # The entry of `Imports.late` that has the packages which the script has imported, apart from the standard library.
 PACKAGES = "$packages"
+FIRST = "$first "  # Before a module's name, the entry that has the imports to repeat before that module.
 UNREPEATED = "the script's use of {} does not reach the workers: repeat it in an initializer"
 
 
@@ -195,6 +196,9 @@ class ImportedModules:
                 stack.enter_context(self._working())
                 if is_outermost:
                     stack.enter_context(self._keeping_state(rewinds=late is None))
+                    for each in self.imports.late.get(FIRST + name, [()])[0]:
+                        with suppress(Exception, SystemExit):  # `_repeat_imports` tries again, and warns.
+                            import_module(each)
             if late and name not in self._repeated:
                 self._prepare_late_import(*late)
             yield

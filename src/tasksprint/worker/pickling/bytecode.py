@@ -89,8 +89,15 @@ def globals_assigned(code: CodeType) -> frozenset[str]:
 @lru_cache(_CACHED)
 def imports(code: CodeType, package: str) -> frozenset[str]:
     """Return the names of all modules that the code may import. Relative imports are resolved against `package`."""
-    importing = (steps_of(each) for each in nested(code) if dis.opmap["IMPORT_NAME"] in each.co_code[::2])
-    found = {name for steps in importing for at in range(len(steps)) for name, _ in imported_at(steps, at, package)}
+    importing = (each for each in nested(code) if dis.opmap["IMPORT_NAME"] in each.co_code[::2])
+    return frozenset(name for each in importing for name in direct_imports(each, package))
+
+
+@lru_cache(_CACHED)
+def direct_imports(code: CodeType, package: str) -> frozenset[str]:
+    """Return the part of `imports` that is not inside the code's functions and classes."""
+    steps = steps_of(code)
+    found = {name for at in range(len(steps)) for name, _ in imported_at(steps, at, package)}
     return frozenset(filter(None, found | {name.rpartition(".")[0] for name in found}))
 
 

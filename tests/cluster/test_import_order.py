@@ -1,0 +1,51 @@
+"""A worker imports the user's modules in an order in which they work, although a call needs only the last of them."""
+
+import pytest
+from tests.cluster.running import script
+
+SCRIPT = """
+    import {imports}, tasksprint
+    with tasksprint.Executor(1) as ex:
+        print(ex.submit({call}).result())
+"""
+TABLE = {"table": "READERS = {}", "plugin": "import table\ntable.READERS['words'] = str.split"}
+USE = "READ = table.READERS['words']\ndef run(): return READ('a b')"
+PROGRAMS = {
+    "direct": ("plugin, steps", {**TABLE, "steps": f"import table\n{USE}"}),
+    "through another module": (
+        "plugin, steps",
+        {**TABLE, "base": "import table", "steps": f"from base import *\n{USE}"},
+    ),
+    "imported by a module": ("both, steps", {**TABLE, "both": "import plugin, steps", "steps": f"import table\n{USE}"}),
+    "library": (
+        "plugin, steps",
+        {"plugin": "import numpy\nnumpy.READERS = {'words': str.split}", "steps": f"import numpy as table\n{USE}"},
+    ),
+    "prepared by its importer": (
+        "steps",
+        {
+            "table": "READERS, READ = {}, None",
+            "plugin": "import table\ntable.READERS['words'] = lambda text, read=table.READ: read(text)",
+            "steps": f"import table\ntable.READ = str.split\nimport plugin\n{USE}",
+        },
+    ),
+}
+
+
+def run(folder, modules, imports, call):
+    for name, text in modules.items():
+        (folder / f"{name}.py").write_text(text)
+    done = script(folder, SCRIPT.format(imports=imports, call=call))
+    assert done.stderr == ""
+    return done.stdout
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_a_module_can_use_what_an_earlier_import_has_registered(tmp_path, name):
+    imports, modules = PROGRAMS[name]
+    assert run(tmp_path, modules, imports, "steps.run") == "['a', 'b']\n"
+
+
+def test_an_earlier_import_is_not_repeated_for_a_module_that_only_a_function_imports(tmp_path):
+    steps = "import sys\ndef other():\n import table\ndef run(): return 'plugin' in sys.modules"
+    assert run(tmp_path, {**TABLE, "steps": steps}, "plugin, steps", "steps.run") == "False\n"
