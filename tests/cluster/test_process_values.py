@@ -98,6 +98,7 @@ AGREEING = {
         "A = []; NAMES = {id(A): 'a', 1: 'b'}\ndef look(): return NAMES[id(A)], len(NAMES)",
         "lab.NAMES[2]=0",
     ),
+    "list of addresses": ("A = []; ALL = [id(A), []]\ndef look(): return ALL[0] == id(A)", ""),
     "set of addresses": ("A = []; PURE = {id(A)}\ndef look(): return id(A) in PURE", ""),
     "hash": ("NUMBER = hash('a')\ndef look(): return NUMBER == hash('a')", ""),
     "hash as a key": ("SIZES = {hash(it): 1 for it in 'ab'}\ndef look(): return SIZES[hash('b')], len(SIZES)", ""),
@@ -322,6 +323,14 @@ COMMON = {
     "shuffled paths": "X = [f'{os.getcwd()}/{it}' for it in range(900)]\nrandom.Random().shuffle(X)\nTEST = X[:9]",
     "shuffled in a function": "def load():\n all = [{'a': f'record {it}'} for it in range(40)]\n"
     " random.shuffle(all)\n return all\nALL = load()\nX = bytearray(str(ALL).encode())",
+    "shuffled records": "X = [{'a': f'record {it}'} for it in range(20)]\nrandom.Random().shuffle(X)",
+    "sorted by chance": "X = [{'a': f'record {it}'} for it in range(20)]\nX.sort(key=lambda _: uuid.uuid4())",
+    "sampled by a library": "import pandas\nROOT = os.getcwd()\n"
+    "X = pandas.Series([f'{ROOT} {it}' for it in range(900)]).sample(5).tolist()",
+    "numbers from a library": "import statistics\nX = statistics.NormalDist().samples(5)",
+    "table by name": "from random import random\nALL = {it: random() for it in 'abc'}\nX = (*ALL.values(),)",
+    "imported function": "from random import choices, randrange\nX = randrange(1 << 60), ''.join(choices('ab', k=60))",
+    "filled by a function": "def fill():\n global X\n X = (random.random(),)\nfill()",
 }
 
 
@@ -336,6 +345,26 @@ def test_all_workers_have_the_scripts_plain_random_data(tmp_path, name):
     """
     of_call, of_script = script(tmp_path, text).stdout.splitlines()
     assert of_call == of_script
+
+
+OWN = {
+    "number": "X = random.choice(range(1 << 60))",
+    "setting": "ALL = {'seed': random.getrandbits(60), 'epochs': 3}\nX = (ALL['seed'],)",
+    "tokens": "import secrets\nSIZE = 8\nALL = [secrets.token_hex(SIZE) for _ in range(3)]\nX = ''.join(ALL)",
+    "name from a function": "def fill():\n global X\n X = uuid.uuid4().hex\nfill()",
+    "name in later data": "X = uuid.uuid4().hex\nALL = {}\nALL.update(run=X, at=time.time())",
+}
+
+
+@pytest.mark.parametrize("name", OWN)
+def test_a_worker_keeps_a_seed_or_a_name_that_its_import_has_asked_for(tmp_path, name):
+    (tmp_path / "lab.py").write_text(f"{IMPORTS}{OWN[name]}\ndef look(): return X")
+    text = """
+        import lab, tasksprint
+        with tasksprint.Executor(1) as ex:
+            print(ex.submit(lab.look).result() == eval("lab.X"))
+    """
+    assert script(tmp_path, text).stdout == "False\n"
 
 
 TIED = {

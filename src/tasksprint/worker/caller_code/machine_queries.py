@@ -18,7 +18,7 @@ import shutil
 import socket
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from importlib import import_module
 from importlib.util import find_spec
@@ -28,26 +28,29 @@ from typing import Any
 
 from tasksprint.worker.caller_code.statements import Origins, bound_by, parsed
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling import layout
-from tasksprint.worker.pickling.layout import MISSING
+from tasksprint.worker.pickling import layout, trial_copies
+from tasksprint.worker.pickling.layout import MISSING, Route
 from tasksprint.worker.pickling.module_locations import is_library
 
 # A call of a library's function counts as a query if it has no arguments, or only integers and booleans. So does any
 # use of the module `tempfile`, or of one of these objects.
+_CLOCKS = time.strftime, datetime.now  # They may get a format or a zone, and two imports may fall into the same second.
 _QUERIES = (
     *(os.environ, os.environb, os.getenv, shutil.which, socket.gethostbyname, sys.executable, sys.platform, sys.prefix),
     *(os.path.abspath, os.path.exists, os.path.expanduser, os.path.expandvars, os.path.isdir, os.path.isfile),
-    *(os.path.realpath, find_spec, import_module, __import__, ImportError, ModuleNotFoundError),
-    *(time.strftime, datetime.now),  # They may get a format or a zone, and two imports may fall into the same second.
+    *(os.path.realpath, find_spec, import_module, __import__, ImportError, ModuleNotFoundError, *_CLOCKS),
 )
 _OF_PATHS = ("absolute", "exists", "expanduser", "is_dir", "is_file")  # The queries of a `pathlib.Path`.
 
 
 class MachineQueries:
-    """Reads each of the user's modules once, when it is first asked about."""
+    """Reads each of the user's modules once, when it is first asked about.
 
-    def __init__(self, code: UserCode) -> None:
-        self._code = code
+    With `varies`, which says whether a global differs in each import, it finds the queries about the process instead.
+    """
+
+    def __init__(self, code: UserCode, varies: Callable[[Route], object] | None = None) -> None:
+        self._code, self._varies, self._queries = code, varies, _CLOCKS if varies else _QUERIES
         self._found: dict[str, set[str]] = {}
 
     def globals_of(self, module: str) -> set[str]:
@@ -72,24 +75,36 @@ class MachineQueries:
     def _asks(self, node: ast.AST, module: str, origins: Origins, *, is_called: bool) -> bool:
         if isinstance(node, ast.Call):
             arguments = [*node.args, *(each.value for each in node.keywords)]
-            if not all(isinstance(each, ast.Constant) and isinstance(each.value, int) for each in arguments):
+            function = _resolved(node.func, module, origins)
+            if is_draw(function) and type(function) is type:
+                return not arguments
+            if is_draw(function) and self._varies:  # Release 0.4 keeps `random.choice(...)`, but sends `choice(...)`.
+                return isinstance(node.func, ast.Attribute)
+            literals = (
+                each for each in arguments if not self._varies or type(_resolved(each, module, origins)) is not int
+            )
+            if not all(isinstance(each, ast.Constant) and isinstance(each.value, int) for each in literals):
                 return False
-            if (function := _resolved(node.func, module, origins)) is MISSING:
+            if function is MISSING and not self._varies:
                 return isinstance(node.func, ast.Attribute) and self._asks_path(node.func, module, origins)
-            is_generator = type(function) is type and layout.library_name(function) in layout.GENERATORS
-            return _is_library_function(function) or (is_generator and not arguments)
+            return _is_library_function(function)
         if isinstance(node, ast.Attribute) and type(holder := _resolved(node.value, module, origins)) is ModuleType:
-            if holder.__name__ in self._code.modules and node.attr in self.globals_of(holder.__name__):
+            if self._passes_on(holder.__name__, node.attr):
                 return True
-        elif isinstance(node, ast.Name) and node.id in self._found[module]:
+        elif isinstance(node, ast.Name) and self._passes_on(module, node.id):
             return True
         is_callable = issubclass(type(value := _resolved(node, module, origins)), type | FunctionType)
         # Each lookup of `datetime.now` makes a new object, so built-in functions are compared by equality.
-        is_query = value in _QUERIES if type(value) is BuiltinFunctionType else any(value is it for it in _QUERIES)
+        is_query = any(value is it or (type(value) is BuiltinFunctionType and value == it) for it in self._queries)
         if is_query or (is_callable and _home(value) == "tempfile"):
             return True
         # A function that is handed on, as in `default_factory=socket.gethostname`, may be called without arguments.
         return not is_called and _is_library_function(value) and _needs_no_argument(value)
+
+    def _passes_on(self, module: str, name: str) -> bool:
+        if module not in self._code.modules or name not in self.globals_of(module):
+            return False
+        return not self._varies or callable(layout.global_at(module, name)) or bool(self._varies((module, name)))
 
     def _asks_path(self, method: ast.Attribute, module: str, origins: Origins) -> bool:
         if method.attr not in _OF_PATHS:
@@ -100,6 +115,13 @@ class MachineQueries:
         while (value := _resolved(start, module, origins)) is MISSING and start is not None:
             start = next(ast.iter_child_nodes(start), None)
         return issubclass(value if type(value) is type else type(value), Path) or _home(value) == Path.__module__
+
+
+def is_draw(value: Any) -> bool:
+    """Return whether a value is a random generator, its class, a method of one, or numpy's module of such methods."""
+    owner = value.__self__ if type(value) in (MethodType, BuiltinFunctionType) else value
+    is_class = type(value) is type and layout.library_name(value) in layout.GENERATORS
+    return is_class or trial_copies.is_generator(owner) or value is sys.modules.get("numpy.random", is_draw)
 
 
 def _home(function: Any) -> str:

@@ -41,6 +41,7 @@ from tasksprint.worker.caller_code.related_values import (
     Kept,
     RelatedValues,
     inputs_of,
+    may_be_address,
     may_be_name,
 )
 from tasksprint.worker.caller_code.user_code import UserCode
@@ -50,7 +51,7 @@ from tasksprint.worker.pickling.layout import Route, Step
 # It returns the variables of this process without those that the Executor sets, and whether the script is local.
 Environment = Callable[[], tuple[Mapping[str, str], bool]]
 
-_LARGE_BITS, _TIME_DIGITS = 32, 4
+_TIME_DIGITS = 4
 
 
 class OwnValues:
@@ -82,7 +83,7 @@ class OwnValues:
         if records[root].kind != graph.ROOT or (module := records[root].content[0]) not in self.code.modules:
             return False
         field = Difference(holder, (module, *steps), step, own, other)
-        route, related = (*field.route, step), self._related
+        route, related = field.full_route, self._related
         if field.name in intent.written or field.top in intent.written or related.is_overruled(route):
             return False
         if self._is_kept_whole(field):
@@ -109,7 +110,7 @@ class OwnValues:
             keys = own if type(own) is set else own.args if type(own) is partial else [effects.name_of(step)] * is_key
             is_data = route in self._varying and (other is layout.MISSING or not layout.is_atom(own))
             is_random = is_data or (int in map(type, route) and own is not layout.MISSING)
-            has_name = any(may_be_name(each) or _is_large(each) for each in keys)
+            has_name = any(may_be_name(each) or may_be_address(each) for each in keys)
             related.take(route, KEY if has_name else RANDOM if is_random else STEADY)
         return is_own
 
@@ -142,7 +143,7 @@ class OwnValues:
 
     def _is_explained(self, field: Difference) -> bool:
         """Return whether the script's value is more likely due to a change, or to its machine, than to chance."""
-        if (*field.route, field.step) in self._varying:
+        if field.full_route in self._varying:
             return self._changes.is_named(field)
         is_called = field.top in self.records.hints.called
         is_remote = not self._environment()[1]
@@ -158,7 +159,7 @@ class OwnValues:
         route, valid = (records[root].content[0], *steps), set[Step]()
         if self._is_kept_whole(Difference(holder, route, key := next(iter(found.values())), own[key], layout.MISSING)):
             return {}
-        if numbers := {key for key in found.values() if _is_large(key[0])}:
+        if numbers := {key for key in found.values() if may_be_address(key[0])}:
             valid = numbers.intersection((id(each),) for each in objects.values())
         if numbers - valid:
             same, other = (self._imported(None, seed).get(route, {}).keys() for seed in (0, 1))
@@ -176,7 +177,7 @@ class OwnValues:
 
     def _follows_from_own(self, field: Difference) -> bool:
         """Return whether a constant is computed from a varying global. Two imports may agree on it by chance."""
-        route, kind = (*field.route, field.step), type(field.own)
+        route, kind = field.full_route, type(field.own)
         is_constant = len(route) == 2 and kind is type(field.other) and not layout.has_identity(kind)
         is_computed = is_constant and self._related.follows_from_kept(route) and not self._changes.may_be_changed(field)
         if follows := is_computed or self._related.is_renamed(field.own, field.other):
@@ -197,7 +198,7 @@ class OwnValues:
         is_of_script = self._is_of_script(field)
         if not is_of_script and self._is_unsteady(field, present, is_local=is_local):
             is_as_long = type(own) is type(other) is set and len(own) == len(other)
-            is_as_long = is_as_long and any(_is_large(each) or may_be_name(each) for each in own - other)
+            is_as_long = is_as_long and any(may_be_address(each) or may_be_name(each) for each in own - other)
             return is_as_long or self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.hints.imported, route, step)
         if is_asked and there is not None and not is_of_script and self._may_be_timestamp(field):
@@ -212,7 +213,7 @@ class OwnValues:
             if here in (None, there) and not trial_copies.is_generator(own):
                 here, there = present, there if is_unchanged and not is_local else None
         elif here == there:
-            self._varying.add((*route, step))
+            self._varying.add(field.full_route)
             return False
         if here != present:  # It may be a matter of chance only here, for lack of a file with a seed.
             return (is_local or not is_unchanged) and self._is_of_process(field, is_local=is_local)
@@ -247,8 +248,7 @@ class OwnValues:
 
     def _is_unsteady(self, field: Difference, present: int, *, is_local: bool) -> bool:
         """Return whether one import shows that a field differs in each. It is made only if that is likely."""
-        is_large = any(map(_is_large, field.own if type(field.own) is set else [field.own]))
-        changes = self._changes
+        is_large, changes = may_be_address(field.own), self._changes
         if not is_large and (not is_local or changes.may_be_changed(field) or changes.is_within_reach(field)):
             return False
         imported = self._imported(None, hash_seed=int(is_large))
@@ -265,7 +265,7 @@ class OwnValues:
                     field.holder, field.step, "it is created without a seed, so each worker keeps its own"
                 )
             return True
-        self._varying.add((*field.route, field.step))
+        self._varying.add(field.full_route)
         # An `itertools.count` is treated like a number, because workers with the same one would make the same ids.
         if type(own) is not type(other) or (layout.has_identity(type(own)) and type(own) is not count):
             return False
@@ -323,10 +323,6 @@ class OwnValues:
             options: Any = {"folder": self._first_folder, "is_worker": is_worker, "hash_seed": hash_seed}
             self._imports[key] = fresh_import.read(graph.routes(records), self.code, variables, **options).fields
         return self._imports[key]
-
-
-def _is_large(value: Any) -> bool:
-    return type(value) is int and value.bit_length() > _LARGE_BITS
 
 
 def _field(fields: Fingerprints, route: Route, step: Step, absent: int | None = 0) -> int | None:

@@ -25,9 +25,13 @@ class Difference(NamedTuple):
     other: Any
 
     @property
+    def full_route(self) -> Route:
+        return (*self.route, self.step)
+
+    @property
     def top(self) -> Step:
         """The global in which the field lies."""
-        return (*self.route, self.step)[1]
+        return self.full_route[1]
 
     @property
     def name(self) -> Any:

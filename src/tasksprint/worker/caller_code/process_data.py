@@ -5,6 +5,9 @@ table would not match the worker's ids, and those must stay unique. So the globa
 statements form a group. If the script has not touched the group, and it is tied to this process, its random parts are
 left alone. The result is what `spawn` gives. `related_values` deals with all other groups.
 
+A value in such a group is the worker's only if it is a fact about the process (`_Group.is_data`). Release 0.4 sends all
+others, and programs rely on that: each worker must have the same sample or the same order of files.
+
 After `from module import name`, a call has the script's value beside the module's. The whole group then becomes the
 script's if that is possible without sharing a unique name. Otherwise the user gets a warning.
 """
@@ -15,16 +18,38 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable
 from itertools import takewhile
-from types import BuiltinMethodType, FunctionType, MethodType, ModuleType
-from typing import Any
+from types import FunctionType, ModuleType
+from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import statements
 from tasksprint.worker.caller_code.fresh_import import fields_on, fingerprint
+from tasksprint.worker.caller_code.machine_queries import MachineQueries, is_draw
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
-from tasksprint.worker.caller_code.related_values import KEY, is_item, may_be_name, yields_to
+from tasksprint.worker.caller_code.related_values import KEY, is_item, may_be_address, may_be_name, yields_to
 from tasksprint.worker.pickling import by_value, layout, transient, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Route, Step
+
+
+class _Varying(NamedTuple):
+    """A field that has another value in a fresh import."""
+
+    value: Any  # With its key, if the fresh import lacks that.
+    is_listed: bool  # Whether it lies in a list, or is one of several numbers in a table.
+
+
+class _Group(NamedTuple):
+    members: set[Route]
+    links: list[statements.Link]
+    used: set[Route]  # The members, and all other globals in their statements.
+    is_drawn: bool  # Whether one of those is a random generator.
+    is_asked: bool  # Whether the assignment of a member asks about the process, as `START = time.time()` does.
+
+    def is_data(self, field: _Varying) -> bool:
+        """Return whether a value is random data, which all workers need alike, and not a fact about this process."""
+        if self.is_drawn:
+            return field.is_listed or not self.is_asked
+        return not (self.is_asked or may_be_address(field.value)) and (field.is_listed or not may_be_name(field.value))
 
 
 class ProcessData:
@@ -32,12 +57,13 @@ class ProcessData:
 
     def __init__(self, changes: PossibleChanges, imported: Callable[[], graph.Fingerprints], *, is_local: bool) -> None:
         self._yielding: set[Route] = set()  # The globals that must get the script's value, along with their groups.
-        self._drawn: dict[Route, bool] = {}  # Whether a statement uses both a global and a random generator.
         self._decided: dict[Route, bool] = {}
         self._changes, self._imported, self._is_local = changes, imported, is_local
         self._records, self._code = changes.records, changes.code
         self._random: set[Route] = set()  # The fields that differ in a fresh import, and the collections that have any.
-        self._differences: dict[Route, list[tuple[Any, bool]]] = {}
+        self._differences: dict[Route, dict[Route, _Varying]] = {}
+        self._groups: dict[Route, _Group] = {}
+        self._queries = MachineQueries(self._code, self._varying)
         self._routes: tuple[object, dict[Route, list[Route]]] = None, {}  # An import, and its routes by global.
 
     def keeps(self, field: Difference) -> bool:
@@ -48,24 +74,28 @@ class ProcessData:
         if not self._decided.get(top) or self._changes.is_named(field):
             return False
         # Any other field may have been changed by a function of which we do not know that the script has called it.
-        route = (*field.route, field.step)
+        route = field.full_route
         is_constant = route == top and layout.is_atom(field.own)
         return is_constant or any(route[:end] in self._random for end in range(2, len(route) + 1))
 
     def yields(self, route: Route) -> bool:
-        """Return whether a varying field must get the script's value, and bring its group along.
+        """Return whether a varying field must get the script's value, and bring its group along."""
+        found = self._varying(route[:2]).get(route)
+        return route in self._yielding or (found is not None and self._group(route[:2]).is_data(found))
 
-        All workers need the same list or table from a random generator, such as an order of files or hash parameters.
-        """
-        if is_item(route) and route[:2] not in self._drawn:
-            used = (it for each in statements.using(route[:2], self._code) for it in each.used)
-            self._drawn[route[:2]] = any(map(_is_draw, used))
-        return route in self._yielding or (is_item(route) and self._drawn[route[:2]])
+    def _group(self, top: Route) -> _Group:
+        if top not in self._groups:
+            members = statements.linked([top], lambda each: bool(self._varying(each)), self._code)
+            links = [each for member in members for each in statements.using(member, self._code)]
+            used = members.union(*(each.used for each in links))
+            is_asked = any(name in self._queries.globals_of(str(module)) for module, name in members)
+            group = _Group(members, links, used, any(map(_is_draw, used)), is_asked)
+            self._groups |= dict.fromkeys([top, *members] if self._varying(top) else [top], group)
+        return self._groups[top]
 
     def _decide(self, top: Route) -> bool:
-        group = statements.linked([top], lambda each: bool(self._varying(each)), self._code)
-        links = [each for member in group for each in statements.using(member, self._code)]
-        used = group.union(*(each.used for each in links))
+        found = self._group(top)
+        group, links, used = found[:3]
         holders = group | {each for each in used if not issubclass(type(_value(each)), type)}
         if not any(map(self._varying, group)) or any(map(self._is_touched, holders)):
             return False
@@ -74,15 +104,14 @@ class ProcessData:
         if any(not each.results and any(map(_is_draw, each.used)) for each in links):
             return False  # All workers need the same order after a shuffle, as in release 0.4.
         copied = {each for each in group if ".".join(map(str, each)) in self._records.hints.copied}
-        is_drawn = any(map(_is_draw, used))
         is_tied = any(each.is_generated for each in links) or any(map(_has_hidden_state, used))
         for member in group:
-            for value, is_listed in self._varying(member):
+            for field in self._varying(member).values():
                 if copied:
-                    is_tied |= trial_copies.is_generator(value) or yields_to(value) == KEY
-                # What a generator has chosen for a collection, or what a call has imported, need not be unique.
-                is_data = member in copied or (is_drawn and (is_listed or bool(copied)))
-                is_tied |= may_be_name(value) and not is_data
+                    is_tied |= trial_copies.is_generator(field.value) or yields_to(field.value) == KEY
+                # What a call has imported, or a generator has chosen along with that, need not be unique.
+                is_shared = member in copied or (found.is_drawn and bool(copied)) or found.is_data(field)
+                is_tied |= may_be_name(field.value) and not is_shared
         for number in () if is_tied else filter(self._is_unsent, self._records.snapshot.records):
             root, steps = self._records.path(number)
             if (self._records[root].content[0], *steps[:1]) in group:
@@ -117,34 +146,35 @@ class ProcessData:
             return True
         return any(
             fingerprint(each) == here[route].get(step) != there[route].get(step)
-            for route, step, each in self._fields(top)
+            for route, fields in self._fields(top).items()
+            for step, each in fields.items()
             if route in there and all(map(_is_fixed, (*route, step)))
         )
 
-    def _varying(self, top: Route) -> list[tuple[Any, bool]]:
-        """Return the values and keys in a global that a fresh import lacks, and whether each is in a collection."""
+    def _varying(self, top: Route) -> dict[Route, _Varying]:
+        """Return the fields of a global that have a value or a key which a fresh import lacks."""
         if top not in self._differences and top[0] in self._code.modules:
-            fresh, found = self._imported(), self._differences.setdefault(top, [])
-            fields, kinds = self._fields(top), defaultdict[Route, set[type]](set)
-            for route, _, each in fields:
-                kinds[route].add(type(each))
-            for route, step, each in fields:
-                if fingerprint(each) != fresh[route].get(step, 0):
+            fresh, found = self._imported(), self._differences.setdefault(top, {})
+            for route, fields in self._fields(top).items():
+                varying = {step: it for step, it in fields.items() if fingerprint(it) != fresh[route].get(step, 0)}
+                is_uniform = len(set(map(type, fields.values()))) == 1
+                for step, each in varying.items():
                     is_key = type(step) is tuple and step not in fresh[route]
-                    found.append(((each, step) if is_key else each, is_key or is_item((*route, step))))
-                    is_table = type(step) is tuple and len(kinds[route]) == 1 and not may_be_name(each)
+                    is_table = type(step) is tuple and is_uniform and not may_be_name(each)
+                    is_listed = is_key or is_item((*route, step)) or (is_table and len(varying) > 1)
+                    found[*route, step] = _Varying((each, step) if is_key else each, is_listed)
                     self._random.add(tuple(takewhile(_is_fixed, route if is_key or is_table else (*route, step))))
-        return self._differences.get(top, [])
+        return self._differences.get(top, {})
 
-    def _fields(self, top: Route) -> list[tuple[Route, Step, Any]]:
+    def _fields(self, top: Route) -> dict[Route, dict[Step, Any]]:
         """Return this worker's fields in a global, as far as the fresh import has their objects too."""
         if self._routes[0] is not (fresh := self._imported()):
             self._routes = fresh, defaultdict(list)
             for route in fresh:
                 self._routes[1][route[:2]].append(route)
-        own = fields_on([top[:1], *self._routes[1][top]], dict(sys.modules))
+        own = fields_on([top[:1], *self._routes[1][top]], {top[0]: sys.modules.get(str(top[0]))})
         own[top[:1]] = {top[1]: own.get(top[:1], {}).get(top[1], MISSING)}
-        return [(route, *each) for route in own.keys() & fresh.keys() for each in own[route].items()]
+        return {route: fields for route, fields in own.items() if route in fresh}
 
 
 def _is_fixed(step: Step) -> bool:
@@ -157,9 +187,7 @@ def _value(top: Route) -> Any:
 
 
 def _is_draw(top: Route) -> bool:
-    """Return whether a global is a random generator, a method of one, or numpy's module of such methods."""
-    owner = value.__self__ if type(value := _value(top)) in (MethodType, BuiltinMethodType) else value
-    return trial_copies.is_generator(owner) or value is sys.modules.get("numpy.random", top)
+    return is_draw(_value(top))
 
 
 def _has_hidden_state(top: Route) -> bool:

@@ -118,6 +118,13 @@ def may_be_name(value: Any) -> bool:
     return is_text or issubclass(type(value), PurePath) or library_name(type(value)) == "UUID"
 
 
+def may_be_address(value: Any) -> bool:
+    """Return whether a value may be or contain an `id` or a `hash`, which is valid in only one process."""
+    if type(value) in (tuple, set):
+        return any(map(may_be_address, value))
+    return type(value) is int and value.bit_length() > 32
+
+
 def yields_to(value: Any) -> int:
     """Return the lowest of STEADY, RANDOM and KEY at which the script's value replaces this one."""
     if type(value) is tuple:
