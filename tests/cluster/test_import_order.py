@@ -49,3 +49,14 @@ def test_a_module_can_use_what_an_earlier_import_has_registered(tmp_path, name):
 def test_an_earlier_import_is_not_repeated_for_a_module_that_only_a_function_imports(tmp_path):
     steps = "import sys\ndef other():\n import table\ndef run(): return 'plugin' in sys.modules"
     assert run(tmp_path, {**TABLE, "steps": steps}, "plugin, steps", "steps.run") == "False\n"
+
+
+@pytest.mark.parametrize("place", ["script", "module"])
+def test_an_earlier_import_does_not_undo_a_later_setting(tmp_path, place):
+    modules = {
+        "boot": "import os\nos.environ['OUT'] = 'default'",
+        "steps": "import os\nOUT = open(os.environ['OUT'], 'a')\ndef run(): return OUT.name",
+    }
+    lines = "boot, os; os.environ['OUT'] = 'chosen'; import steps"
+    modules["both"] = f"import {lines}"
+    assert run(tmp_path, modules, lines if place == "script" else "both, steps", "steps.run") == "chosen\n"

@@ -11,6 +11,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence, Set
 from functools import lru_cache
+from itertools import count
 from types import FunctionType, ModuleType
 from typing import Any
 
@@ -55,20 +56,28 @@ def repeated_imports(script: ScriptCode, modules: UserModules) -> dict[str, set[
     return {name: found[name] for name in list(sys.modules) if name in needed}
 
 
-def needed_first(repeated: Sequence[tuple[str, Sequence[str]]], modules: UserModules) -> dict[str, list[str]]:
-    """Return the imports to repeat before each user module, because they have extended a module that it imports."""
+def needed_first(
+    repeated: Sequence[tuple[str, Sequence[str]]], script: ScriptCode, modules: UserModules
+) -> dict[str, list[str]]:
+    """Return the imports to repeat before each user module, because they have extended a module that it imports.
+
+    A statement between the two imports may have overridden the effects, so the earlier one then waits as usual.
+    """
     if not repeated:
         return {}
     imports, importers, found = modules.import_graph(), defaultdict[str, set[str]](set), dict[str, list[str]]()
     for name, imported in imports.items():
         for each in {*imported, *(each.partition(".")[0] for each in imported)}:
             importers[each].add(name)
-    positions = {name: at for at, name in enumerate(list(sys.modules))}  # The order in which the imports have ended.
+    positions = defaultdict(int, zip(list(sys.modules), count()))  # The order in which the imports have ended.
+    pauses = [max(positions[module_of(script.imports[at][0])] for at in run) for run in script.pauses if run]
     for name, hosts in repeated:
-        # A module that imports this one, or that this one imports, brings about the right order by itself.
-        for user in _reached(hosts, importers) - _reached([name], importers) - _reached([name], imports):
-            if user in imports and positions.get(name, 0) < positions.get(user, 0):
-                found.setdefault(user, []).append(name)
+        end = min((each for each in pauses if each >= positions[name]), default=len(positions))
+        users = _reached([name], importers)  # These bring about the right order themselves.
+        overriding = (each for each, changed in repeated if each in users and not set(changed).isdisjoint(hosts))
+        for module in imports.keys() & _reached(hosts, importers) - users - _reached(overriding, imports):
+            if positions[name] < positions[module] <= end:
+                found.setdefault(module, []).append(name)
     return found
 
 

@@ -45,6 +45,7 @@ class ScriptCode:
         self.read: set[str] = set()  # The variables that it reads.
         self.in_functions: set[str] = set()  # The names in the functions that are not running now.
         self.imports: list[tuple[str, str]] = []  # The full name and the variable of everything that it imports.
+        self.pauses: set[range] = set()  # The runs of `imports` that other statements follow.
         # For each user module that the code imports after other statements, the names that those have used.
         self.used_before: dict[str, frozenset[str]] = {}
         self.uses = ModuleUses()
@@ -148,7 +149,7 @@ class ScriptCode:
         return set(filter(may_be_user_module, found))
 
     def _read(self, code: Code) -> None:
-        used, latest = set[str](), -1
+        used, latest, start = set[str](), -1, len(self.imports)
         for effect in code.effects:
             action, path = effect[:2]
             self.changed.update(path if action in (ASSIGNS, effects.DROPS) else ())
@@ -166,6 +167,7 @@ class ScriptCode:
             elif action != ASSIGNS or len(path) > 1:
                 self.written.update([effects.name_of(path[-1])] if action == ASSIGNS else ())
                 self.read.add(path[0])
+                self.pauses.add(range(start, len(self.imports)))
                 used.update(step for step in path if isinstance(step, str) and step.isidentifier())
                 self.uses.add(effect, code)
 

@@ -77,7 +77,8 @@ class ScriptImports:
         repeated = [
             (it, sorted(hosts)) for name, hosts in self._repeated.items() for it in [*before.get(name, ()), name]
         ]
-        late |= {FIRST + name: (first, frozenset()) for name, first in needed_first(repeated, self.modules).items()}
+        for name, first in needed_first(repeated, script, self.modules).items():
+            late[FIRST + name] = first, frozenset()
         if snapshot:
             late[PACKAGES] = [], frozenset(it for it in sys.modules.keys() - sys.stdlib_module_names if "." not in it)
         unrepeated: dict[str, list[str]] = {}

@@ -148,7 +148,7 @@ class ProcessData:
             fingerprint(each) == here[route].get(step) != there[route].get(step)
             for route, fields in self._fields(top).items()
             for step, each in fields.items()
-            if route in there and all(map(_is_fixed, (*route, step)))
+            if route in there and _collection((*route, step)) == (*route, step)
         )
 
     def _varying(self, top: Route) -> dict[Route, _Varying]:
@@ -163,7 +163,7 @@ class ProcessData:
                     is_table = type(step) is tuple and is_uniform and not may_be_name(each)
                     is_listed = is_key or is_item((*route, step)) or (is_table and len(varying) > 1)
                     found[*route, step] = _Varying((each, step) if is_key else each, is_listed)
-                    self._random.add(tuple(takewhile(_is_fixed, route if is_key or is_table else (*route, step))))
+                    self._random.add(_collection(route if is_key or is_table else (*route, step)))
         return self._differences.get(top, {})
 
     def _fields(self, top: Route) -> dict[Route, dict[Step, Any]]:
@@ -177,9 +177,9 @@ class ProcessData:
         return {route: fields for route, fields in own.items() if route in fresh}
 
 
-def _is_fixed(step: Step) -> bool:
-    """Return False for a position in a list. If some of its items are random, the others may agree by chance."""
-    return not isinstance(step, int)
+def _collection(route: Route) -> Route:
+    """Return the route up to its first position in a list. If some items are random, the others may agree by chance."""
+    return tuple(takewhile(lambda step: not isinstance(step, int), route))
 
 
 def _value(top: Route) -> Any:
