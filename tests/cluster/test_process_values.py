@@ -101,6 +101,16 @@ AGREEING = {
     "list of addresses": ("A = []; ALL = [id(A), []]\ndef look(): return ALL[0] == id(A)", ""),
     "set of addresses": ("A = []; PURE = {id(A)}\ndef look(): return id(A) in PURE", ""),
     "hash": ("NUMBER = hash('a')\ndef look(): return NUMBER == hash('a')", ""),
+    "bucket": (
+        "ALL = {it: hash(it) % 999 for it in 'ab'}\nA = hash('a') % 999\n"
+        "def look(): return A == ALL['a'] == hash('a') % 999",
+        "",
+    ),
+    "seed": (
+        "from random import randrange\nSEED = randrange(1 << 30)\nDICE = random.Random(SEED)\n"
+        "def look(): return DICE.getstate() == random.Random(SEED).getstate()",
+        "",
+    ),
     "hash as a key": ("SIZES = {hash(it): 1 for it in 'ab'}\ndef look(): return SIZES[hash('b')], len(SIZES)", ""),
     "stored hash": (HASHED.format(first="hash(text)"), ""),
     "hash on first use": (HASHED.format(first="None"), "lab.look()"),
@@ -330,6 +340,8 @@ COMMON = {
     "numbers from a library": "import statistics\nX = statistics.NormalDist().samples(5)",
     "table by name": "from random import random\nALL = {it: random() for it in 'abc'}\nX = (*ALL.values(),)",
     "imported function": "from random import choices, randrange\nX = randrange(1 << 60), ''.join(choices('ab', k=60))",
+    "sample with a checksum": "import hashlib, statistics\nX = statistics.NormalDist().samples(5)\n"
+    "NAME = hashlib.md5(str(X).encode()).hexdigest()",
     "filled by a function": "def fill():\n global X\n X = (random.random(),)\nfill()",
 }
 
@@ -350,6 +362,8 @@ def test_all_workers_have_the_scripts_plain_random_data(tmp_path, name):
 OWN = {
     "number": "X = random.choice(range(1 << 60))",
     "setting": "ALL = {'seed': random.getrandbits(60), 'epochs': 3}\nX = (ALL['seed'],)",
+    "system's generator": "DICE = random.SystemRandom()\nX = DICE.randrange(1 << 30)",
+    "time in a zone": "import pandas\nX = pandas.Timestamp.now(tz='UTC').timestamp()",
     "tokens": "import secrets\nSIZE = 8\nALL = [secrets.token_hex(SIZE) for _ in range(3)]\nX = ''.join(ALL)",
     "name from a function": "def fill():\n global X\n X = uuid.uuid4().hex\nfill()",
     "name in later data": "X = uuid.uuid4().hex\nALL = {}\nALL.update(run=X, at=time.time())",

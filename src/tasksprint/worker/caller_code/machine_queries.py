@@ -23,12 +23,13 @@ from datetime import datetime
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
+from random import SystemRandom
 from types import BuiltinFunctionType, ClassMethodDescriptorType, FunctionType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.worker.caller_code.statements import Origins, bound_by, parsed
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling import layout, trial_copies
+from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.layout import MISSING, Route
 from tasksprint.worker.pickling.module_locations import is_library
 
@@ -74,20 +75,7 @@ class MachineQueries:
 
     def _asks(self, node: ast.AST, module: str, origins: Origins, *, is_called: bool) -> bool:
         if isinstance(node, ast.Call):
-            arguments = [*node.args, *(each.value for each in node.keywords)]
-            function = _resolved(node.func, module, origins)
-            if is_draw(function) and type(function) is type:
-                return not arguments
-            if is_draw(function) and self._varies:  # Release 0.4 keeps `random.choice(...)`, but sends `choice(...)`.
-                return isinstance(node.func, ast.Attribute)
-            literals = (
-                each for each in arguments if not self._varies or type(_resolved(each, module, origins)) is not int
-            )
-            if not all(isinstance(each, ast.Constant) and isinstance(each.value, int) for each in literals):
-                return False
-            if function is MISSING and not self._varies:
-                return isinstance(node.func, ast.Attribute) and self._asks_path(node.func, module, origins)
-            return _is_library_function(function)
+            return self._is_query(node, module, origins)
         if isinstance(node, ast.Attribute) and type(holder := _resolved(node.value, module, origins)) is ModuleType:
             if self._passes_on(holder.__name__, node.attr):
                 return True
@@ -101,13 +89,27 @@ class MachineQueries:
         # A function that is handed on, as in `default_factory=socket.gethostname`, may be called without arguments.
         return not is_called and _is_library_function(value) and _needs_no_argument(value)
 
+    def _is_query(self, call: ast.Call, module: str, origins: Origins) -> bool:
+        function, arguments = _resolved(call.func, module, origins), [*call.args, *(it.value for it in call.keywords)]
+        if is_draw(function) and type(function) is type:
+            return not arguments
+        if not self._varies:
+            is_path = function is MISSING and self._asks_path(call.func, module, origins)
+            return (is_path or _is_library_function(function)) and all(map(_is_integer, arguments))
+        if is_draw(function):  # Release 0.4 keeps the result of `random.choice(...)`, but sends that of `choice(...)`.
+            return isinstance(call.func, ast.Attribute)
+        kinds = {_type_of(each, module, origins) for each in arguments} - {int, bool}
+        # An optional text is a detail, such as the time zone in `arrow.now("UTC")`.
+        return _is_library_function(function) and (not kinds or (kinds == {str} and _needs_no_argument(function)))
+
     def _passes_on(self, module: str, name: str) -> bool:
         if module not in self._code.modules or name not in self.globals_of(module):
             return False
-        return not self._varies or callable(layout.global_at(module, name)) or bool(self._varies((module, name)))
+        value = layout.global_at(module, name)  # A `SystemRandom` has no state that could vary.
+        return not self._varies or callable(value) or is_draw(value) or bool(self._varies((module, name)))
 
-    def _asks_path(self, method: ast.Attribute, module: str, origins: Origins) -> bool:
-        if method.attr not in _OF_PATHS:
+    def _asks_path(self, method: ast.AST, module: str, origins: Origins) -> bool:
+        if not isinstance(method, ast.Attribute) or method.attr not in _OF_PATHS:
             return False
         if all(each.co_name != method.attr for name in self._code.modules for each in self._code.functions(name)):
             return True
@@ -120,8 +122,19 @@ class MachineQueries:
 def is_draw(value: Any) -> bool:
     """Return whether a value is a random generator, its class, a method of one, or numpy's module of such methods."""
     owner = value.__self__ if type(value) in (MethodType, BuiltinFunctionType) else value
-    is_class = type(value) is type and layout.library_name(value) in layout.GENERATORS
-    return is_class or trial_copies.is_generator(owner) or value is sys.modules.get("numpy.random", is_draw)
+    kind = owner if type(owner) is type else type(owner)
+    is_generator = kind is SystemRandom or layout.library_name(kind) in layout.GENERATORS
+    return is_generator or value is sys.modules.get("numpy.random", is_draw)
+
+
+def _type_of(node: ast.AST, module: str, origins: Origins) -> type:
+    if isinstance(node, ast.BinOp):
+        return _type_of(node.left, module, origins)
+    return type(node.value if isinstance(node, ast.Constant) else _resolved(node, module, origins))
+
+
+def _is_integer(node: ast.AST) -> bool:
+    return isinstance(node, ast.Constant) and isinstance(node.value, int)
 
 
 def _home(function: Any) -> str:

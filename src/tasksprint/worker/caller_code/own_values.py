@@ -248,7 +248,12 @@ class OwnValues:
 
     def _is_unsteady(self, field: Difference, present: int, *, is_local: bool) -> bool:
         """Return whether one import shows that a field differs in each. It is made only if that is likely."""
-        is_large, changes = may_be_address(field.own), self._changes
+        from tasksprint.worker.caller_code.statements import links
+
+        is_large, changes, top = may_be_address(field.own), self._changes, field.full_route[:2]
+        # All workers and fresh imports have the same `hash(text) % n`, and only the script has another.
+        if type(field.own) is int and any(each.is_hashing and top in each.results for each in links(str(top[0]))):
+            return True
         if not is_large and (not is_local or changes.may_be_changed(field) or changes.is_within_reach(field)):
             return False
         imported = self._imported(None, hash_seed=int(is_large))
@@ -260,6 +265,8 @@ class OwnValues:
         intent, hints, own, other = self.records.snapshot.intent, self.records.hints, field.own, field.other
         may_be_changed, is_named = self._changes.may_be_changed(field), self._changes.is_named(field)
         if trial_copies.is_generator(own):  # With copies, all workers would draw the same numbers.
+            if any(map(self._process_data.yields, inputs_of(field.full_route[:2]))):  # It has the script's seed.
+                return False
             if (may_be_changed and is_named) or field.top in intent.mentioned - intent.in_functions:
                 self.records.report(
                     field.holder, field.step, "it is created without a seed, so each worker keeps its own"

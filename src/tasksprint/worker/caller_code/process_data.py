@@ -43,13 +43,14 @@ class _Group(NamedTuple):
     links: list[statements.Link]
     used: set[Route]  # The members, and all other globals in their statements.
     is_drawn: bool  # Whether one of those is a random generator.
-    is_asked: bool  # Whether the assignment of a member asks about the process, as `START = time.time()` does.
+    # Whether it has more than single names, and no assignment asks about the process, as `START = time.time()` does.
+    is_plain: bool
 
     def is_data(self, field: _Varying) -> bool:
         """Return whether a value is random data, which all workers need alike, and not a fact about this process."""
         if self.is_drawn:
-            return field.is_listed or not self.is_asked
-        return not (self.is_asked or may_be_address(field.value)) and (field.is_listed or not may_be_name(field.value))
+            return self.is_plain or field.is_listed
+        return self.is_plain and not may_be_address(field.value)
 
 
 class ProcessData:
@@ -88,8 +89,10 @@ class ProcessData:
             members = statements.linked([top], lambda each: bool(self._varying(each)), self._code)
             links = [each for member in members for each in statements.using(member, self._code)]
             used = members.union(*(each.used for each in links))
-            is_asked = any(name in self._queries.globals_of(str(module)) for module, name in members)
-            group = _Group(members, links, used, any(map(_is_draw, used)), is_asked)
+            is_drawn, fields = any(map(_is_draw, used)), (it for each in members for it in self._varying(each).values())
+            is_plain = is_drawn or not all(map(_is_single_name, fields))
+            is_plain = is_plain and not any(name in self._queries.globals_of(str(module)) for module, name in members)
+            group = _Group(members, links, used, is_drawn, is_plain)
             self._groups |= dict.fromkeys([top, *members] if self._varying(top) else [top], group)
         return self._groups[top]
 
@@ -104,14 +107,7 @@ class ProcessData:
         if any(not each.results and any(map(_is_draw, each.used)) for each in links):
             return False  # All workers need the same order after a shuffle, as in release 0.4.
         copied = {each for each in group if ".".join(map(str, each)) in self._records.hints.copied}
-        is_tied = any(each.is_generated for each in links) or any(map(_has_hidden_state, used))
-        for member in group:
-            for field in self._varying(member).values():
-                if copied:
-                    is_tied |= trial_copies.is_generator(field.value) or yields_to(field.value) == KEY
-                # What a call has imported, or a generator has chosen along with that, need not be unique.
-                is_shared = member in copied or (found.is_drawn and bool(copied)) or found.is_data(field)
-                is_tied |= may_be_name(field.value) and not is_shared
+        is_tied = not found.is_plain and self._is_tied(found, copied)
         for number in () if is_tied else filter(self._is_unsent, self._records.snapshot.records):
             root, steps = self._records.path(number)
             if (self._records[root].content[0], *steps[:1]) in group:
@@ -125,6 +121,18 @@ class ProcessData:
             reason = "it differs in each import, and a function of the script has imported the script's value"
             remedy = f"Pass it as an argument to the functions that must agree, or use {module}.{name} everywhere"
             self._records.report(self._records.roots[str(module)][0], name, reason, remedy)
+        return is_tied
+
+    def _is_tied(self, group: _Group, copied: set[Route]) -> bool:
+        """Return whether a group has a part that the script's version cannot replace."""
+        is_tied = any(each.is_generated for each in group.links) or any(map(_has_hidden_state, group.used))
+        for member in group.members:
+            for field in self._varying(member).values():
+                if copied:
+                    is_tied |= trial_copies.is_generator(field.value) or yields_to(field.value) == KEY
+                # What a call has imported, or a generator has chosen along with that, need not be unique.
+                is_shared = member in copied or (group.is_drawn and bool(copied)) or group.is_data(field)
+                is_tied |= may_be_name(field.value) and not is_shared
         return is_tied
 
     def _is_unsent(self, number: int) -> bool:
@@ -175,6 +183,10 @@ class ProcessData:
         own = fields_on([top[:1], *self._routes[1][top]], {top[0]: sys.modules.get(str(top[0]))})
         own[top[:1]] = {top[1]: own.get(top[:1], {}).get(top[1], MISSING)}
         return {route: fields for route, fields in own.items() if route in fresh}
+
+
+def _is_single_name(field: _Varying) -> bool:
+    return may_be_address(field.value) or (may_be_name(field.value) and not field.is_listed)
 
 
 def _collection(route: Route) -> Route:

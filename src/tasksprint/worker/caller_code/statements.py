@@ -26,6 +26,7 @@ class Link(NamedTuple):
     results: set[Route]  # Those that it assigns or defines. A mere call, such as `shuffle(items)`, has none.
     inputs: set[Route]  # For an assignment, those in its value.
     is_generated: bool = False  # Whether it is a class that a decorator or a base may give methods, like a dataclass.
+    is_hashing: bool = False  # Whether it calls the built-in `hash`.
 
 
 def using(top: Route, code: UserCode) -> list[Link]:
@@ -69,7 +70,9 @@ def links(module: str) -> list[Link]:
         value = statement.value if isinstance(statement, ast.Assign | ast.AnnAssign | ast.AugAssign) else None
         inputs = set(globals_in(ast.walk(value) if value else ()))
         is_generated = isinstance(statement, ast.ClassDef) and bool(statement.bases or statement.decorator_list)
-        found.append(Link({*bound, *globals_in(nodes)}, bound, inputs, is_generated))
+        called = {each.func.id for each in nodes if isinstance(each, ast.Call) and isinstance(each.func, ast.Name)}
+        is_hashing = "hash" in called and layout.global_at(module, "hash") is layout.MISSING
+        found.append(Link({*bound, *globals_in(nodes)}, bound, inputs, is_generated, is_hashing))
     return found
 
 
