@@ -60,3 +60,10 @@ def test_an_earlier_import_does_not_undo_a_later_setting(tmp_path, place):
     lines = "boot, os; os.environ['OUT'] = 'chosen'; import steps"
     modules["both"] = f"import {lines}"
     assert run(tmp_path, modules, lines if place == "script" else "both, steps", "steps.run") == "chosen\n"
+
+
+@pytest.mark.parametrize("call", ["boot.run", "lambda: os.environ['LEVEL'] + os.environ['OTHER']"])
+def test_a_variable_keeps_the_value_that_the_script_has_given_it_after_an_import(tmp_path, call):
+    boot = "import os\nos.environ.update(LEVEL='low', OTHER='!')\n"
+    modules = {"boot": boot + "def run(): return os.environ['LEVEL'] + os.environ['OTHER']"}
+    assert run(tmp_path, modules, "boot, os; os.environ['LEVEL'] = 'high'; import sys", call) == "high!\n"

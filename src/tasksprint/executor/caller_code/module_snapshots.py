@@ -113,7 +113,9 @@ class ModuleSnapshots:
         hints = Hints(
             only(script.own_strings), only(script.computed), only(script.called), only(script.uses.exposed), copied
         )
-        if not (self._owner and self._owner.is_local) and any(map(_has_data, records.values())):
+        if self._owner and self._owner.is_local:
+            hints = hints._replace(variables=frozenset(script.written.intersection(os.environ)))
+        elif any(map(_has_data, records.values())):
             from tasksprint.executor.caller_code import import_evidence
 
             hints = hints._replace(imported=import_evidence.collect(graph.routes(records), modules))

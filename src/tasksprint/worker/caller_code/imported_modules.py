@@ -183,8 +183,10 @@ class ImportedModules:
     def _keeping_state(self, *, rewinds: bool) -> Iterator[None]:
         """Undo what the imports in the block do to the state that has been applied, which includes their effects."""
         before = {name: settings.read_library(name) for name in self._settings}
+        variables = {name: os.environ[name] for name in self._records.hints.variables if name in os.environ}
         with self._state.unchanged(rewinds=rewinds):
             yield
+        os.environ.update(variables)
         for name in self._settings:  # A library that the block has imported gets the script's settings again.
             settings.write(name, before.get(name, self._settings[name]))
 
