@@ -67,3 +67,8 @@ def test_a_variable_keeps_the_value_that_the_script_has_given_it_after_an_import
     boot = "import os\nos.environ.update(LEVEL='low', OTHER='!')\n"
     modules = {"boot": boot + "def run(): return os.environ['LEVEL'] + os.environ['OTHER']"}
     assert run(tmp_path, modules, "boot, os; os.environ['LEVEL'] = 'high'; import sys", call) == "high!\n"
+
+
+def test_a_module_still_replaces_a_variable_that_the_script_has_assigned_before_its_import(tmp_path):
+    boot = "import os\nos.environ['OWNER'] = str(os.getpid())\ndef run(): return int(os.environ['OWNER']) - os.getpid()"
+    assert run(tmp_path, {"boot": boot}, "os; os.environ['OWNER'] = 'none'; import boot", "boot.run") == "0\n"

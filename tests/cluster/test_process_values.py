@@ -111,6 +111,22 @@ AGREEING = {
         "def look(): return DICE.getstate() == random.Random(SEED).getstate()",
         "",
     ),
+    "data from a seed": (
+        "SEED = time.time_ns()\nDICE = random.Random(SEED)\nX = [DICE.random() for _ in range(3)]\n"
+        "def look(): return X[0] == random.Random(SEED).random()",
+        "",
+    ),
+    "paths in a directory": (
+        "import tempfile\nclass Place:\n def __init__(self): self.top = self.make(); self.files = [self.top + '/a']\n"
+        " def make(self): return tempfile.mkdtemp(dir=os.getcwd())\n"
+        "X = Place()\ndef look(): return X.files == [X.top + '/a']",
+        "",
+    ),
+    "hash beside a draw": (
+        "from random import random\nA, B = random(), hash('a')\ndef look(): return B == hash('a')",
+        "",
+    ),
+    "set of buckets": ("ALL = {hash(it) % 99_999 for it in 'ab'}\ndef look(): return hash('a') % 99_999 in ALL", ""),
     "hash as a key": ("SIZES = {hash(it): 1 for it in 'ab'}\ndef look(): return SIZES[hash('b')], len(SIZES)", ""),
     "stored hash": (HASHED.format(first="hash(text)"), ""),
     "hash on first use": (HASHED.format(first="None"), "lab.look()"),

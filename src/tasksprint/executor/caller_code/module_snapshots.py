@@ -114,7 +114,9 @@ class ModuleSnapshots:
             only(script.own_strings), only(script.computed), only(script.called), only(script.uses.exposed), copied
         )
         if self._owner and self._owner.is_local:
-            hints = hints._replace(variables=frozenset(script.written.intersection(os.environ)))
+            values = script.own_strings.union(word.rpartition("=")[2] for word in sys.argv[1:])
+            assigned = (name for name, value in os.environ.copy().items() if name in script.written and value in values)
+            hints = hints._replace(variables=frozenset(assigned))
         elif any(map(_has_data, records.values())):
             from tasksprint.executor.caller_code import import_evidence
 

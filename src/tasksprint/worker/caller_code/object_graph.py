@@ -90,7 +90,8 @@ class Hints(NamedTuple):
     exposed: frozenset[str] = frozenset()  # See `ModuleUses.exposed`.
     copied: frozenset[str] = frozenset()  # The globals of modules that calls get through `from module import name`.
     imported: Fingerprints = {}  # The fields after a fresh import on its machine, if the cluster is not local.
-    # The environment variables that it assigns, if the cluster is local. Other workers need the imports to set them.
+    # The environment variables that it assigns, and whose present values are in its code or on its command line. This
+    # is empty if the cluster is not local, because such workers need the imports to set them.
     variables: frozenset[str] = frozenset()
 
 

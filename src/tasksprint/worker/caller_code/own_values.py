@@ -103,8 +103,8 @@ class OwnValues:
             self._of_script.add(route[:2])
         if is_own and (is_alike or route in self._varying) and not trial_copies.is_generator(own):
             related.keep(route, Kept(holder, step, own, other))
-            if self._process_data.yields(route):
-                related.take(route, RANDOM)
+            if kind := self._process_data.yields(route):
+                related.take(route, kind)
         elif not (is_own or self._is_explained(field)):
             is_key = type(step) is tuple and other is layout.MISSING and route in self._varying
             keys = own if type(own) is set else own.args if type(own) is partial else [effects.name_of(step)] * is_key
@@ -196,9 +196,11 @@ class OwnValues:
         if is_local and not is_unaltered and self._exists_by_variables(field, variables):
             return True
         is_of_script = self._is_of_script(field)
-        if not is_of_script and self._is_unsteady(field, present, is_local=is_local):
+        if not is_of_script and (_is_hash(field) or self._is_unsteady(field, present, is_local=is_local)):
             is_as_long = type(own) is type(other) is set and len(own) == len(other)
-            is_as_long = is_as_long and any(may_be_address(each) or may_be_name(each) for each in own - other)
+            is_as_long = is_as_long and (
+                _is_hash(field) or any(map(may_be_name, own - other)) or may_be_address(own - other)
+            )
             return is_as_long or self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.hints.imported, route, step)
         if is_asked and there is not None and not is_of_script and self._may_be_timestamp(field):
@@ -248,12 +250,7 @@ class OwnValues:
 
     def _is_unsteady(self, field: Difference, present: int, *, is_local: bool) -> bool:
         """Return whether one import shows that a field differs in each. It is made only if that is likely."""
-        from tasksprint.worker.caller_code.statements import links
-
-        is_large, changes, top = may_be_address(field.own), self._changes, field.full_route[:2]
-        # All workers and fresh imports have the same `hash(text) % n`, and only the script has another.
-        if type(field.own) is int and any(each.is_hashing and top in each.results for each in links(str(top[0]))):
-            return True
+        is_large, changes = may_be_address(field.own), self._changes
         if not is_large and (not is_local or changes.may_be_changed(field) or changes.is_within_reach(field)):
             return False
         imported = self._imported(None, hash_seed=int(is_large))
@@ -330,6 +327,14 @@ class OwnValues:
             options: Any = {"folder": self._first_folder, "is_worker": is_worker, "hash_seed": hash_seed}
             self._imports[key] = fresh_import.read(graph.routes(records), self.code, variables, **options).fields
         return self._imports[key]
+
+
+def _is_hash(field: Difference) -> bool:
+    """Return whether a value may be `hash(text) % n`, which is the same in all processes but the script's."""
+    from tasksprint.worker.caller_code.statements import links
+
+    top, kinds = field.full_route[:2], set(map(type, field.own if type(field.own) is set else [field.own]))
+    return kinds == {int} and any(each.is_hashing and top in each.results for each in links(str(top[0])))
 
 
 def _field(fields: Fingerprints, route: Route, step: Step, absent: int | None = 0) -> int | None:

@@ -26,7 +26,15 @@ from tasksprint.worker.caller_code import statements
 from tasksprint.worker.caller_code.fresh_import import fields_on, fingerprint
 from tasksprint.worker.caller_code.machine_queries import MachineQueries, is_draw
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
-from tasksprint.worker.caller_code.related_values import KEY, is_item, may_be_address, may_be_name, yields_to
+from tasksprint.worker.caller_code.related_values import (
+    KEY,
+    RANDOM,
+    inputs_of,
+    is_item,
+    may_be_address,
+    may_be_name,
+    yields_to,
+)
 from tasksprint.worker.pickling import by_value, layout, transient, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Route, Step
 
@@ -79,10 +87,12 @@ class ProcessData:
         is_constant = route == top and layout.is_atom(field.own)
         return is_constant or any(route[:end] in self._random for end in range(2, len(route) + 1))
 
-    def yields(self, route: Route) -> bool:
-        """Return whether a varying field must get the script's value, and bring its group along."""
+    def yields(self, route: Route) -> int | None:
+        """Return RANDOM or KEY if a varying field must get the script's value, for `RelatedValues.take`."""
         found = self._varying(route[:2]).get(route)
-        return route in self._yielding or (found is not None and self._group(route[:2]).is_data(found))
+        if found is not None and (group := self._group(route[:2])).is_data(found):
+            return KEY if group.is_plain else RANDOM
+        return RANDOM if route in self._yielding else None
 
     def _group(self, top: Route) -> _Group:
         if top not in self._groups:
@@ -91,6 +101,7 @@ class ProcessData:
             used = members.union(*(each.used for each in links))
             is_drawn, fields = any(map(_is_draw, used)), (it for each in members for it in self._varying(each).values())
             is_plain = is_drawn or not all(map(_is_single_name, fields))
+            is_plain = is_plain and not any(each.is_hashing and each.results for each in links)
             is_plain = is_plain and not any(name in self._queries.globals_of(str(module)) for module, name in members)
             group = _Group(members, links, used, is_drawn, is_plain)
             self._groups |= dict.fromkeys([top, *members] if self._varying(top) else [top], group)
@@ -127,6 +138,9 @@ class ProcessData:
         """Return whether a group has a part that the script's version cannot replace."""
         is_tied = any(each.is_generated for each in group.links) or any(map(_has_hidden_state, group.used))
         for member in group.members:
+            is_tied |= trial_copies.is_generator(_value(member)) and bool(
+                inputs_of(member) & group.members
+            )  # Its seed.
             for field in self._varying(member).values():
                 if copied:
                     is_tied |= trial_copies.is_generator(field.value) or yields_to(field.value) == KEY
