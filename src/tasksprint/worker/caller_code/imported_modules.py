@@ -27,7 +27,7 @@ from tasksprint.worker.pickling.module_locations import is_library
 
 # The entry of `Imports.late` that has the packages which the script has imported, apart from the standard library.
 PACKAGES = "$packages"
-FIRST = "$first "  # Before a module's name, the entry that has the imports to repeat before that module.
+FIRST = "$first "  # The entry `FIRST + name` has the imports to repeat before the module of that name.
 UNREPEATED = "the script's use of {} does not reach the workers: repeat it in an initializer"
 
 

@@ -4,6 +4,8 @@ On a remote worker, only these may keep another value than the script's, as rele
 difference is due to something that the worker lacks, such as a configuration file, and a process pool would give the
 script's value. Finding too many is of little harm, since `own_values` needs further evidence to keep one.
 
+`process_data` uses the same analysis, without files and variables, to tell a worker's own values from random data.
+
 Names are resolved to their objects. The object of a method is often unknown, so the name of a path's method counts,
 unless one of the user's modules has such a method too.
 """

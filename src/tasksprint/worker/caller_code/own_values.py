@@ -12,8 +12,8 @@ evidence is two fresh imports (`fresh_import`), one under the script's condition
    computed name may have given it a value that looks alike, the user gets a warning.
 
 A constant that is computed from a field of the third kind is the worker's own too. A large integer may be an `id` or a
-`hash`, which is valid in only one process, so the worker keeps it even as a key. `process_data` and
-`related_values` keep the values of one import together.
+`hash`, which is valid in only one process, so the worker keeps it even as a key. `process_data` gives the script's
+value to fields of the third kind that are mere data. It and `related_values` keep the values of one import together.
 
 A local worker makes both imports itself, and only after it has found a difference. A script sends the first one to a
 remote cluster if a module asks about the machine, unless it is of release 0.4. Neither import may start a program or
@@ -198,10 +198,9 @@ class OwnValues:
         is_of_script = self._is_of_script(field)
         if not is_of_script and (_is_hash(field) or self._is_unsteady(field, present, is_local=is_local)):
             is_as_long = type(own) is type(other) is set and len(own) == len(other)
-            is_as_long = is_as_long and (
-                _is_hash(field) or any(map(may_be_name, own - other)) or may_be_address(own - other)
-            )
-            return is_as_long or self._is_of_process(field, is_local=is_local)
+            if is_as_long and (_is_hash(field) or any(may_be_address(it) or may_be_name(it) for it in own - other)):
+                return True
+            return self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.hints.imported, route, step)
         if is_asked and there is not None and not is_of_script and self._may_be_timestamp(field):
             # The fresh imports cannot show that a time in seconds varies if they run within the same second.

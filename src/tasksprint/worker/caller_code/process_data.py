@@ -5,8 +5,8 @@ table would not match the worker's ids, and those must stay unique. So the globa
 statements form a group. If the script has not touched the group, and it is tied to this process, its random parts are
 left alone. The result is what `spawn` gives. `related_values` deals with all other groups.
 
-A value in such a group is the worker's only if it is a fact about the process (`_Group.is_data`). Release 0.4 sends all
-others, and programs rely on that: each worker must have the same sample or the same order of files.
+A varying value is the worker's only if it is a fact about the process (`_Group.is_data`). Release 0.4 sends all others,
+and programs rely on that: each worker must have the same sample or the same order of files.
 
 After `from module import name`, a call has the script's value beside the module's. The whole group then becomes the
 script's if that is possible without sharing a unique name. Otherwise the user gets a warning.
@@ -108,8 +108,7 @@ class ProcessData:
         return self._groups[top]
 
     def _decide(self, top: Route) -> bool:
-        found = self._group(top)
-        group, links, used = found[:3]
+        group, links, used, _, is_plain = found = self._group(top)
         holders = group | {each for each in used if not issubclass(type(_value(each)), type)}
         if not any(map(self._varying, group)) or any(map(self._is_touched, holders)):
             return False
@@ -118,7 +117,7 @@ class ProcessData:
         if any(not each.results and any(map(_is_draw, each.used)) for each in links):
             return False  # All workers need the same order after a shuffle, as in release 0.4.
         copied = {each for each in group if ".".join(map(str, each)) in self._records.hints.copied}
-        is_tied = not found.is_plain and self._is_tied(found, copied)
+        is_tied = not is_plain and self._is_tied(found, copied)
         for number in () if is_tied else filter(self._is_unsent, self._records.snapshot.records):
             root, steps = self._records.path(number)
             if (self._records[root].content[0], *steps[:1]) in group:
@@ -138,9 +137,8 @@ class ProcessData:
         """Return whether a group has a part that the script's version cannot replace."""
         is_tied = any(each.is_generated for each in group.links) or any(map(_has_hidden_state, group.used))
         for member in group.members:
-            is_tied |= trial_copies.is_generator(_value(member)) and bool(
-                inputs_of(member) & group.members
-            )  # Its seed.
+            if trial_copies.is_generator(_value(member)) and inputs_of(member) & group.members:
+                return True  # The worker keeps its generator, and so needs its own seed and data.
             for field in self._varying(member).values():
                 if copied:
                     is_tied |= trial_copies.is_generator(field.value) or yields_to(field.value) == KEY

@@ -6,7 +6,7 @@ import ast
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from functools import cache, lru_cache
+from functools import cache
 from importlib.util import resolve_name
 from pathlib import Path
 from typing import NamedTuple
@@ -83,7 +83,6 @@ def _at_import(node: ast.AST) -> Iterator[ast.AST]:
         yield from () if is_function and isinstance(child, ast.stmt) else _at_import(child)
 
 
-@lru_cache(8)  # A tree is large, and its readers need it at about the same time.
 def parsed(module: str) -> tuple[ast.Module | None, Origins]:
     """Return the source of a module, or None if that cannot be read, and what it imports."""
     namespace = layout.own_dict(sys.modules.get(module))
