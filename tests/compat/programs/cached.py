@@ -1,6 +1,7 @@
 """Cached calls with every kind of key, and a stored exception. Each result says in which run it was computed."""
 
 import functools
+import io
 import json
 import os
 
@@ -10,6 +11,7 @@ from tasksprint import Executor
 
 RATE = {"per_day": 2}
 PARSE = functools.partial(int, base=2)
+STREAMS = io.BytesIO(b"a"), io.StringIO("a")
 
 
 def run(*_, **__):
@@ -23,6 +25,10 @@ def scaled(x):
 
 def parsed(text):
     return PARSE(text)
+
+
+def contents():
+    return [each.getvalue() for each in STREAMS]
 
 
 @functools.cache
@@ -58,6 +64,7 @@ with Executor(1, folder="data", name="scan") as ex:
         "memoized": cached.submit(functools.partial(remembered, 1)),
         "function as argument": cached.submit(run, scaled),
         "function with a partial": cached.submit(run, parsed),
+        "function with streams": cached.submit(run, contents),
         "future": cached.submit(run, partial),
         "future and function": cached.submit(run, partial, scaled),
         "put": cached.submit(run, ex.put(large), scaled),

@@ -12,6 +12,7 @@ import io
 import struct
 import sys
 from concurrent.futures import Future
+from functools import partial
 from types import CodeType
 from typing import Any, NamedTuple
 
@@ -95,6 +96,9 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         if isinstance(value, BaseException) and not vars(value):
             reduced = value.__reduce_ex__(blobs.PROTOCOL)  # Today's pickler has just created the empty `__dict__`.
             return reduced[:2] if reduced[2:] == ({},) else reduced
+        if kind in (partial, io.BytesIO, io.StringIO):  # The same happens to these in a global of the script.
+            make, arguments, (*state, attributes), *_ = value.__reduce_ex__(blobs.PROTOCOL)
+            return make, arguments, (*state, attributes or None)
         if kind is CodeType:
             return by_value.reduce_code(value)
         if kind is by_value.CachedFunction and not by_value.is_importable(value):
