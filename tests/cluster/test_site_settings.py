@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 from tests.cluster.token_cluster import TokenCluster
-from tests.waiting import TIMEOUT_S
+from tests.waiting import TIMEOUT_S, wait_until
 
 from tasksprint import Cluster, Executor
 
@@ -67,7 +67,7 @@ def test_the_nodes_of_a_mapreduce_job_get_them_and_keep_their_outputs_on_the_scr
     site.cluster.command("submit", "mapreduce", str(tmp_path / "job.py"), str(tmp_path / "input"), "--output", "out")
     assert "".join(path.read_text() for path in (site.folder / "out").glob("part*")).split() == ["the-id", "the-secret"]
     (own,) = (site.folder / "local").iterdir()
-    assert list((own / "logs").iterdir())
+    wait_until(lambda: list((own / "logs").iterdir()))  # The client may learn of the job's end after the command has.
     # Path.rglob would raise if a directory of the job were removed during the search.
     assert not [folder for folder, folders, files in os.walk(site.folder / "home") if "results" in folders + files]
 
