@@ -29,6 +29,11 @@ class Key:
 A = Key("a")
 def look(): return A in {{Key("a")}}
 """
+APPENDED = """
+def shard(text): return hash(text) % 4
+ALL = [[], [], [], []]
+for text in map(str, range(50)): ALL[shard(text)].append(text)
+"""
 RAISE_PRICES = "for each in lab.BY_KEY.values(): each.price += 1"
 AGREEING = {
     "text as a key": (PRODUCTS.format(key="uuid.uuid4().hex"), RAISE_PRICES),
@@ -127,6 +132,27 @@ AGREEING = {
         "",
     ),
     "set of buckets": ("ALL = {hash(it) % 99_999 for it in 'ab'}\ndef look(): return hash('a') % 99_999 in ALL", ""),
+    "bucket as a key": ("ALL = {hash(it) % 999: it for it in 'a'}\ndef look(): return ALL[hash('a') % 999]", ""),
+    "shards": (
+        "WORDS = [*map(str, range(50))]\nALL = [[it for it in WORDS if hash(it) % 4 == at] for at in range(4)]\n"
+        "def look(): return all(it in ALL[hash(it) % 4] for it in WORDS)",
+        "",
+    ),
+    "appended shards": (APPENDED + "def look(): return all(it in ALL[shard(it)] for it in map(str, range(50)))", ""),
+    "buckets by another name": (
+        "from builtins import hash as mix\nALL = [it % 999 for it in map(mix, 'ab')]\n"
+        "def look(): return ALL[0] == hash('a') % 999",
+        "",
+    ),
+    "halves that the script reads": (
+        "ALL = {it: hash(it) % 2 for it in map(str, range(30))}\n"
+        "def look(): return all(hash(it) % 2 == half for it, half in ALL.items())",
+        "sorted(lab.ALL)",
+    ),
+    "buckets that the script reads": (
+        "ALL = {hash(it) % 99_999 for it in 'ab'}\ndef look(): return hash('a') % 99_999 in ALL",
+        "sorted(lab.ALL)",
+    ),
     "hash as a key": ("SIZES = {hash(it): 1 for it in 'ab'}\ndef look(): return SIZES[hash('b')], len(SIZES)", ""),
     "stored hash": (HASHED.format(first="hash(text)"), ""),
     "hash on first use": (HASHED.format(first="None"), "lab.look()"),
@@ -199,6 +225,18 @@ def test_values_agree_across_modules_and_an_unrelated_one_stays_the_workers(tmp_
 from keys import PID, ADMIN as FIRST
 ROLES = {keys.ADMIN: 0}
 def look(): return ROLES[FIRST], ROLES[keys.ADMIN], PID == keys.PID == os.getpid()"""
+    assert run(tmp_path, module, "").stderr == ""
+
+
+@pytest.mark.warns
+def test_a_table_by_hash_that_the_script_changes_causes_a_warning(tmp_path):
+    module = APPENDED + "def add(text): ALL[shard(text)].append(text)\ndef look(): return len(ALL)"
+    assert "lab.ALL is not the same" in (errors := run(tmp_path, module, "lab.add('a')").stderr) and "crc32" in errors
+
+
+def test_a_bucket_from_another_modules_function_matches_the_workers_hash(tmp_path):
+    (tmp_path / "shards.py").write_text("def shard(text): return hash(text) % 999")
+    module = "import shards\nA = shards.shard('a')\ndef look(): return A == shards.shard('a')"
     assert run(tmp_path, module, "").stderr == ""
 
 
@@ -338,6 +376,13 @@ def look(): return [*CONFIG.values()][1:]"""
     assert script(tmp_path, text).stdout == "[2, ['a', 'rate']]\n"
 
 
+NUMBERED = """def number({}):
+    {}
+    return {{it: at for at, it in enumerate(set(map(str, range(30))))}}
+ALL = number()
+class Pairs:
+    def __iter__(self): return iter(sorted(ALL.items()))
+X = Pairs()"""
 COMMON = {
     "array": "import numpy\nX = numpy.random.rand(9)",
     "appended numbers": "X = []\nfor _ in range(9): X.append(random.random())",
@@ -358,6 +403,16 @@ COMMON = {
     "imported function": "from random import choices, randrange\nX = randrange(1 << 60), ''.join(choices('ab', k=60))",
     "sample with a checksum": "import hashlib, statistics\nX = statistics.NormalDist().samples(5)\n"
     "NAME = hashlib.md5(str(X).encode()).hexdigest()",
+    "order of a set beside a hash": NUMBERED.format("", "hash('a')"),
+    "variable named hash": NUMBERED.format("hash=len", "hash('a')"),
+    "variable named like a query": "from random import random\nfrom time import time\n"
+    "def draw(time): return random() * time\nX = (draw(2),)",
+    "variable named like a name": "run = uuid.uuid4().hex\n"
+    "def draw(run): return bytearray(os.urandom(run))\nX = draw(9)",
+    "attribute named like a global": "data = bytearray(os.urandom(9))\nX = data\n"
+    "@dataclasses.dataclass\nclass Row: data: bytes = b''",
+    "split by hash": APPENDED + "X = ALL",
+    "sorted by hash": "X = [*map(str, range(30))]\nX.sort(key=hash)",
     "filled by a function": "def fill():\n global X\n X = (random.random(),)\nfill()",
 }
 

@@ -89,16 +89,17 @@ def answer() -> None:
     sys.meta_path.insert(0, code)
     if is_worker:
         lifecycle.become_child(0, is_local=True)
-    inputs.install()
+    inputs.install(is_worker=is_worker)
     for name in (route[0] for route in routes if len(route) == 1):
         try:
             modules[name] = import_module(name)
         except (Exception, SystemExit):
             required.append(inputs.last_read)
     read = [*inputs.files], inputs.variables, required
-    refused: Fingerprints = {graph.REFUSED: {}} if inputs.has_refused else {}
+    seen: Fingerprints = {(graph.HASHING, name): dict.fromkeys(lines, 0) for name, lines in inputs.hashing.items()}
+    seen |= {graph.REFUSED: {}} if inputs.has_refused else {}
     with open(output, "wb") as stream:
-        pickle.dump((_fingerprints(fields_on(routes, modules)) | refused, *read), stream)
+        pickle.dump((_fingerprints(fields_on(routes, modules)) | seen, *read), stream)
     os._exit(0)  # The modules' threads and exit handlers must not act on behalf of another process.
 
 

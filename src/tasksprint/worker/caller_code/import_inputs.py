@@ -7,7 +7,8 @@ import io
 import os
 import subprocess
 import sys
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from functools import partial
 from typing import Any
 
 _WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT
@@ -19,6 +20,7 @@ _CHANGING = (
 _DISCARDED = ("mkdir", "remove", "rmdir", "unlink")
 _READING = ("open", "os.listdir", "os.scandir")
 _OF_MACHINE = ("/dev/", "/proc/", "/sys/")
+_HASH_OFFSET = 0xB5A3C96E1D248F  # It is a prime, so it changes each `hash(x) % n`.
 
 
 class ImportInputs:
@@ -31,12 +33,14 @@ class ImportInputs:
     def __init__(self, modules: Collection[str], root: str = "", hidden: Collection[str] = ()) -> None:
         self.files: set[str] = set()  # Those that exist and have been opened or listed.
         self.variables: set[str] = set()  # Those that exist and have been looked up.
+        self.hashing: dict[str, set[int]] = {}  # For each module, the lines at its top level that have called `hash`.
         self.last_read = ""  # The real path of the last file that the import has tried to read.
         self.has_refused = False  # Whether the import may have taken another course than a real one.
         self._modules, self._root, self._hidden = modules, root, hidden
 
-    def install(self) -> None:
+    def install(self, *, is_worker: bool) -> None:
         sys.addaudithook(self._audit)
+        builtins.hash = partial(self._hash, hash, _HASH_OFFSET if is_worker else -_HASH_OFFSET)
         _discard_writes()
         vars(subprocess)["run"] = self._run
         if self._root:  # The import system has its own reference to this function.
@@ -50,26 +54,34 @@ class ImportInputs:
         is_database = event == "sqlite3.connect" and arguments[0] != ":memory:"
         is_written = event == "open" and arguments[2] & _WRITING and _absolute(arguments[0]) not in ("", os.devnull)
         if event.startswith(_CHANGING) or is_database or is_written:
-            self.has_refused |= self._is_for_user(sys._getframe(1))
+            self.has_refused |= bool(self._user_import(sys._getframe(1)))
             raise PermissionError(f"{event} is not allowed while TaskSprint looks at a fresh import")
-        if event in _READING and self._is_for_user(sys._getframe(1)):
+        if event in _READING and self._user_import(sys._getframe(1)):
             path = self.last_read = _absolute("." if arguments[0] is None else arguments[0]).removeprefix(self._root)
             if not f"{path}/".startswith(_OF_MACHINE) and os.access(path, os.R_OK):
                 self.files.add(path)
 
     def _run(self, *arguments: Any, **options: Any) -> subprocess.CompletedProcess[Any]:
         """Stand in for `subprocess.run`, so that a line such as `git rev-parse` does not end the import."""
-        if not self._is_for_user(sys._getframe(1)):
+        if not self._user_import(sys._getframe(1)):
             raise PermissionError("a program must not start while TaskSprint looks at a fresh import")
         self.has_refused = True
         output = "" if any(map(options.get, ["text", "universal_newlines", "encoding", "errors"])) else b""
         return subprocess.CompletedProcess(arguments, 0, output, output)
 
-    def _is_for_user(self, frame: Any) -> bool:
-        """Return whether the innermost import is that of a user's module, and is executing it."""
+    def _hash(self, real: Callable[[object], int], offset: int, value: object) -> int:
+        """Stand in for `hash`, so that what a module computes with it varies, but the order of its sets does not."""
+        caller = sys._getframe(1)
+        is_explicit = caller.f_globals.get("__name__") in self._modules and caller.f_code.co_name != "__hash__"
+        if is_explicit and (frame := self._user_import(caller)):
+            self.hashing.setdefault(frame.f_globals["__name__"], set()).add(frame.f_lineno)
+        return real(value) + offset * is_explicit
+
+    def _user_import(self, frame: Any) -> Any:
+        """Return the frame of the innermost import if that is executing a user's module, or else None."""
         while frame and frame.f_code.co_name != "<module>" and "<frozen importlib" not in frame.f_code.co_filename:
             frame = frame.f_back
-        return bool(frame) and frame.f_globals.get("__name__") in self._modules
+        return frame if frame and frame.f_globals.get("__name__") in self._modules else None
 
     def _visible(self, path: Any) -> Any:
         real = _absolute(path).removeprefix(self._root)

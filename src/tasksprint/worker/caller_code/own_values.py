@@ -196,9 +196,9 @@ class OwnValues:
         if is_local and not is_unaltered and self._exists_by_variables(field, variables):
             return True
         is_of_script = self._is_of_script(field)
-        if not is_of_script and (_is_hash(field) or self._is_unsteady(field, present, is_local=is_local)):
+        if not is_of_script and self._is_unsteady(field, present, is_local=is_local):
             is_as_long = type(own) is type(other) is set and len(own) == len(other)
-            if is_as_long and (_is_hash(field) or any(may_be_address(it) or may_be_name(it) for it in own - other)):
+            if is_as_long and any(may_be_address(it) or may_be_name(it) for it in own - other):
                 return True
             return self._is_of_process(field, is_local=is_local)
         there = _field(self._imported(variables) if is_local else self.records.hints.imported, route, step)
@@ -213,7 +213,7 @@ class OwnValues:
                 return False
             if here in (None, there) and not trial_copies.is_generator(own):
                 here, there = present, there if is_unchanged and not is_local else None
-        elif here == there:
+        elif here == there and not self._process_data.is_hashed(field.full_route[:2]):
             self._varying.add(field.full_route)
             return False
         if here != present:  # It may be a matter of chance only here, for lack of a file with a seed.
@@ -269,6 +269,12 @@ class OwnValues:
                 )
             return True
         self._varying.add(field.full_route)
+        if (
+            type(own) is type(other) is set
+            and len(own) == len(other)
+            and self._process_data.is_hashed(field.full_route[:2])
+        ):
+            return True
         # An `itertools.count` is treated like a number, because workers with the same one would make the same ids.
         if type(own) is not type(other) or (layout.has_identity(type(own)) and type(own) is not count):
             return False
@@ -326,14 +332,6 @@ class OwnValues:
             options: Any = {"folder": self._first_folder, "is_worker": is_worker, "hash_seed": hash_seed}
             self._imports[key] = fresh_import.read(graph.routes(records), self.code, variables, **options).fields
         return self._imports[key]
-
-
-def _is_hash(field: Difference) -> bool:
-    """Return whether a value may be `hash(text) % n`, which is the same in all processes but the script's."""
-    from tasksprint.worker.caller_code.statements import links
-
-    top, kinds = field.full_route[:2], set(map(type, field.own if type(field.own) is set else [field.own]))
-    return kinds == {int} and any(each.is_hashing and top in each.results for each in links(str(top[0])))
 
 
 def _field(fields: Fingerprints, route: Route, step: Step, absent: int | None = 0) -> int | None:

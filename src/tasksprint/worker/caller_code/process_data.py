@@ -18,7 +18,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable
 from itertools import takewhile
-from types import FunctionType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
@@ -35,7 +35,7 @@ from tasksprint.worker.caller_code.related_values import (
     may_be_name,
     yields_to,
 )
-from tasksprint.worker.pickling import by_value, layout, transient, trial_copies
+from tasksprint.worker.pickling import by_value, bytecode, layout, transient, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Route, Step
 
 
@@ -51,14 +51,15 @@ class _Group(NamedTuple):
     links: list[statements.Link]
     used: set[Route]  # The members, and all other globals in their statements.
     is_drawn: bool  # Whether one of those is a random generator.
-    # Whether it has more than single names, and no assignment asks about the process, as `START = time.time()` does.
-    is_plain: bool
+    is_hashed: bool  # Whether a member is built with `hash`.
+    # Whether an assignment asks about the process, as `START = time.time()` does, or all values are single names.
+    is_of_process: bool
 
     def is_data(self, field: _Varying) -> bool:
         """Return whether a value is random data, which all workers need alike, and not a fact about this process."""
         if self.is_drawn:
-            return self.is_plain or field.is_listed
-        return self.is_plain and not may_be_address(field.value)
+            return not self.is_of_process or field.is_listed
+        return not (self.is_of_process or may_be_address(field.value))
 
 
 class ProcessData:
@@ -79,7 +80,10 @@ class ProcessData:
         """Return whether a field is in a group that this worker keeps. A missing field starts no fresh import."""
         top, has_evidence = (field.route[0], field.top), self._is_local or bool(self._records.hints.imported)
         if top not in self._decided and field.own is not MISSING and has_evidence:
-            self._decided[top] = not self._is_touched(top) and self._decide(top)
+            self._decided[top] = not (is_touched := self._is_touched(top)) and self._decide(top)
+            if is_touched and type(field.own) is not int and self._is_looked_up(top) and self.is_hashed(top):
+                reason = "the script may have changed it, but it is built with `hash`, which differs in each process"
+                self._records.report(self._records.path(field.holder)[0], field.top, reason, "Use zlib.crc32")
         if not self._decided.get(top) or self._changes.is_named(field):
             return False
         # Any other field may have been changed by a function of which we do not know that the script has called it.
@@ -91,8 +95,12 @@ class ProcessData:
         """Return RANDOM or KEY if a varying field must get the script's value, for `RelatedValues.take`."""
         found = self._varying(route[:2]).get(route)
         if found is not None and (group := self._group(route[:2])).is_data(found):
-            return KEY if group.is_plain else RANDOM
+            return RANDOM if group.is_of_process else KEY
         return RANDOM if route in self._yielding else None
+
+    def is_hashed(self, top: Route) -> bool:
+        """Return whether a global's group is computed with `hash`, so that the script's is not valid here."""
+        return any(b"hash" in each.code for each in self._code.modules.values()) and self._group(top).is_hashed
 
     def _group(self, top: Route) -> _Group:
         if top not in self._groups:
@@ -100,15 +108,26 @@ class ProcessData:
             links = [each for member in members for each in statements.using(member, self._code)]
             used = members.union(*(each.used for each in links))
             is_drawn, fields = any(map(_is_draw, used)), (it for each in members for it in self._varying(each).values())
-            is_plain = is_drawn or not all(map(_is_single_name, fields))
-            is_plain = is_plain and not any(each.is_hashing and each.results for each in links)
-            is_plain = is_plain and not any(name in self._queries.globals_of(str(module)) for module, name in members)
-            group = _Group(members, links, used, is_drawn, is_plain)
+            is_hashed = any(self._has_hashed(each, it) for each in links for it in each.used & members)
+            has_only_names = not is_drawn and all(map(_is_single_name, fields))
+            asks = (name in self._queries.globals_of(str(module)) for module, name in members)
+            group = _Group(members, links, used, is_drawn, is_hashed, is_hashed or has_only_names or any(asks))
             self._groups |= dict.fromkeys([top, *members] if self._varying(top) else [top], group)
         return self._groups[top]
 
+    def _has_hashed(self, link: statements.Link, top: Route) -> bool:
+        """Return whether a statement has called `hash` for a global. Release 0.4 sends a mere split by `hash`."""
+        has_called = any(line in link.lines for line in self._imported().get((graph.HASHING, top[0]), ()))
+        return has_called and (top in link.results or self._is_looked_up(top))
+
+    def _is_looked_up(self, top: Route) -> bool:
+        """Return whether a function that uses a global also calls `hash`, directly or through another function."""
+        hashing = {each for _, each in self._code.functions_with("hash") if _calls_hash(each)}
+        names = {each.co_name for each in hashing}
+        return any(it in hashing or names & {*it.co_names} for _, it in self._code.functions_with(top[1]))
+
     def _decide(self, top: Route) -> bool:
-        group, links, used, _, is_plain = found = self._group(top)
+        group, links, used, *_ = found = self._group(top)
         holders = group | {each for each in used if not issubclass(type(_value(each)), type)}
         if not any(map(self._varying, group)) or any(map(self._is_touched, holders)):
             return False
@@ -117,7 +136,7 @@ class ProcessData:
         if any(not each.results and any(map(_is_draw, each.used)) for each in links):
             return False  # All workers need the same order after a shuffle, as in release 0.4.
         copied = {each for each in group if ".".join(map(str, each)) in self._records.hints.copied}
-        is_tied = not is_plain and self._is_tied(found, copied)
+        is_tied = found.is_of_process and self._is_tied(found, copied)
         for number in () if is_tied else filter(self._is_unsent, self._records.snapshot.records):
             root, steps = self._records.path(number)
             if (self._records[root].content[0], *steps[:1]) in group:
@@ -135,7 +154,8 @@ class ProcessData:
 
     def _is_tied(self, group: _Group, copied: set[Route]) -> bool:
         """Return whether a group has a part that the script's version cannot replace."""
-        is_tied = any(each.is_generated for each in group.links) or any(map(_has_hidden_state, group.used))
+        is_tied = group.is_hashed or any(it.is_generated for it in group.links)
+        is_tied |= any(map(_has_hidden_state, group.used))
         for member in group.members:
             if trial_copies.is_generator(_value(member)) and inputs_of(member) & group.members:
                 return True  # The worker keeps its generator, and so needs its own seed and data.
@@ -157,7 +177,8 @@ class ProcessData:
         if top[0] in intent.passed or top[1] in intent.written or self._changes.may_assign(top[1], None):
             return True
         is_mutable = layout.has_identity(type(value)) or issubclass(type(value), type | tuple)
-        return top[1] in self._records.hints.exposed and is_mutable and not layout.is_atom(value)
+        is_exposed = top[1] in self._records.hints.exposed and is_mutable and not layout.is_atom(value)
+        return is_exposed and not self.is_hashed(top)
 
     def _depends_on_machine(self, top: Route) -> bool:
         """Return whether a global may have something from a file or a program on the script's machine."""
@@ -195,6 +216,10 @@ class ProcessData:
         own = fields_on([top[:1], *self._routes[1][top]], {top[0]: sys.modules.get(str(top[0]))})
         own[top[:1]] = {top[1]: own.get(top[:1], {}).get(top[1], MISSING)}
         return {route: fields for route, fields in own.items() if route in fresh}
+
+
+def _calls_hash(function: CodeType) -> bool:
+    return any(each.opname == "LOAD_GLOBAL" and each.argval == "hash" for each in bytecode.steps_of(function))
 
 
 def _is_single_name(field: _Varying) -> bool:

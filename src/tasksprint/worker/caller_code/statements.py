@@ -16,6 +16,7 @@ from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.layout import Route
 
 _DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
+_SCOPES = (*_DEFINITIONS, ast.Lambda, ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
 Origins = dict[str, tuple[str, str]]  # For each variable that an import sets, the module and its attribute or "".
 
 
@@ -26,7 +27,7 @@ class Link(NamedTuple):
     results: set[Route]  # Those that it assigns or defines. A mere call, such as `shuffle(items)`, has none.
     inputs: set[Route]  # For an assignment, those in its value.
     is_generated: bool = False  # Whether it is a class that a decorator or a base may give methods, like a dataclass.
-    is_hashing: bool = False  # Whether it calls the built-in `hash`.
+    lines: range = range(0)
 
 
 def using(top: Route, code: UserCode) -> list[Link]:
@@ -58,7 +59,7 @@ def links(module: str) -> list[Link]:
         for node in nodes:
             if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id in origins:
                 yield ".".join(filter(None, origins[node.value.id])), node.attr
-            elif isinstance(node, ast.Name):
+            elif isinstance(node, ast.Name) and node.id:
                 yield module, node.id
 
     for statement in body:
@@ -70,9 +71,8 @@ def links(module: str) -> list[Link]:
         value = statement.value if isinstance(statement, ast.Assign | ast.AnnAssign | ast.AugAssign) else None
         inputs = set(globals_in(ast.walk(value) if value else ()))
         is_generated = isinstance(statement, ast.ClassDef) and bool(statement.bases or statement.decorator_list)
-        called = {each.func.id for each in nodes if isinstance(each, ast.Call) and isinstance(each.func, ast.Name)}
-        is_hashing = "hash" in called and layout.global_at(module, "hash") is layout.MISSING
-        found.append(Link({*bound, *globals_in(nodes)}, bound, inputs, is_generated, is_hashing))
+        lines = range(statement.lineno, (statement.end_lineno or 0) + 1)
+        found.append(Link({*bound, *globals_in(nodes)}, bound, inputs, is_generated, lines))
     return found
 
 
@@ -84,12 +84,37 @@ def _at_import(node: ast.AST) -> Iterator[ast.AST]:
 
 
 def parsed(module: str) -> tuple[ast.Module | None, Origins]:
-    """Return the source of a module, or None if that cannot be read, and what it imports."""
+    """Return the source of a module, or None if that cannot be read, and what it imports.
+
+    The names of local variables and of classes' attributes are blank, so that none is taken for a global.
+    """
     namespace = layout.own_dict(sys.modules.get(module))
     with suppress(OSError, SyntaxError, ValueError):
         tree = ast.parse(Path(file).read_bytes() if (file := namespace.get("__file__")) else "")
+        _blank_local_names(tree)
         return tree, dict(_origins(tree, namespace.get("__package__")))
     return None, {}
+
+
+def _blank_local_names(tree: ast.Module) -> None:
+    waiting: list[tuple[ast.AST, set[str]]] = [(tree, set())]
+    for node, local in waiting:
+        inner = local
+        if isinstance(node, ast.Name) and node.id in local:
+            node.id = ""
+        elif isinstance(node, _SCOPES):
+            parts = list(ast.iter_child_nodes(node))
+            for part in parts:
+                parts += () if isinstance(part, _SCOPES) else ast.iter_child_nodes(part)
+            shared = {name for part in parts if isinstance(part, ast.Global) for name in part.names}
+            stored = [it for it in parts if isinstance(it, ast.Name) and type(it.ctx) is ast.Store]
+            own = {it.id for it in stored} | {it.arg for it in parts if isinstance(it, ast.arg)}
+            own |= {it.name for it in parts if isinstance(it, _DEFINITIONS)}
+            inner = local if isinstance(node, ast.ClassDef) else (local | own) - shared
+            for name in stored:
+                name.id = name.id if name.id in shared else ""
+        # A default is evaluated outside of its function.
+        waiting += ((it, local if isinstance(it, ast.arguments) else inner) for it in ast.iter_child_nodes(node))
 
 
 def _origins(tree: ast.Module, package: str | None) -> Iterator[tuple[str, tuple[str, str]]]:
@@ -113,7 +138,7 @@ def bound_by(node: ast.AST) -> Iterator[str]:
     elif isinstance(getattr(node, "ctx", None), ast.Store) and not isinstance(node, ast.Tuple | ast.List | ast.Starred):
         while isinstance(node, ast.Attribute | ast.Subscript):
             node = node.value
-        yield from [node.id] if isinstance(node, ast.Name) else ()
+        yield from [node.id] if isinstance(node, ast.Name) and node.id else ()
     else:
         for child in ast.iter_child_nodes(node):
             yield from bound_by(child)
