@@ -412,6 +412,8 @@ COMMON = {
     "attribute named like a global": "data = bytearray(os.urandom(9))\nX = data\n"
     "@dataclasses.dataclass\nclass Row: data: bytes = b''",
     "split by hash": APPENDED + "X = ALL",
+    "secret": "import secrets\nX = secrets.randbelow(1 << 30), ''.join(secrets.choice('ab') for _ in range(60))",
+    "sized by a number": "from scipy.sparse import rand\nX = rand(30, 30).data.tolist()",
     "sorted by hash": "X = [*map(str, range(30))]\nX.sort(key=hash)",
     "filled by a function": "def fill():\n global X\n X = (random.random(),)\nfill()",
 }

@@ -16,6 +16,7 @@ import ast
 import builtins
 import inspect
 import os
+import secrets
 import shutil
 import socket
 import sys
@@ -99,10 +100,14 @@ class MachineQueries:
             is_path = function is MISSING and self._asks_path(call.func, module, origins)
             return (is_path or _is_library_function(function)) and all(map(_is_integer, arguments))
         if is_draw(function):  # Release 0.4 keeps the result of `random.choice(...)`, but sends that of `choice(...)`.
-            return isinstance(call.func, ast.Attribute)
-        kinds = {_type_of(each, module, origins) for each in arguments} - {int, bool}
-        # An optional text is a detail, such as the time zone in `arrow.now("UTC")`.
-        return _is_library_function(function) and (not kinds or (kinds == {str} and _needs_no_argument(function)))
+            return isinstance(call.func, ast.Attribute) and _resolved(call.func.value, module, origins) is not secrets
+        if not _is_library_function(function) or function is secrets.randbelow:
+            return False
+        kinds = {_type_of(each, module, origins) for each in arguments}
+        if _home(function).partition(".")[0] in sys.stdlib_module_names and kinds <= {int, bool}:
+            return True
+        # An optional text is a detail, as in `arrow.now("UTC")`. A number is the size of data, as in `torch.rand(3)`.
+        return not kinds or (kinds <= {str, bool} and _needs_no_argument(function))
 
     def _passes_on(self, module: str, name: str) -> bool:
         if module not in self._code.modules or name not in self.globals_of(module):
