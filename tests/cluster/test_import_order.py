@@ -72,3 +72,28 @@ def test_a_variable_keeps_the_value_that_the_script_has_given_it_after_an_import
 def test_a_module_still_replaces_a_variable_that_the_script_has_assigned_before_its_import(tmp_path):
     boot = "import os\nos.environ['OWNER'] = str(os.getpid())\ndef run(): return int(os.environ['OWNER']) - os.getpid()"
     assert run(tmp_path, {"boot": boot}, "os; os.environ['OWNER'] = 'none'; import boot", "boot.run") == "0\n"
+
+
+MONEY = "import decimal, numpy\ndecimal.getcontext().prec = 4\nnumpy.seterr(over='raise')\n"
+LOOK = "lambda: (money.run(), decimal.getcontext().prec, numpy.geterr()['over'])[1:]"
+OVERRIDE = "decimal.getcontext().prec = 9; numpy.seterr(over='ignore')"
+
+
+@pytest.mark.parametrize(
+    ("lines", "call", "expected"),
+    [
+        (f"decimal, money, numpy; {OVERRIDE}; import sys", LOOK, (9, "ignore")),
+        (f"decimal, numpy; {OVERRIDE}; import money", LOOK, (4, "raise")),
+        (f"decimal, numpy; {OVERRIDE}; import sys", LOOK.replace("money", "__import__('money')"), (4, "raise")),
+    ],
+    ids=["script", "module", "call"],
+)
+def test_the_last_to_change_a_setting_of_the_process_wins(tmp_path, lines, call, expected):
+    assert run(tmp_path, {"money": MONEY + "def run(): pass"}, lines, call) == f"{expected}\n"
+
+
+def test_a_module_can_set_back_what_an_earlier_one_has_set(tmp_path):
+    setting = "import decimal\ndecimal.getcontext().prec = {}\ndef run(): return decimal.getcontext().prec"
+    modules = {"first": setting.format(4), "second": setting.format(28)}
+    call = "lambda: [__import__(name).run() for name in ('first', 'second')][1] or (first, second)"
+    assert run(tmp_path, modules, "first, second", call) == "28\n"

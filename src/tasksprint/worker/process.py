@@ -11,7 +11,6 @@ import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from importlib import import_module
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 from time import monotonic
@@ -297,9 +296,8 @@ class Worker:
         sys.argv[:] = setup.argv
         lifecycle.become_child(self._work.number, is_local=self.local is not None)
         self._install(setup.requirements)
-        for module, function, arguments, keywords in setup.process_settings:
-            with suppress(ImportError):  # If the module is missing, no call can depend on its settings.
-                getattr(import_module(module), function)(*arguments, **keywords)
+        settings.apply(setup.process_settings)
+        self._imported.process_settings = set(map(repr, settings.changed()))
         if setup.warning_filters is not None:
             context.apply_filters(setup.warning_filters)
             self._filters_warnings = True

@@ -9,8 +9,9 @@ import codecs
 import os
 import sys
 import warnings
-from collections.abc import Callable, Container, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import ExitStack, chdir, contextmanager, suppress
+from importlib import import_module
 from typing import Any, NamedTuple
 
 
@@ -129,6 +130,12 @@ def changed() -> list[ProcessSetting]:
         names = logging.getLevelNamesMapping().items()
         found += [("logging", "addLevelName", (level, name), {}) for name, level in names if not hasattr(logging, name)]
     return found
+
+
+def apply(calls: Iterable[ProcessSetting]) -> None:
+    for module, function, arguments, keywords in calls:
+        with suppress(ImportError):  # If the module is missing, no call can depend on its settings.
+            getattr(import_module(module), function)(*arguments, **keywords)
 
 
 def _setter_calls(names: Container[str], *, skips_defaults: bool = False) -> Iterator[ProcessSetting]:

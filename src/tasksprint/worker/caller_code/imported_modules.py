@@ -57,6 +57,7 @@ class ImportedModules:
         self._own_values = OwnValues(self._records, code, environment)
         self._state = ModuleState(self._own_values)
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
+        self.process_settings: set[str] = set()  # The `repr` of each that has come from the script.
         self._repeated: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
         self._user_imports = 0  # The number of user modules whose import is in progress.
@@ -184,8 +185,10 @@ class ImportedModules:
         """Undo what the imports in the block do to the state that has been applied, which includes their effects."""
         before = {name: settings.read_library(name) for name in self._settings}
         variables = {name: os.environ[name] for name in self._records.hints.variables if name in os.environ}
+        of_process = [each for each in settings.changed() if rewinds and repr(each) in self.process_settings]
         with self._state.unchanged(rewinds=rewinds):
             yield
+        settings.apply(each for each in of_process if repr(each) not in map(repr, settings.changed()))
         os.environ.update(variables)
         for name in self._settings:  # A library that the block has imported gets the script's settings again.
             settings.write(name, before.get(name, self._settings[name]))
