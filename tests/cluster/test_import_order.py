@@ -97,3 +97,15 @@ def test_a_module_can_set_back_what_an_earlier_one_has_set(tmp_path):
     modules = {"first": setting.format(4), "second": setting.format(28)}
     call = "lambda: [__import__(name).run() for name in ('first', 'second')][1] or (first, second)"
     assert run(tmp_path, modules, "first, second", call) == "28\n"
+
+
+def test_an_import_of_the_script_does_not_undo_the_initializers_setting(tmp_path):
+    (tmp_path / "deep.py").write_text(
+        "import sys\nsys.setrecursionlimit(2_000)\nlook = lambda: sys.getrecursionlimit()"
+    )
+    text = """
+        import deep, sys, tasksprint
+        with tasksprint.Executor(1, initializer=sys.setrecursionlimit, initargs=(9_000,)) as ex:
+            print(ex.submit(lambda: deep.look()).result())
+    """
+    assert script(tmp_path, text).stdout == "9000\n"

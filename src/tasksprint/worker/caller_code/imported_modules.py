@@ -57,7 +57,7 @@ class ImportedModules:
         self._own_values = OwnValues(self._records, code, environment)
         self._state = ModuleState(self._own_values)
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
-        self.process_settings: set[str] = set()  # The `repr` of each that has come from the script.
+        self._kept_settings: set[str] = set()
         self._repeated: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
         self._user_imports = 0  # The number of user modules whose import is in progress.
@@ -72,6 +72,10 @@ class ImportedModules:
                 self._records.hints = Hints(*pickle.load(stream))
         self.imports, self._module_count = imports, 0
         self._hook.install()
+
+    def keep_settings(self) -> None:
+        """Protect the present settings of the process from the imports that the script has made earlier."""
+        self._kept_settings = set(map(repr, settings.changed()))
 
     def _is_watched(self, name: str) -> bool:
         imports, roots = self.imports, self._records.roots
@@ -185,7 +189,7 @@ class ImportedModules:
         """Undo what the imports in the block do to the state that has been applied, which includes their effects."""
         before = {name: settings.read_library(name) for name in self._settings}
         variables = {name: os.environ[name] for name in self._records.hints.variables if name in os.environ}
-        of_process = [each for each in settings.changed() if rewinds and repr(each) in self.process_settings]
+        of_process = [each for each in settings.changed() if rewinds and repr(each) in self._kept_settings]
         with self._state.unchanged(rewinds=rewinds):
             yield
         settings.apply(each for each in of_process if repr(each) not in map(repr, settings.changed()))
