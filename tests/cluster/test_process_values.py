@@ -34,6 +34,15 @@ def shard(text): return hash(text) % 4
 ALL = [[], [], [], []]
 for text in map(str, range(50)): ALL[shard(text)].append(text)
 """
+BLOOM = """
+class Filter:
+    def __init__(self): self.bits = [0] * 999
+    def add(self, text): self.bits[hash(text) % 999] = 1
+    def __contains__(self, text): return self.bits[hash(text) % 999]
+ALL = Filter()
+for text in "abc": ALL.add(text)
+def look(): return [it in ALL for it in "abc"]
+"""
 RAISE_PRICES = "for each in lab.BY_KEY.values(): each.price += 1"
 AGREEING = {
     "text as a key": (PRODUCTS.format(key="uuid.uuid4().hex"), RAISE_PRICES),
@@ -139,6 +148,45 @@ AGREEING = {
         "",
     ),
     "appended shards": (APPENDED + "def look(): return all(it in ALL[shard(it)] for it in map(str, range(50)))", ""),
+    "long table": (
+        "ALL = {it: hash(str(it)) % 9 for it in range(2_001)}\n"
+        "def look(): return all(hash(str(it)) % 9 == at for it, at in ALL.items())",
+        "",
+    ),
+    "hashes of numbers": (
+        "ALL = set()\ndef add(*cell): ALL.add(hash(cell))\nadd(0, 0)\ndef look(): return hash((1, 2)) in ALL",
+        "lab.add(1, 2)",
+    ),
+    "packed hashes": (
+        "ALL = b''.join(struct.pack('q', hash(str(it))) for it in range(2_000))\n"
+        "def look(): return ALL.startswith(struct.pack('q', hash('0')))",
+        "",
+    ),
+    "sorted by hash": (
+        "ALL = [*map(str, range(30))]\nALL.sort(key=hash)\ndef look(): return ALL == sorted(ALL, key=hash)",
+        "",
+    ),
+    "input of a table by hash": (
+        "WORDS = ['a']\nALL = {hash(it) for it in WORDS}\ndef look(): return WORDS, hash('a') in ALL",
+        "lab.WORDS.append('b')",
+    ),
+    "filter": (BLOOM, ""),
+    "filter that the script uses": (BLOOM, "'a' in lab.ALL"),
+    "registry by hash": (
+        "ALL = {}\ndef named(name):\n ALL[hash(name) % 999] = name\n return lambda it: it\n"
+        "@named('a')\ndef look(): return ALL[hash('a') % 999]",
+        "",
+    ),
+    "hashes on first use": (
+        "ALL = None\ndef look():\n global ALL\n if ALL is None: ALL = {hash(it) for it in 'ab'}\n"
+        " return hash('a') in ALL",
+        "lab.look()",
+    ),
+    "memo by hash": (
+        "ALL = {}\ndef look(text='a'):\n key = hash(text)\n if key not in ALL: ALL[key] = text * 2\n"
+        " return ALL[key]\nlook()",
+        "lab.look('b')",
+    ),
     "buckets by another name": (
         "from builtins import hash as mix\nALL = [it % 999 for it in map(mix, 'ab')]\n"
         "def look(): return ALL[0] == hash('a') % 999",
@@ -229,9 +277,24 @@ def look(): return ROLES[FIRST], ROLES[keys.ADMIN], PID == keys.PID == os.getpid
 
 
 @pytest.mark.warns
-def test_a_table_by_hash_that_the_script_changes_causes_a_warning(tmp_path):
-    module = APPENDED + "def add(text): ALL[shard(text)].append(text)\ndef look(): return len(ALL)"
-    assert "lab.ALL is not the same" in (errors := run(tmp_path, module, "lab.add('a')").stderr) and "crc32" in errors
+@pytest.mark.parametrize("line", ["lab.add('a')", "setattr(lab, 'OTHER', 1)", "lab.ALL.append([])"])
+def test_a_worker_keeps_a_table_by_hash_with_a_warning_if_the_script_may_have_changed_it(tmp_path, line):
+    module = APPENDED + "def add(text): ALL[shard(text)].append(text)\n" * ("add" in line)
+    module += "def look(): return all(it in ALL[shard(it)] for it in map(str, range(50)))"
+    assert "lab.ALL is not the same" in (errors := run(tmp_path, module, line).stderr) and "crc32" in errors
+
+
+@pytest.mark.warns
+def test_an_item_that_the_script_names_arrives_in_a_table_by_hash(tmp_path):
+    module = "ALL = {it: hash(it) % 999 for it in 'ab'}\ndef look(): return ALL['a'], ALL['b'] == hash('b') % 999"
+    assert "may lack" in run(tmp_path, module, "lab.ALL.update(a=1000)").stderr
+
+
+@pytest.mark.parametrize(
+    "module", [APPENDED, "ALL = [*map(str, range(30))]\nALL.sort(key=hash)\n"], ids=["split", "order"]
+)
+def test_data_that_is_only_arranged_by_hash_is_the_scripts_if_the_script_reads_it(tmp_path, module):
+    assert run(tmp_path, module + "def look(): return ALL", "").stderr == ""
 
 
 def test_a_bucket_from_another_modules_function_matches_the_workers_hash(tmp_path):
@@ -411,10 +474,8 @@ COMMON = {
     "def draw(run): return bytearray(os.urandom(run))\nX = draw(9)",
     "attribute named like a global": "data = bytearray(os.urandom(9))\nX = data\n"
     "@dataclasses.dataclass\nclass Row: data: bytes = b''",
-    "split by hash": APPENDED + "X = ALL",
     "secret": "import secrets\nX = secrets.randbelow(1 << 30), ''.join(secrets.choice('ab') for _ in range(60))",
     "sized by a number": "from scipy.sparse import rand\nX = rand(30, 30).data.tolist()",
-    "sorted by hash": "X = [*map(str, range(30))]\nX.sort(key=hash)",
     "filled by a function": "def fill():\n global X\n X = (random.random(),)\nfill()",
 }
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import io
 import marshal
 import os
@@ -31,7 +30,6 @@ from tasksprint.worker.pickling.layout import Step
 from tasksprint.worker.pickling.module_locations import is_library, may_be_user_module
 
 OBJECTS_PER_MODULE = 10_000  # Further containers and instances are leaves.
-CONTAINER_ITEMS = 2_000  # A longer container is a leaf, whatever it holds.
 INDEXED_ITEMS = 200_000  # A global of the script that is an item of a longer container is copied.
 _DESCRIPTORS = {staticmethod: "__func__", classmethod: "__func__", property: "fget", cached_property: "func"}
 _REFERENCE = "reference"
@@ -177,8 +175,8 @@ class ModuleObjects:
         is_owned |= issubclass(kind, tuple) and bool(layout.own_dict(value)) and not is_library(kind.__module__)
         node.key = id(value) if is_owned else key
         number = self._add(node)
-        if node.kind == graph.LEAF and issubclass(kind, dict | list | tuple) and _length(value) <= INDEXED_ITEMS:
-            self._in_leaves.update(dict.fromkeys(map(id, _objects_in(value)), number))
+        if node.kind == graph.LEAF and 0 < layout.length(value) <= INDEXED_ITEMS:
+            self._in_leaves.update(dict.fromkeys(map(id, layout.objects_in(value)), number))
         return number
 
     def _setup_flags(self, node: NumberedObject) -> frozenset[str]:
@@ -194,9 +192,7 @@ class ModuleObjects:
             return self._kind_of_named(value)
         if holder.place is not None and holder.place.belongs_to_process:
             return graph.OPAQUE
-        length = _length(value) if issubclass(kind, dict | list | tuple) else 0
-        is_long = length > CONTAINER_ITEMS or (length > layout.ITEMS_MAX and not _objects_in(value))
-        if is_long or (self._counts[node.root] > OBJECTS_PER_MODULE and kind is not CellType):
+        if layout.is_long(value) or (self._counts[node.root] > OBJECTS_PER_MODULE and kind is not CellType):
             return graph.LEAF
         is_member = issubclass(kind, Enum) and holder.value is kind
         is_registry = kind is WeakValueDictionary and not node.is_internal
@@ -352,17 +348,6 @@ def _has_run(value: Any) -> bool:
     return is_cached and value.cache_info().currsize > 0
 
 
-def _length(value: Any) -> int:
-    base: Any = next(each for each in (dict, list, tuple) if issubclass(type(value), each))
-    return int(base.__len__(value))
-
-
-def _objects_in(container: Any) -> list[Any]:
-    """Return the items of a container, or [] if all are numbers or strings."""
-    items = gc.get_referents(container)
-    return [] if blobs.SIMPLE.issuperset(map(type, items)) else items
-
-
 def _is_defined_at_top(value: Any) -> bool:
     module = getattr(value, "__module__", None)
     is_there = module in sys.modules and vars(sys.modules[module]).get(getattr(value, "__qualname__", "")) is value
@@ -421,7 +406,7 @@ def _is_set_by_user(holder: type, name: str, script_code: ScriptCode) -> bool:
     # A string may also be used to read what a library has stored, as in `hasattr(kind, "__table__")`.
     if name not in script_code.strings or any(name in vars(it) and is_library(it.__module__) for it in holder.__mro__):
         return False
-    return not any(map(_is_of_library, [value := vars(holder).get(name), *_objects_in(value)]))
+    return not any(map(_is_of_library, [value := vars(holder).get(name), *layout.objects_in(value)]))
 
 
 def _is_live(value: Any) -> bool:

@@ -41,7 +41,7 @@ def fingerprint(value: Any) -> int:
         return fingerprint(tuple(map(fingerprint, [value.func, *value.args, *value.keywords.values()])))
     is_named = issubclass(kind, ModuleType) or callable(value)
     is_leaf = not is_named and kind is not tuple and (not layout.is_open(kind) or layout.has_own_pickling(kind))
-    digest = trial_copies.digest(value) if is_leaf else b""
+    digest = trial_copies.digest(value) if is_leaf or layout.is_long(value) else b""
     return xxh3_64_intdigest(digest or layout.signature(value).encode())
 
 

@@ -20,7 +20,7 @@ _CHANGING = (
 _DISCARDED = ("mkdir", "remove", "rmdir", "unlink")
 _READING = ("open", "os.listdir", "os.scandir")
 _OF_MACHINE = ("/dev/", "/proc/", "/sys/")
-_HASH_OFFSET = 0xB5A3C96E1D248F  # It is a prime, so it changes each `hash(x) % n`.
+_HASH_OFFSET = 0x7B5A3C96E1D24F61  # This and 2**64 minus it are primes, so adding it changes each `hash(x) % n`.
 
 
 class ImportInputs:
@@ -73,9 +73,11 @@ class ImportInputs:
         """Stand in for `hash`, so that what a module computes with it varies, but the order of its sets does not."""
         caller = sys._getframe(1)
         is_explicit = caller.f_globals.get("__name__") in self._modules and caller.f_code.co_name != "__hash__"
-        if is_explicit and (frame := self._user_import(caller)):
+        if not is_explicit or _is_numeric(value):
+            return real(value)
+        if frame := self._user_import(caller):
             self.hashing.setdefault(frame.f_globals["__name__"], set()).add(frame.f_lineno)
-        return real(value) + offset * is_explicit
+        return (real(value) + offset + 2**63) % 2**64 - 2**63
 
     def _user_import(self, frame: Any) -> Any:
         """Return the frame of the innermost import if that is executing a user's module, or else None."""
@@ -94,6 +96,11 @@ class ImportInputs:
         if frame.f_globals.get("__name__") in self._modules:
             self.variables.add(os.fsdecode(name))
         return value
+
+
+def _is_numeric(value: object) -> bool:
+    """Return whether a value consists of numbers, whose hashes are the same in all processes."""
+    return all(map(_is_numeric, value)) if isinstance(value, tuple | frozenset) else isinstance(value, int | float)
 
 
 def _discard_writes() -> None:

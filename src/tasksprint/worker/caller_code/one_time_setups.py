@@ -19,7 +19,7 @@ from typing import Any
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.user_code import UserCode
-from tasksprint.worker.pickling import effects, layout, transient
+from tasksprint.worker.pickling import bytecode, effects, layout, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, CALLS, DROPS, IMPORTS, RETURNS, TESTS, Effect
 
 CONTAINER_METHODS = vars(list).keys() | vars(dict).keys() | vars(set).keys()  # They change nothing else.
@@ -32,7 +32,7 @@ class _Setup:
         self.results: set[str] = set()  # The fields that they assign or fill.
         self.inputs: set[Any] = set()  # The names and attributes that they use.
         self.has_others = self.asks_library = False
-        self._holder, self._namespace, self._entered = holder, namespace, {function}
+        self._holder, self._namespace, self.entered = holder, namespace, {function}
         self._read(function, body)
 
     def _read(self, function: CodeType, body: list[Effect]) -> None:
@@ -47,8 +47,8 @@ class _Setup:
             self.asks_library |= action == CALLS and not is_own and path[0] in namespace.keys() - local
             is_output = "logging" in (type(owner).__module__, _part(owner, "__name__")) or id(value) in _HARMLESS
             if is_own and action in (CALLS, DROPS):
-                if (code := getattr(getattr(value, "__wrapped__", value), "__code__", function)) not in self._entered:
-                    self._entered.add(code)
+                if (code := getattr(getattr(value, "__wrapped__", value), "__code__", function)) not in self.entered:
+                    self.entered.add(code)
                     self._read(code, effects.of(code))
             elif action == IMPORTS or path[0] in local:  # A new object becomes a result only by an assignment.
                 self.has_others |= action == IMPORTS or (action == DROPS and path[-1] not in CONTAINER_METHODS)
@@ -96,7 +96,8 @@ def left_to_worker(
         data = {it for it in setup.inputs - results if not callable(own.get(it, id))}
         is_local = setup.asks_library and all(_is_module(own[it]) for it in data)
         is_local = is_local and all(_is_of_process(records[it].signature) for it in parts)
-        is_local |= name == "__hash__"  # The hash of a string differs in each process.
+        # The hash of a string differs in each process.
+        is_local |= name == "__hash__" or any(map(bytecode.uses_hash, setup.entered))
         has_others = setup.has_others or not all(map(is_sendable, parts))
         if flag != name and not (flag in results and (has_others or is_local)):
             continue

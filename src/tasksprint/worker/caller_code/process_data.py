@@ -8,6 +8,8 @@ left alone. The result is what `spawn` gives. `related_values` deals with all ot
 A varying value is the worker's only if it is a fact about the process (`_Group.is_data`). Release 0.4 sends all others,
 and programs rely on that: each worker must have the same sample or the same order of files.
 
+A group that is built with `hash` is valid in only one process, so a worker keeps it even if the script has touched it.
+
 After `from module import name`, a call has the script's value beside the module's. The whole group then becomes the
 script's if that is possible without sharing a unique name. Otherwise the user gets a warning.
 """
@@ -18,13 +20,14 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable
 from itertools import takewhile
-from types import CodeType, FunctionType, ModuleType
+from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import statements
 from tasksprint.worker.caller_code.fresh_import import fields_on, fingerprint
 from tasksprint.worker.caller_code.machine_queries import MachineQueries, is_draw
+from tasksprint.worker.caller_code.memo_dicts import is_memo
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
 from tasksprint.worker.caller_code.related_values import (
     KEY,
@@ -80,12 +83,16 @@ class ProcessData:
         """Return whether a field is in a group that this worker keeps. A missing field starts no fresh import."""
         top, has_evidence = (field.route[0], field.top), self._is_local or bool(self._records.hints.imported)
         if top not in self._decided and field.own is not MISSING and has_evidence:
-            self._decided[top] = not (is_touched := self._is_touched(top)) and self._decide(top)
-            if is_touched and type(field.own) is not int and self._is_looked_up(top) and self.is_hashed(top):
-                reason = "the script may have changed it, but it is built with `hash`, which differs in each process"
-                self._records.report(self._records.path(field.holder)[0], field.top, reason, "Use zlib.crc32")
-        if not self._decided.get(top) or self._changes.is_named(field):
+            self._decided[top] = not self._is_touched(top) and self._decide(top)
+        if not self._decided.get(top) or ((is_hashed := self.is_hashed(top)) and not self._varying(top)):
             return False
+        is_string = field.name in self._records.hints.strings
+        if self._changes.is_named(field) and (is_string or not is_hashed or field.full_route not in self._varying(top)):
+            return False
+        may_lack = is_hashed and (field.top in self._records.hints.called or self._may_be_assigned(top))
+        if may_lack and not is_memo(self._code, field.top, by_any_key=True):
+            reason = "it is built with `hash`, which differs in each process, so they may lack the script's changes"
+            self._records.report(self._records.path(field.holder)[0], field.top, reason, "Use zlib.crc32")
         # Any other field may have been changed by a function of which we do not know that the script has called it.
         route = field.full_route
         is_constant = route == top and layout.is_atom(field.own)
@@ -100,7 +107,7 @@ class ProcessData:
 
     def is_hashed(self, top: Route) -> bool:
         """Return whether a global's group is computed with `hash`, so that the script's is not valid here."""
-        return any(b"hash" in each.code for each in self._code.modules.values()) and self._group(top).is_hashed
+        return self._code.has_name("hash") and self._group(top).is_hashed
 
     def _group(self, top: Route) -> _Group:
         if top not in self._groups:
@@ -116,15 +123,14 @@ class ProcessData:
         return self._groups[top]
 
     def _has_hashed(self, link: statements.Link, top: Route) -> bool:
-        """Return whether a statement has called `hash` for a global. Release 0.4 sends a mere split by `hash`."""
-        has_called = any(line in link.lines for line in self._imported().get((graph.HASHING, top[0]), ()))
-        return has_called and (top in link.results or self._is_looked_up(top))
-
-    def _is_looked_up(self, top: Route) -> bool:
-        """Return whether a function that uses a global also calls `hash`, directly or through another function."""
-        hashing = {each for _, each in self._code.functions_with("hash") if _calls_hash(each)}
-        names = {each.co_name for each in hashing}
-        return any(it in hashing or names & {*it.co_names} for _, it in self._code.functions_with(top[1]))
+        """Return whether a statement has called `hash` for a global, other than to split data that the script reads."""
+        if not any(line in link.lines for line in self._imported().get((graph.HASHING, top[0]), ())):
+            return False
+        hashing = {each for _, each in self._code.functions_with("hash") if bytecode.uses_hash(each)}
+        names, kind = {each.co_name for each in hashing}, type(_value(top)).__qualname__
+        is_looked_up = any(it in hashing or names & {*it.co_names} for _, it in self._code.functions_with(top[1]))
+        is_looked_up |= any(each.co_qualname.startswith(f"{kind}.") for each in hashing)
+        return is_looked_up or top in link.results or top[1] not in self._records.hints.exposed
 
     def _decide(self, top: Route) -> bool:
         group, links, used, *_ = found = self._group(top)
@@ -171,14 +177,17 @@ class ProcessData:
         return (record := self._records[number]).kind == graph.LEAF and record.content[1] is None
 
     def _is_touched(self, top: Route) -> bool:
-        value, intent = _value(top), self._records.snapshot.intent
+        """Return whether the script's version may have changes, and is valid in a worker."""
+        value, records = _value(top), self._records
         if top[0] not in self._code.modules or type(value) in (FunctionType, by_value.CachedFunction, ModuleType):
             return False
-        if top[0] in intent.passed or top[1] in intent.written or self._changes.may_assign(top[1], None):
-            return True
         is_mutable = layout.has_identity(type(value)) or issubclass(type(value), type | tuple)
-        is_exposed = top[1] in self._records.hints.exposed and is_mutable and not layout.is_atom(value)
-        return is_exposed and not self.is_hashed(top)
+        is_exposed = top[1] in records.hints.exposed and is_mutable and not layout.is_atom(value)
+        is_written = top[1] in records.snapshot.intent.written
+        return is_written or ((is_exposed or self._may_be_assigned(top)) and not self.is_hashed(top))
+
+    def _may_be_assigned(self, top: Route) -> bool:
+        return top[0] in self._records.snapshot.intent.passed or self._changes.may_assign(top[1], None)
 
     def _depends_on_machine(self, top: Route) -> bool:
         """Return whether a global may have something from a file or a program on the script's machine."""
@@ -216,10 +225,6 @@ class ProcessData:
         own = fields_on([top[:1], *self._routes[1][top]], {top[0]: sys.modules.get(str(top[0]))})
         own[top[:1]] = {top[1]: own.get(top[:1], {}).get(top[1], MISSING)}
         return {route: fields for route, fields in own.items() if route in fresh}
-
-
-def _calls_hash(function: CodeType) -> bool:
-    return any(each.opname == "LOAD_GLOBAL" and each.argval == "hash" for each in bytecode.steps_of(function))
 
 
 def _is_single_name(field: _Varying) -> bool:

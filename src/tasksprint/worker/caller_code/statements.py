@@ -70,8 +70,9 @@ def links(module: str) -> list[Link]:
         bound: set[Route] = {(module, name) for name in bound_by(statement)}
         value = statement.value if isinstance(statement, ast.Assign | ast.AnnAssign | ast.AugAssign) else None
         inputs = set(globals_in(ast.walk(value) if value else ()))
-        is_generated = isinstance(statement, ast.ClassDef) and bool(statement.bases or statement.decorator_list)
-        lines = range(statement.lineno, (statement.end_lineno or 0) + 1)
+        decorators = getattr(statement, "decorator_list", [])
+        is_generated = isinstance(statement, ast.ClassDef) and bool(statement.bases or decorators)
+        lines = range(min(it.lineno for it in [statement, *decorators]), (statement.end_lineno or 0) + 1)
         found.append(Link({*bound, *globals_in(nodes)}, bound, inputs, is_generated, lines))
     return found
 

@@ -97,6 +97,10 @@ class UserCode:
         """Return the functions and methods of a module."""
         return _functions_in(self.modules[module].code)
 
+    def has_name(self, name: str) -> bool:
+        """Return whether one of the modules uses this name, in a function or at its top."""
+        return any(name in _names_in(each.code) for each in self.modules.values() if name.encode() in each.code)
+
     def is_used_by_a_function(self, name: str) -> bool:
         """Return whether a function in one of the modules has this name in it."""
         return any(name in each.co_names for _, each in self.functions_with(name))
@@ -241,6 +245,11 @@ class UserCode:
 @cache
 def _functions_in(code: bytes) -> list[CodeType]:
     return [each for each in bytecode.nested(marshal.loads(code)) if each.co_flags & CO_OPTIMIZED] if code else []
+
+
+@cache
+def _names_in(code: bytes) -> frozenset[str]:
+    return bytecode.names_in(marshal.loads(code))
 
 
 @cache

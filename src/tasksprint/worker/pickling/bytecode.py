@@ -81,6 +81,10 @@ def names_in(code: CodeType) -> frozenset[str]:
     return frozenset(name for each in nested(code) for name in each.co_names)
 
 
+def uses_hash(function: CodeType) -> bool:
+    return "hash" in _operands(function, "LOAD_GLOBAL")
+
+
 @lru_cache(_CACHED)
 def globals_assigned(code: CodeType) -> frozenset[str]:
     return _operands(code, *_ASSIGNS)

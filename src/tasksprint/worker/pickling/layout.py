@@ -32,6 +32,7 @@ from tasksprint.worker.pickling import blobs, by_value, bytecode
 from tasksprint.worker.pickling.module_locations import is_library
 
 ITEMS_MAX, ATOM_CHARS = 500, 16 << 10  # A longer tuple or string is not an atom.
+CONTAINER_ITEMS = 2_000
 SEARCHED_OBJECTS = 20_000
 CONTENTS = "$contents"  # The step to the value of a context variable, or to the result of a cached function.
 _REGISTERED = "$registered "  # The start of the step to a virtual subclass of an abstract class.
@@ -61,6 +62,23 @@ def is_atom(value: Any) -> bool:
     if kind is tuple:
         return len(value) <= ITEMS_MAX and all(map(is_atom, value))
     return kind in blobs.SIMPLE and (kind not in (str, bytes) or len(value) <= ATOM_CHARS)
+
+
+def is_long(value: Any) -> bool:
+    """Return whether a container has so many items that it is compared and sent as a whole."""
+    return (items := length(value)) > CONTAINER_ITEMS or (items > ITEMS_MAX and not objects_in(value))
+
+
+def length(value: Any) -> int:
+    """Return the number of items in a dict, a list or a tuple, and 0 for any other value."""
+    bases: Any = (dict, list, tuple)
+    return next((each.__len__(value) for each in bases if issubclass(type(value), each)), 0)
+
+
+def objects_in(container: Any) -> list[Any]:
+    """Return the items of a container, or [] if all are numbers or strings."""
+    items = gc.get_referents(container)
+    return [] if blobs.SIMPLE.issuperset(map(type, items)) else items
 
 
 def is_same_atom(one: Any, other: Any) -> bool:
