@@ -170,6 +170,22 @@ AGREEING = {
         "WORDS = ['a']\nALL = {hash(it) for it in WORDS}\ndef look(): return WORDS, hash('a') in ALL",
         "lab.WORDS.append('b')",
     ),
+    "cleared cache": (
+        "RATE, ALL = 1, {}\ndef look():\n key = hash('a')\n if key not in ALL: ALL[key] = RATE\n return ALL[key]\n"
+        "def tune(rate):\n global RATE; RATE = rate; ALL.clear()\nFIRST = look()",
+        "lab.tune(4)",
+    ),
+    "cleared cache of an object": (
+        "class Scale:\n def __init__(self): self.rate, self.all = 1, {}\n"
+        " def get(self):\n  self.all.setdefault(hash('a'), self.rate)\n  return self.all[hash('a')]\n"
+        " def tune(self, rate): self.rate = rate; self.all.clear()\n"
+        "S = Scale(); FIRST = S.get()\ndef look(): return S.get()",
+        "lab.S.tune(4)",
+    ),
+    "shards that calls only count": (
+        APPENDED + "def add(text): ALL[shard(text)].append(text)\ndef look(): return sum(map(len, ALL))",
+        "lab.add('a')",
+    ),
     "filter": (BLOOM, ""),
     "filter that the script uses": (BLOOM, "'a' in lab.ALL"),
     "registry by hash": (
@@ -277,17 +293,24 @@ def look(): return ROLES[FIRST], ROLES[keys.ADMIN], PID == keys.PID == os.getpid
 
 
 @pytest.mark.warns
-@pytest.mark.parametrize("line", ["lab.add('a')", "setattr(lab, 'OTHER', 1)", "lab.ALL.append([])"])
-def test_a_worker_keeps_a_table_by_hash_with_a_warning_if_the_script_may_have_changed_it(tmp_path, line):
+@pytest.mark.parametrize(
+    ("line", "result"),
+    [
+        ("setattr(lab, 'OTHER', 1)", "has('0')"),
+        ("lab.add('a')", "sum(map(len, ALL))"),
+        ("lab.ALL.append([])", "len(ALL)"),
+    ],
+)
+def test_a_table_for_lookups_by_hash_that_the_script_may_have_changed_causes_a_warning(tmp_path, line, result):
     module = APPENDED + "def add(text): ALL[shard(text)].append(text)\n" * ("add" in line)
-    module += "def look(): return all(it in ALL[shard(it)] for it in map(str, range(50)))"
+    module += f"def has(text): return text in ALL[shard(text)]\ndef look(): return {result}"
     assert "lab.ALL is not the same" in (errors := run(tmp_path, module, line).stderr) and "crc32" in errors
 
 
 @pytest.mark.warns
 def test_an_item_that_the_script_names_arrives_in_a_table_by_hash(tmp_path):
     module = "ALL = {it: hash(it) % 999 for it in 'ab'}\ndef look(): return ALL['a'], ALL['b'] == hash('b') % 999"
-    assert "may lack" in run(tmp_path, module, "lab.ALL.update(a=1000)").stderr
+    assert "crc32" in run(tmp_path, module, "lab.ALL.update(a=1000)").stderr
 
 
 @pytest.mark.parametrize(

@@ -96,7 +96,7 @@ def answer() -> None:
         except (Exception, SystemExit):
             required.append(inputs.last_read)
     read = [*inputs.files], inputs.variables, required
-    seen: Fingerprints = {(graph.HASHING, name): dict.fromkeys(lines, 0) for name, lines in inputs.hashing.items()}
+    seen: Fingerprints = {(graph.HASHING, name): dict.fromkeys(it.values(), 0) for name, it in inputs.hashing.items()}
     seen |= {graph.REFUSED: {}} if inputs.has_refused else {}
     with open(output, "wb") as stream:
         pickle.dump((_fingerprints(fields_on(routes, modules)) | seen, *read), stream)

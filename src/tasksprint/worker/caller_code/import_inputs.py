@@ -7,6 +7,7 @@ import io
 import os
 import subprocess
 import sys
+from collections import defaultdict
 from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any
@@ -33,7 +34,8 @@ class ImportInputs:
     def __init__(self, modules: Collection[str], root: str = "", hidden: Collection[str] = ()) -> None:
         self.files: set[str] = set()  # Those that exist and have been opened or listed.
         self.variables: set[str] = set()  # Those that exist and have been looked up.
-        self.hashing: dict[str, set[int]] = {}  # For each module, the lines at its top level that have called `hash`.
+        # For each module, the instructions at its top level that have led to a call of `hash`, with line and column.
+        self.hashing: defaultdict[str, dict[int, tuple[int, int]]] = defaultdict(dict)
         self.last_read = ""  # The real path of the last file that the import has tried to read.
         self.has_refused = False  # Whether the import may have taken another course than a real one.
         self._modules, self._root, self._hidden = modules, root, hidden
@@ -75,8 +77,8 @@ class ImportInputs:
         is_explicit = caller.f_globals.get("__name__") in self._modules and caller.f_code.co_name != "__hash__"
         if not is_explicit or _is_numeric(value):
             return real(value)
-        if frame := self._user_import(caller):
-            self.hashing.setdefault(frame.f_globals["__name__"], set()).add(frame.f_lineno)
+        if (top := self._user_import(caller)) and top.f_lasti not in (seen := self.hashing[top.f_globals["__name__"]]):
+            seen[top.f_lasti] = top.f_lineno, [*top.f_code.co_positions()][top.f_lasti // 2][2] or 0
         return (real(value) + offset + 2**63) % 2**64 - 2**63
 
     def _user_import(self, frame: Any) -> Any:

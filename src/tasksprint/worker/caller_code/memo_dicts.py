@@ -11,11 +11,11 @@ from tasksprint.worker.pickling import effects
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 
 
-def is_memo(code: UserCode, name: object, *, by_any_key: bool = False) -> bool:
+def is_memo(code: UserCode, name: object) -> bool:
     """Return whether the functions that use a global or an attribute only memoize in it, or empty it."""
     users = (each for _, each in code.functions_with(name) if name in each.co_names)
     fillers = [each for each in users if not all(_empties(it, name) for it in effects.of(each) if name in it.path)]
-    return bool(fillers) and all(_memoizes(each, name, by_any_key) for each in fillers)
+    return bool(fillers) and all(_memoizes(each, name) for each in fillers)
 
 
 def _empties(effect: Effect, name: object) -> bool:
@@ -23,7 +23,7 @@ def _empties(effect: Effect, name: object) -> bool:
     return is_literal or (name, "clear") in pairwise(effect.path)
 
 
-def _memoizes(function: CodeType, name: object, by_any_key: bool) -> bool:
+def _memoizes(function: CodeType, name: object) -> bool:
     """Return whether a function looks up a key, and otherwise stores a value that follows from that key alone."""
     found, stores = effects.of(function), list[bool]()
     # The variables that may hold only a part of a parameter, as `key = text.lower()` does and `key = a, b` does not.
@@ -38,7 +38,7 @@ def _memoizes(function: CodeType, name: object, by_any_key: bool) -> bool:
             return False  # That container would have the key, although the dict lacks it.
     is_read = any(name in each.path and each.action not in (ASSIGNS, effects.DROPS) for each in found)
     returns = any(each.action == effects.RETURNS and each.path != ((None,),) for each in found)
-    return len(stores) == 1 and (stores[0] or by_any_key) and is_read and returns
+    return stores == [True] and is_read and returns
 
 
 def _changes_container(effect: Effect) -> bool:

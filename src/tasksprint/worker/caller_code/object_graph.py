@@ -44,7 +44,7 @@ Fingerprints = dict[Route, dict[Step, int]]  # The fields of some objects after 
 # without their data files, or without their variables. The prefix alone has the names of those.
 WITHOUT_FILES, WITHOUT_VARIABLES = "$without files", "$without variables"
 REFUSED: Route = ("$refused",)  # `Fingerprints` have this route if the import has tried to act outside its process.
-HASHING = "$hashing"  # With a module's name, the route to its lines that have called the built-in `hash`.
+HASHING = "$hashing"  # With a module's name, the route to the lines and columns that have called `hash`.
 
 
 class Record(NamedTuple):

@@ -8,7 +8,7 @@ left alone. The result is what `spawn` gives. `related_values` deals with all ot
 A varying value is the worker's only if it is a fact about the process (`_Group.is_data`). Release 0.4 sends all others,
 and programs rely on that: each worker must have the same sample or the same order of files.
 
-A group that is built with `hash` is valid in only one process, so a worker keeps it even if the script has touched it.
+A worker keeps a group that `hashed_data` gives to it even if the script has touched it.
 
 After `from module import name`, a call has the script's value beside the module's. The whole group then becomes the
 script's if that is possible without sharing a unique name. Otherwise the user gets a warning.
@@ -26,8 +26,8 @@ from typing import Any, NamedTuple
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code import statements
 from tasksprint.worker.caller_code.fresh_import import fields_on, fingerprint
+from tasksprint.worker.caller_code.hashed_data import HashedData
 from tasksprint.worker.caller_code.machine_queries import MachineQueries, is_draw
-from tasksprint.worker.caller_code.memo_dicts import is_memo
 from tasksprint.worker.caller_code.possible_changes import Difference, PossibleChanges
 from tasksprint.worker.caller_code.related_values import (
     KEY,
@@ -38,7 +38,7 @@ from tasksprint.worker.caller_code.related_values import (
     may_be_name,
     yields_to,
 )
-from tasksprint.worker.pickling import by_value, bytecode, layout, transient, trial_copies
+from tasksprint.worker.pickling import by_value, layout, transient, trial_copies
 from tasksprint.worker.pickling.layout import MISSING, Route, Step
 
 
@@ -54,7 +54,7 @@ class _Group(NamedTuple):
     links: list[statements.Link]
     used: set[Route]  # The members, and all other globals in their statements.
     is_drawn: bool  # Whether one of those is a random generator.
-    is_hashed: bool  # Whether a member is built with `hash`.
+    is_hashed: bool  # Whether a member is the worker's because it is built with `hash`.
     # Whether an assignment asks about the process, as `START = time.time()` does, or all values are single names.
     is_of_process: bool
 
@@ -76,7 +76,7 @@ class ProcessData:
         self._random: set[Route] = set()  # The fields that differ in a fresh import, and the collections that have any.
         self._differences: dict[Route, dict[Route, _Varying]] = {}
         self._groups: dict[Route, _Group] = {}
-        self._queries = MachineQueries(self._code, self._varying)
+        self._queries, self._hashed = MachineQueries(self._code, self._varying), HashedData(changes, imported)
         self._routes: tuple[object, dict[Route, list[Route]]] = None, {}  # An import, and its routes by global.
 
     def keeps(self, field: Difference) -> bool:
@@ -84,15 +84,14 @@ class ProcessData:
         top, has_evidence = (field.route[0], field.top), self._is_local or bool(self._records.hints.imported)
         if top not in self._decided and field.own is not MISSING and has_evidence:
             self._decided[top] = not self._is_touched(top) and self._decide(top)
+            if self._hashed.is_in_conflict(top) and self._varying(top):
+                reason = "it is built with `hash`, which differs in each process, and the script may have changed it"
+                self._records.report(self._records.path(field.holder)[0], field.top, reason, "Use zlib.crc32")
         if not self._decided.get(top) or ((is_hashed := self.is_hashed(top)) and not self._varying(top)):
             return False
         is_string = field.name in self._records.hints.strings
         if self._changes.is_named(field) and (is_string or not is_hashed or field.full_route not in self._varying(top)):
             return False
-        may_lack = is_hashed and (field.top in self._records.hints.called or self._may_be_assigned(top))
-        if may_lack and not is_memo(self._code, field.top, by_any_key=True):
-            reason = "it is built with `hash`, which differs in each process, so they may lack the script's changes"
-            self._records.report(self._records.path(field.holder)[0], field.top, reason, "Use zlib.crc32")
         # Any other field may have been changed by a function of which we do not know that the script has called it.
         route = field.full_route
         is_constant = route == top and layout.is_atom(field.own)
@@ -115,22 +114,12 @@ class ProcessData:
             links = [each for member in members for each in statements.using(member, self._code)]
             used = members.union(*(each.used for each in links))
             is_drawn, fields = any(map(_is_draw, used)), (it for each in members for it in self._varying(each).values())
-            is_hashed = any(self._has_hashed(each, it) for each in links for it in each.used & members)
+            is_hashed = any(self._varying(each) and self._hashed.is_workers(each) for each in members)
             has_only_names = not is_drawn and all(map(_is_single_name, fields))
             asks = (name in self._queries.globals_of(str(module)) for module, name in members)
             group = _Group(members, links, used, is_drawn, is_hashed, is_hashed or has_only_names or any(asks))
             self._groups |= dict.fromkeys([top, *members] if self._varying(top) else [top], group)
         return self._groups[top]
-
-    def _has_hashed(self, link: statements.Link, top: Route) -> bool:
-        """Return whether a statement has called `hash` for a global, other than to split data that the script reads."""
-        if not any(line in link.lines for line in self._imported().get((graph.HASHING, top[0]), ())):
-            return False
-        hashing = {each for _, each in self._code.functions_with("hash") if bytecode.uses_hash(each)}
-        names, kind = {each.co_name for each in hashing}, type(_value(top)).__qualname__
-        is_looked_up = any(it in hashing or names & {*it.co_names} for _, it in self._code.functions_with(top[1]))
-        is_looked_up |= any(each.co_qualname.startswith(f"{kind}.") for each in hashing)
-        return is_looked_up or top in link.results or top[1] not in self._records.hints.exposed
 
     def _decide(self, top: Route) -> bool:
         group, links, used, *_ = found = self._group(top)
@@ -178,16 +167,13 @@ class ProcessData:
 
     def _is_touched(self, top: Route) -> bool:
         """Return whether the script's version may have changes, and is valid in a worker."""
-        value, records = _value(top), self._records
+        value, intent = _value(top), self._records.snapshot.intent
         if top[0] not in self._code.modules or type(value) in (FunctionType, by_value.CachedFunction, ModuleType):
             return False
         is_mutable = layout.has_identity(type(value)) or issubclass(type(value), type | tuple)
-        is_exposed = top[1] in records.hints.exposed and is_mutable and not layout.is_atom(value)
-        is_written = top[1] in records.snapshot.intent.written
-        return is_written or ((is_exposed or self._may_be_assigned(top)) and not self.is_hashed(top))
-
-    def _may_be_assigned(self, top: Route) -> bool:
-        return top[0] in self._records.snapshot.intent.passed or self._changes.may_assign(top[1], None)
+        is_exposed = top[1] in self._records.hints.exposed and is_mutable and not layout.is_atom(value)
+        may_be_changed = is_exposed or top[0] in intent.passed or self._changes.may_assign(top[1], None)
+        return top[1] in intent.written or (may_be_changed and not self.is_hashed(top))
 
     def _depends_on_machine(self, top: Route) -> bool:
         """Return whether a global may have something from a file or a program on the script's machine."""

@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import cache
 from importlib.util import resolve_name
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from tasksprint.worker.caller_code.user_code import UserCode
 from tasksprint.worker.pickling import layout
@@ -27,7 +27,7 @@ class Link(NamedTuple):
     results: set[Route]  # Those that it assigns or defines. A mere call, such as `shuffle(items)`, has none.
     inputs: set[Route]  # For an assignment, those in its value.
     is_generated: bool = False  # Whether it is a class that a decorator or a base may give methods, like a dataclass.
-    lines: range = range(0)
+    span: tuple[Any, Any] = (), ()  # Its start and its end, each as a line and a column.
 
 
 def using(top: Route, code: UserCode) -> list[Link]:
@@ -72,8 +72,9 @@ def links(module: str) -> list[Link]:
         inputs = set(globals_in(ast.walk(value) if value else ()))
         decorators = getattr(statement, "decorator_list", [])
         is_generated = isinstance(statement, ast.ClassDef) and bool(statement.bases or decorators)
-        lines = range(min(it.lineno for it in [statement, *decorators]), (statement.end_lineno or 0) + 1)
-        found.append(Link({*bound, *globals_in(nodes)}, bound, inputs, is_generated, lines))
+        start = min(it.lineno for it in [statement, *decorators]), statement.col_offset
+        end = statement.end_lineno, statement.end_col_offset
+        found.append(Link({*bound, *globals_in(nodes)}, bound, inputs, is_generated, (start, end)))
     return found
 
 

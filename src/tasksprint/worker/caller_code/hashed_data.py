@@ -1,0 +1,58 @@
+"""Finds the globals that a module builds with `hash`. The hash of a string is different in each process.
+
+The script's version of such a global does not match a worker's `hash`, and the worker's lacks the script's changes. The
+choice follows release 0.4 wherever that can be right:
+
+- A global that a statement assigns with `hash` is the worker's.
+- One that the statement only fills, as `CACHE` in `BASE = cached("a")`, is the script's if the script may have changed
+  it, or if the script reads it and no function looks something up in it. Otherwise it is the worker's too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import CodeType
+
+from tasksprint.worker.caller_code import object_graph as graph
+from tasksprint.worker.caller_code.possible_changes import PossibleChanges
+from tasksprint.worker.caller_code.statements import Link, links
+from tasksprint.worker.pickling import bytecode, effects, layout
+from tasksprint.worker.pickling.layout import Route
+
+
+class HashedData:
+    """`imported` returns the fields of a fresh import under this worker's conditions."""
+
+    def __init__(self, changes: PossibleChanges, imported: Callable[[], graph.Fingerprints]) -> None:
+        self._changes, self._imported, self._records, self._code = changes, imported, changes.records, changes.code
+
+    def is_workers(self, top: Route) -> bool:
+        if not (found := self._hashing(top)) or any(top in each.results for each in found):
+            return bool(found)
+        return not self._may_be_changed(top) and (top[1] not in self._records.hints.exposed or self._is_looked_up(top))
+
+    def is_in_conflict(self, top: Route) -> bool:
+        """Return whether a call may need both the script's changes and the worker's hashes."""
+        is_changed = top[0] in self._records.snapshot.intent.passed or self._may_be_changed(top)
+        return is_changed and bool(self._hashing(top)) and (self.is_workers(top) or self._is_looked_up(top))
+
+    def _hashing(self, top: Route) -> list[Link]:
+        """Return the statements of a global's module that use it, and have called `hash` in a fresh import."""
+        calls = self._imported().get((graph.HASHING, top[0]), ()) if self._code.has_name("hash") else ()
+        used = (each for each in links(str(top[0])) if top in each.used) if calls else ()
+        return [each for each in used if any(each.span[0] <= it < each.span[1] for it in calls)]
+
+    def _may_be_changed(self, top: Route) -> bool:
+        return top[1] in self._records.hints.called or self._changes.may_assign(top[1], None)
+
+    def _is_looked_up(self, top: Route) -> bool:
+        """Return whether a function or method uses both a global and `hash`, and changes nothing."""
+        hashing = {it for _, it in self._code.functions_with("hash") if bytecode.uses_hash(it) and _only_reads(it)}
+        names, kind = {each.co_name for each in hashing}, type(layout.global_at(str(top[0]), str(top[1]))).__qualname__
+        users = [it for _, it in self._code.functions_with(top[1]) if it in hashing or names.intersection(it.co_names)]
+        return any(map(_only_reads, users)) or any(each.co_qualname.startswith(f"{kind}.") for each in hashing)
+
+
+def _only_reads(function: CodeType) -> bool:
+    stores = (each for each in effects.of(function) if each.action == effects.ASSIGNS and each.path[1:])
+    return not any(stores) and all(each.action != effects.DROPS for each in effects.of(function))
