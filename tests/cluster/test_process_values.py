@@ -167,7 +167,7 @@ AGREEING = {
         "",
     ),
     "input of a table by hash": (
-        "WORDS = ['a']\nALL = {hash(it) for it in WORDS}\ndef look(): return WORDS, hash('a') in ALL",
+        "WORDS = ['a']\nALL = {hash(it) % 999: it for it in WORDS}\ndef look(): return WORDS, ALL[hash('a') % 999]",
         "lab.WORDS.append('b')",
     ),
     "cleared cache": (
@@ -185,6 +185,10 @@ AGREEING = {
     "shards that calls only count": (
         APPENDED + "def add(text): ALL[shard(text)].append(text)\ndef look(): return sum(map(len, ALL))",
         "lab.add('a')",
+    ),
+    "size of a table by hash": (
+        "N = 999\nALL = [hash(it) % N for it in 'ab']\ndef look(): return N",
+        "exec('lab.N = 5')",
     ),
     "filter": (BLOOM, ""),
     "filter that the script uses": (BLOOM, "'a' in lab.ALL"),
