@@ -25,7 +25,7 @@ import pytest
 
 from tasksprint.worker.pickling import by_value
 from tasksprint.worker.pickling.copy_check import compare, is_interchangeable, lost_state
-from tasksprint.worker.pickling.trial_copies import first_loss
+from tasksprint.worker.pickling.trial_copies import digest, first_loss
 
 
 def copy_of(value):
@@ -334,3 +334,9 @@ class Drawn:
 def test_a_field_that_changes_during_the_check_is_not_lost(dropped, path):
     value = Progress(dropped)
     assert first_loss(value, [value]) == path
+
+
+def test_the_digest_of_a_flat_container_follows_its_items_but_not_their_addresses():
+    texts, twins = ([f"word {it}" for it in range(9)] for _ in range(2))
+    assert digest(texts) == digest(twins) != digest(texts[::-1])
+    assert digest({id(it): it for it in texts}) == digest({id(it): it for it in twins})

@@ -77,7 +77,8 @@ def dumps(value: Any, number_of: NumberOf, limit_bytes: int = sys.maxsize) -> tu
     def dump(*, omits_integers: bool) -> tuple[_ContentsPickler, tuple[bytes, blobs.Buffers]]:
         stream, collector = by_value.BoundedStream(limit_bytes), blobs.BufferCollector()
         pickler = _ContentsPickler(stream, collector, root=value, number_of=number_of, omits_integers=omits_integers)
-        pickler.dump(value)
+        # The C pickler gives the same bytes much faster if it need not call Python for each item.
+        (by_value.Pickler(stream, collector) if _is_flat(value) else pickler).dump(value)
         return pickler, (stream.getvalue(), collector.buffers)
 
     first, pickled = dump(omits_integers=False)
@@ -88,6 +89,13 @@ def dumps(value: Any, number_of: NumberOf, limit_bytes: int = sys.maxsize) -> tu
     pairs = zip_longest(first.integers, second.integers)
     stable = [addresses.get(each, each) if each == again else None for each, again in pairs]
     return blobs.checksum(data + repr(stable).encode(), buffers), pickled
+
+
+def _is_flat(value: Any) -> bool:
+    """Return whether a container has only numbers and strings, none of which may be an `id`."""
+    if type(value) not in (list, tuple, dict, set) or layout.objects_in(value):
+        return False
+    return bool(max(filter(int.__instancecheck__, gc.get_referents(value)), default=0) < _ADDRESS_MIN)
 
 
 def digest(value: Any, number_of: NumberOf = lambda _: None, limit_bytes: int = sys.maxsize) -> bytes:
