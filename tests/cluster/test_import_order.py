@@ -109,3 +109,15 @@ def test_an_import_of_the_script_does_not_undo_the_initializers_setting(tmp_path
             print(ex.submit(lambda: deep.look()).result())
     """
     assert script(tmp_path, text).stdout == "9000\n"
+
+
+def test_a_module_that_the_script_imports_after_its_first_call_replaces_its_setting(tmp_path):
+    (tmp_path / "money.py").write_text(MONEY + "def run(): return decimal.getcontext().prec")
+    text = """
+        import decimal, importlib, tasksprint
+        decimal.getcontext().prec = 9
+        with tasksprint.Executor(1) as ex:
+            ex.submit(int).result()
+            print(ex.submit(importlib.import_module("money").run).result())
+    """
+    assert script(tmp_path, text).stdout == "4\n"

@@ -262,7 +262,6 @@ class Worker:
         if is_first and setup.initializer is not None and self._failure is None:
             with self._imported.initializing():
                 self._initialize(partial(self._call_initializer, *setup.initializer, table))
-            self._imported.keep_settings()
 
     def _restart(self, wanted: Mapping[str, str | None]) -> None:
         environment = _changed(self._base_environment, wanted)
@@ -298,7 +297,6 @@ class Worker:
         lifecycle.become_child(self._work.number, is_local=self.local is not None)
         self._install(setup.requirements)
         settings.apply(setup.process_settings)
-        self._imported.keep_settings()
         if setup.warning_filters is not None:
             context.apply_filters(setup.warning_filters)
             self._filters_warnings = True

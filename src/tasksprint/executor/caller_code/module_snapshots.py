@@ -16,6 +16,7 @@ from tasksprint.executor.caller_code import script_code, watches
 from tasksprint.executor.caller_code.module_objects import Described, ModuleObjects
 from tasksprint.executor.pickling.pickles import Owner, Pickled, Shared, plain
 from tasksprint.limits import KIB, MIB
+from tasksprint.worker import settings
 from tasksprint.worker.caller_code import object_graph as graph
 from tasksprint.worker.caller_code.object_graph import Hints, Intent, Record, Snapshot
 from tasksprint.worker.caller_code.user_code import Module
@@ -110,9 +111,8 @@ class ModuleSnapshots:
         names = only(script.written), only(script.mentioned), qualified, only(script.in_functions)
         snapshot = Snapshot(records, Intent(*names, frozenset(script.uses.passed), taken))
         copied = qualified.intersection(name for name, variable in script.imports if variable in self.sent_globals)
-        hints = Hints(
-            only(script.own_strings), only(script.computed), only(script.called), only(script.uses.exposed), copied
-        )
+        found = only(script.own_strings), only(script.computed), only(script.called), only(script.uses.exposed)
+        hints = Hints(*found, copied, settings=frozenset(map(repr, settings.changed())))
         if self._owner and self._owner.is_local:
             values = script.own_strings.union(word.rpartition("=")[2] for word in sys.argv[1:])
             assigned = (name for name, value in os.environ.copy().items() if name in script.written and value in values)

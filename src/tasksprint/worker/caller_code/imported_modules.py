@@ -11,7 +11,7 @@ import os
 import pickle
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from importlib import import_module
 from typing import Any, NamedTuple
 
@@ -57,7 +57,7 @@ class ImportedModules:
         self._own_values = OwnValues(self._records, code, environment)
         self._state = ModuleState(self._own_values)
         self.imports = Imports((), 0, (), {}, {}, {}, reports_draws=False)
-        self._kept_settings: set[str] = set()
+        self._of_initializer: set[str] = set()  # The `repr` of each setting of the process that it has changed.
         self._repeated: set[str] = set()
         self._settings: dict[str, dict[Any, Any]] = {}  # Those that have been applied.
         self._user_imports = 0  # The number of user modules whose import is in progress.
@@ -72,10 +72,6 @@ class ImportedModules:
                 self._records.hints = Hints(*pickle.load(stream))
         self.imports, self._module_count = imports, 0
         self._hook.install()
-
-    def keep_settings(self) -> None:
-        """Protect the present settings of the process from the imports that the script has made earlier."""
-        self._kept_settings = set(map(repr, settings.changed()))
 
     def _is_watched(self, name: str) -> bool:
         imports, roots = self.imports, self._records.roots
@@ -128,9 +124,13 @@ class ImportedModules:
             for function in self.imports.unrepeated[name]:
                 notices.warn(UNREPEATED.format(function))
 
-    def initializing(self) -> AbstractContextManager[None]:
-        """Return the context in which to run the initializer. See `ModuleState.initializing`."""
-        return self._state.initializing()
+    @contextmanager
+    def initializing(self) -> Iterator[None]:
+        """Run the initializer in the block. See `ModuleState.initializing`."""
+        before = set(map(repr, settings.changed()))
+        with self._state.initializing():
+            yield
+        self._of_initializer = set(map(repr, settings.changed())) - before
 
     @contextmanager
     def importing_script(self) -> Iterator[None]:
@@ -189,7 +189,8 @@ class ImportedModules:
         """Undo what the imports in the block do to the state that has been applied, which includes their effects."""
         before = {name: settings.read_library(name) for name in self._settings}
         variables = {name: os.environ[name] for name in self._records.hints.variables if name in os.environ}
-        of_process = [each for each in settings.changed() if rewinds and repr(each) in self._kept_settings]
+        chosen = self._records.hints.settings | self._of_initializer
+        of_process = [each for each in settings.changed() if rewinds and repr(each) in chosen]
         with self._state.unchanged(rewinds=rewinds):
             yield
         settings.apply(each for each in of_process if repr(each) not in map(repr, settings.changed()))

@@ -94,6 +94,7 @@ class Hints(NamedTuple):
     # The environment variables that it assigns, and whose present values are in its code or on its command line. This
     # is empty if the cluster is not local, because such workers need the imports to set them.
     variables: frozenset[str] = frozenset()
+    settings: frozenset[str] = frozenset()  # The `repr` of each setting of its process that is not the default.
 
 
 def routes(records: Mapping[int, Record]) -> tuple[Route, ...]:

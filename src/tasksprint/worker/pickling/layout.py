@@ -32,7 +32,7 @@ from tasksprint.worker.pickling import blobs, by_value, bytecode
 from tasksprint.worker.pickling.module_locations import is_library
 
 ITEMS_MAX, ATOM_CHARS = 500, 16 << 10  # A longer tuple or string is not an atom.
-CONTAINER_ITEMS = 2_000
+CONTAINER_ITEMS = 2_000  # A longer container is compared and sent as a whole, whatever it holds.
 SEARCHED_OBJECTS = 20_000
 CONTENTS = "$contents"  # The step to the value of a context variable, or to the result of a cached function.
 _REGISTERED = "$registered "  # The start of the step to a virtual subclass of an abstract class.
