@@ -15,7 +15,7 @@ from operator import itemgetter
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
-from tasksprint.executor.caller_code.resolved_paths import Code, by_parameter, is_user_scope, objects_on
+from tasksprint.worker.caller_code.resolved_paths import Code, by_parameter, is_user_scope, objects_on
 from tasksprint.worker.pickling import by_value, bytecode, effects, layout
 from tasksprint.worker.pickling.effects import Path
 from tasksprint.worker.pickling.module_locations import is_library

@@ -9,8 +9,8 @@ from types import FunctionType, MethodType, ModuleType
 from typing import Any
 
 from tasksprint.executor.caller_code.library_objects import Place, place_of
-from tasksprint.executor.caller_code.resolved_paths import Code, is_instance
 from tasksprint.worker import settings
+from tasksprint.worker.caller_code.resolved_paths import Code, is_instance
 from tasksprint.worker.pickling import by_value, bytecode, effects, transient
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 from tasksprint.worker.pickling.layout import has_identity, has_own_pickling

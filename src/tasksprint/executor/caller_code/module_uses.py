@@ -9,7 +9,7 @@ from typing import Any
 
 from tasksprint.executor.caller_code import library_stores
 from tasksprint.executor.caller_code.library_objects import Place, place_of
-from tasksprint.executor.caller_code.resolved_paths import Code
+from tasksprint.worker.caller_code.resolved_paths import Code
 from tasksprint.worker.pickling import effects
 from tasksprint.worker.pickling.effects import ASSIGNS, Effect
 from tasksprint.worker.pickling.layout import has_identity, own_dict

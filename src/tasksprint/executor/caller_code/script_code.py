@@ -21,8 +21,8 @@ from typing import Any
 from tasksprint.executor.caller_code import library_stores
 from tasksprint.executor.caller_code.imported_code import code_on_disk, functions_of
 from tasksprint.executor.caller_code.module_uses import ModuleUses
-from tasksprint.executor.caller_code.resolved_paths import Code, called_from
 from tasksprint.worker.caller_code.object_graph import SET_BY_PYTHON
+from tasksprint.worker.caller_code.resolved_paths import Code, called_from
 from tasksprint.worker.pickling import bytecode, effects
 from tasksprint.worker.pickling.effects import ASSIGNS, IMPORTS, Effect
 from tasksprint.worker.pickling.layout import global_at
