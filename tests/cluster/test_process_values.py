@@ -527,6 +527,7 @@ OWN = {
     "time in a zone": "import pandas\nX = pandas.Timestamp.now(tz='UTC').timestamp()",
     "tokens": "import secrets\nSIZE = 8\nALL = [secrets.token_hex(SIZE) for _ in range(3)]\nX = ''.join(ALL)",
     "name from a function": "def fill():\n global X\n X = uuid.uuid4().hex\nfill()",
+    "assignment in a comprehension": "[(X := time.time()) for _ in 'a']",
     "name in later data": "X = uuid.uuid4().hex\nALL = {}\nALL.update(run=X, at=time.time())",
 }
 

@@ -16,7 +16,8 @@ from tasksprint.worker.pickling import layout
 from tasksprint.worker.pickling.layout import Route
 
 _DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
-_SCOPES = (*_DEFINITIONS, ast.Lambda, ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
+_COMPREHENSIONS = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
+_SCOPES = (*_DEFINITIONS, ast.Lambda, *_COMPREHENSIONS)
 Origins = dict[str, tuple[str, str]]  # For each variable that an import sets, the module and its attribute or "".
 
 
@@ -105,8 +106,11 @@ def _blank_local_names(tree: ast.Module) -> None:
         if isinstance(node, ast.Name) and node.id in local:
             node.id = ""
         elif isinstance(node, _SCOPES):
-            parts = list(ast.iter_child_nodes(node))
+            # What `:=` assigns in a comprehension belongs to the scope around it.
+            parts = [it.target for it in getattr(node, "generators", ())] or [*ast.iter_child_nodes(node)]
             for part in parts:
+                nested = ast.walk(part) if isinstance(part, _COMPREHENSIONS) else ()
+                parts += (it.target for it in nested if isinstance(it, ast.NamedExpr))
                 parts += () if isinstance(part, _SCOPES) else ast.iter_child_nodes(part)
             shared = {name for part in parts if isinstance(part, ast.Global) for name in part.names}
             stored = [it for it in parts if isinstance(it, ast.Name) and type(it.ctx) is ast.Store]
